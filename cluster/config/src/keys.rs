@@ -4,7 +4,7 @@
 //! `ops/docs/reference/configuration.md`. The module `resolve` applies the defaults.
 
 use crate::pillar::{ExtPillar, Vault};
-use crate::sources::{Backend, RemoteEntry, Roots};
+use crate::sources::{Backend, Locations, RefType, RemoteEntry, Roots};
 use crate::values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
 use saltern_config_loader::Schema;
 use saltern_config_loader::salt::Role;
@@ -320,12 +320,12 @@ saltern_config_loader::keys! {
             gitfs_remotes: Vec<RemoteEntry>,
 
             /// The git repositories from which the leader fetches pillar files. Each item is
-            /// `BRANCH URL`, optionally with a list of options. The branch `__env__` stands for all
-            /// branches. Use the same value on every master.
+            /// `BRANCH URL`, optionally with a list of options. The branch `__env__` stands for the
+            /// environment that a run selects. Use the same value on every master.
             #[key(List, default = "[]", example = "['main https://git.example.org/pillar.git']")]
             git_pillar: Vec<RemoteEntry>,
 
-            /// The time between two fetches of `gitfs_remotes` and `git_pillar`, in seconds.
+            /// The time between two fetches of `gitfs_remotes`, in seconds.
             #[key(Integer, default = "60")]
             gitfs_update_interval: u64,
 
@@ -361,6 +361,140 @@ saltern_config_loader::keys! {
             /// `gitfs_remotes` without the option `saltenv_blacklist`.
             #[key(List, default = "[]", example = "['wip-*']")]
             gitfs_saltenv_blacklist: Vec<String>,
+
+            /// The kinds of refs that become environments: `branch` and `tag`. `sha` is accepted,
+            /// but a commit id serves only the environments whose options name it. It applies to
+            /// items of `gitfs_remotes` without the option `ref_types`.
+            #[key(List, default = "[branch]", example = "[branch, tag]")]
+            gitfs_ref_types: Vec<RefType>,
+
+            /// Whether a repository serves only `base` and the environments that its options name.
+            /// It applies to items of `gitfs_remotes` without the option `disable_saltenv_mapping`.
+            #[key(Boolean, default = "false")]
+            gitfs_disable_saltenv_mapping: bool,
+
+            /// The `ref`, `root` and `mountpoint` of some environments, for all items of
+            /// `gitfs_remotes`. The option `saltenv` of an item overrides them.
+            #[key(List, default = "[]", example = "[{dev: [{ref: develop}]}]")]
+            gitfs_saltenv: Locations,
+
+            /// The branch or tag that serves an environment for which a repository has no branch.
+            /// It applies to items of `gitfs_remotes` without the option `fallback`.
+            #[key(
+                Text,
+                unset = "The repository does not serve that environment.",
+                example = "main"
+            )]
+            gitfs_fallback: String,
+
+            /// The user name for HTTPS. It applies to items of `gitfs_remotes` without the option
+            /// `user`.
+            #[key(Text, unset = "The user is `git`.", example = "deploy")]
+            gitfs_user: String,
+
+            /// The name of the secret that holds the password for HTTPS. It applies to items of
+            /// `gitfs_remotes` without the option `password_secret`.
+            #[key(Text, unset = "No password is sent.", example = "forge/token")]
+            gitfs_password_secret: String,
+
+            /// The name of the secret that holds the private key for SSH. It applies to items of
+            /// `gitfs_remotes` without the option `privkey_secret`.
+            #[key(Text, unset = "No key is offered.", example = "forge/key")]
+            gitfs_privkey_secret: String,
+
+            /// Whether a password may be sent over plain HTTP. It applies to items of
+            /// `gitfs_remotes` without the option `insecure_auth`.
+            #[key(Boolean, default = "false")]
+            gitfs_insecure_auth: bool,
+
+            /// Whether the certificate of an HTTPS server is verified. It applies to items of
+            /// `gitfs_remotes` without the option `ssl_verify`.
+            #[key(Boolean, default = "true")]
+            gitfs_ssl_verify: bool,
+
+            /// The proxy for HTTP and HTTPS. It applies to items of `gitfs_remotes` without the
+            /// option `proxy`.
+            #[key(
+                Text,
+                unset = "The master's environment variables, such as `https_proxy`, apply.",
+                example = "http://proxy.example.org:3128"
+            )]
+            gitfs_proxy: String,
+
+            /// The time between two fetches of `git_pillar`, in seconds.
+            #[key(
+                Integer,
+                unset = "The value of `gitfs_update_interval` applies.",
+                example = "300"
+            )]
+            git_pillar_update_interval: u64,
+
+            /// The branch of the items of `git_pillar` that are only a URL.
+            #[key(Text, unset = "Every item must name its branch.", example = "main")]
+            git_pillar_branch: String,
+
+            /// The branch that serves the pillar environment `base`. It applies to items of
+            /// `git_pillar` without the option `base`.
+            #[key(Text, unset = "`master` or `main`.", example = "production")]
+            git_pillar_base: String,
+
+            /// The pillar environment that a branch serves. It applies to items of `git_pillar`
+            /// without the option `env`.
+            #[key(Text, unset = "The name of the branch decides.", example = "base")]
+            git_pillar_env: String,
+
+            /// The subdirectory of a repository that holds the pillar. It applies to items of
+            /// `git_pillar` without the option `root`.
+            #[key(Text, unset = "The whole repository is used.", example = "pillar")]
+            git_pillar_root: String,
+
+            /// Whether a repository of `git_pillar` can use the files of the others in its
+            /// environment.
+            #[key(Boolean, default = "true")]
+            git_pillar_includes: bool,
+
+            /// The branch or tag that serves an environment for which a repository has no branch.
+            /// It applies to items of `git_pillar` without the option `fallback`.
+            #[key(
+                Text,
+                unset = "The repository does not serve that environment.",
+                example = "main"
+            )]
+            git_pillar_fallback: String,
+
+            /// The user name for HTTPS. It applies to items of `git_pillar` without the option
+            /// `user`.
+            #[key(Text, unset = "The user is `git`.", example = "deploy")]
+            git_pillar_user: String,
+
+            /// The name of the secret that holds the password for HTTPS. It applies to items of
+            /// `git_pillar` without the option `password_secret`.
+            #[key(Text, unset = "No password is sent.", example = "forge/token")]
+            git_pillar_password_secret: String,
+
+            /// The name of the secret that holds the private key for SSH. It applies to items of
+            /// `git_pillar` without the option `privkey_secret`.
+            #[key(Text, unset = "No key is offered.", example = "forge/key")]
+            git_pillar_privkey_secret: String,
+
+            /// Whether a password may be sent over plain HTTP. It applies to items of `git_pillar`
+            /// without the option `insecure_auth`.
+            #[key(Boolean, default = "false")]
+            git_pillar_insecure_auth: bool,
+
+            /// Whether the certificate of an HTTPS server is verified. It applies to items of
+            /// `git_pillar` without the option `ssl_verify`.
+            #[key(Boolean, default = "true")]
+            git_pillar_ssl_verify: bool,
+
+            /// The proxy for HTTP and HTTPS. It applies to items of `git_pillar` without the option
+            /// `proxy`.
+            #[key(
+                Text,
+                unset = "The master's environment variables, such as `https_proxy`, apply.",
+                example = "http://proxy.example.org:3128"
+            )]
+            git_pillar_proxy: String,
         }
 
         section "Pillar" {

@@ -13,6 +13,9 @@ pub struct PillarConfig {
     /// Whether external sources are read before the pillar tree (`ext_pillar_first`). Templates
     /// then see the external data and override it.
     pub external_first: bool,
+    /// Whether each repository of `git_pillar` sees only its own files. This is the opposite of
+    /// `git_pillar_includes`.
+    pub isolates_repositories: bool,
     /// Whether templates may run commands and read files on this master (`pillar_host_access`).
     pub host_access: bool,
     /// Whether minions get the full text of every rendering error. This is the opposite of

@@ -5,7 +5,6 @@
 
 use crate::error::RenderError;
 use crate::snapshot::{Revisions, Snapshot};
-use saltern_sls::Tree;
 use saltern_wire::MinionId;
 use saltern_wire::files::ObjectId;
 use std::collections::{BTreeMap, VecDeque};
@@ -84,10 +83,12 @@ impl CacheEntry {
             || self.result.is_ok()
                 && self.revisions.keys().eq(snapshot.revisions.keys())
                 && files.iter().all(|((environment, path), id)| {
-                    snapshot.file_id(environment, path).is_ok_and(|current| current == *id)
+                    snapshot.fingerprint(environment, path).is_ok_and(|current| current == *id)
                 })
                 && lists.iter().all(|(environment, digest)| {
-                    snapshot.list(environment).is_ok_and(|current| digest_of(&current) == *digest)
+                    snapshot
+                        .all_paths(environment)
+                        .is_ok_and(|current| digest_of(&current) == *digest)
                 })
     }
 

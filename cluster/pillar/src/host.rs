@@ -6,6 +6,7 @@
 
 use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
+use crate::passes::Pass;
 use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
@@ -19,12 +20,14 @@ use saltern_sls::data::{self, from_json, map_of, pack, unpack};
 use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
-use saltern_sls::{Decrypt, Host as _, Minion, SlsSource, Tree, pillar};
+use saltern_sls::{Decrypt, Host as _, Minion, SlsSource, pillar};
 use saltern_store::view::MineReader;
 use saltern_wire::access::ReadScope;
+use saltern_wire::files::ObjectId;
 use saltern_wire::function::{Invocation, split_command_line};
 use saltern_wire::io::draw;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
+use saltern_wire::master_options::top_file_path;
 use saltern_wire::pillar::Labels;
 use saltern_wire::target::{Budget, NodeGroups, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
@@ -49,6 +52,9 @@ pub(crate) struct RenderInputs {
     pub secrets: BTreeMap<String, String>,
     /// The `pillarenv` of the request.
     pub environment: Option<String>,
+    /// The run's `saltenv`, if the tree has repositories with the branch `__env__`. It selects
+    /// their branch if there is no `pillarenv`.
+    pub saltenv: Option<String>,
     /// Whether `environment` may only narrow the pillar. If so, external sources see the pillar of
     /// all environments.
     pub only_narrows: bool,
@@ -70,6 +76,8 @@ pub(crate) struct RenderHost {
     pub master: Arc<PillarMaster>,
     pub snapshot: Arc<Snapshot>,
     pub inputs: RenderInputs,
+    /// The pass that a worker is rendering, which decides the files that it reads.
+    pub pass: Mutex<Pass>,
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
     /// The permit under the limit on renderings that compute at the same time.
@@ -108,6 +116,7 @@ impl RenderHost {
     pub(crate) fn subject(&self, pillar: &data::Value) -> TaskInputs {
         TaskInputs {
             revisions: self.snapshot.revisions.clone(),
+            pass: self.pass.lock().clone(),
             grains: self.inputs.grains.clone(),
             pillar: pack(&self.with_job_pillar(pillar)),
             options: self.options(),
@@ -115,6 +124,22 @@ impl RenderHost {
             host_access: self.master.config.host_access,
             bridge: self.master.config.bridge.enabled,
         }
+    }
+
+    /// Returns the path of the top file.
+    pub(crate) fn top_file(&self) -> &str {
+        top_file_path(self.inputs.options.get("state_top").and_then(Value::as_str))
+    }
+
+    /// Returns the id of the file that `pass` finds at `path`, and the name of its source if the
+    /// environment has repositories.
+    pub(crate) fn find(
+        &self,
+        pass: &Pass,
+        environment: &str,
+        path: &str,
+    ) -> std::io::Result<Option<(ObjectId, Option<&str>)>> {
+        self.snapshot.find((pass, &self.master.config, self.top_file()), environment, path)
     }
 
     /// Returns a copy of `pillar` with the job's `pillar=` argument merged over it.
@@ -317,15 +342,22 @@ impl MasterAccess for RenderHost {
     /// Answers one request from the worker that renders a minion's pillar templates.
     fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
         Ok(match request {
-            WorkerRequest::Read { environment, path } => self
-                .snapshot
-                .read(&environment, &path)
-                .map_err(error_message)?
-                .map_or(MasterResponse::Value(Value::Null), MasterResponse::Bytes),
+            WorkerRequest::Read { environment, path } => {
+                let pass = self.pass.lock().clone();
+                match self.find(&pass, &environment, &path).map_err(error_message)? {
+                    Some((id, _)) => MasterResponse::Bytes(
+                        self.snapshot.content(id, &path).map_err(error_message)?,
+                    ),
+                    None => MasterResponse::Value(Value::Null),
+                }
+            }
             // Record the listing, so that the cache notices when it changes.
             WorkerRequest::List { environment } => {
-                let paths = self.snapshot.list(&environment).map_err(error_message)?;
-                self.reads.lock().lists.insert(environment, digest_of(&paths));
+                let pass = self.pass.lock().clone();
+                let paths = self.snapshot.list_for(&pass, &self.master.config, &environment);
+                let paths = paths.map_err(error_message)?;
+                let all = self.snapshot.all_paths(&environment).map_err(error_message)?;
+                self.reads.lock().lists.insert(environment, digest_of(&all));
                 MasterResponse::Value(paths.into())
             }
             WorkerRequest::Has(function) => {

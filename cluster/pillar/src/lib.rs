@@ -28,6 +28,7 @@ mod inspect;
 mod large;
 mod master;
 mod matching;
+mod passes;
 mod permit;
 mod programs;
 mod render;

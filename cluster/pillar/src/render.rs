@@ -7,6 +7,7 @@ use crate::external;
 use crate::host::{RenderHost, RenderInputs};
 use crate::large::SMALL_WEIGHT_BYTES;
 use crate::master::PillarMaster;
+use crate::passes::{self, Pass};
 use crate::permit::RenderPermit;
 use crate::snapshot::Revisions;
 use crate::worker::{TaskOutput, WorkerTask};
@@ -14,6 +15,8 @@ use parking_lot::Mutex;
 use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, unpack};
 use saltern_sls::pillar;
 use saltern_sls::secrets::Secrets;
+use saltern_sls::top::UNLISTED_PILLARENV_IS_EMPTY;
+use saltern_wire::environment::TopFileRule;
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigin, set_labels};
@@ -40,6 +43,8 @@ pub(crate) struct RenderRequest {
     pub revisions: Revisions,
     /// The `pillarenv` to render with.
     pub environment: Option<String>,
+    /// The `saltenv` of the run.
+    pub saltenv: Option<String>,
     /// Whether an admin chose `environment`. If so, the environment's own top file applies, unless
     /// the top file of `base` names the environment.
     pub is_admin_environment: bool,
@@ -60,6 +65,7 @@ impl RenderRequest {
             minion: minion.clone(),
             revisions: revisions.clone(),
             environment: None,
+            saltenv: None,
             is_admin_environment: false,
             job_pillar: Map::new(),
             grains: None,
@@ -105,6 +111,7 @@ impl Rendering {
             minion,
             revisions,
             mut environment,
+            saltenv,
             mut is_admin_environment,
             job_pillar,
             grains,
@@ -141,7 +148,14 @@ impl Rendering {
         // An untrusted `pillarenv` may only reduce the minion's normal pillar, never add to it.
         let only_narrows =
             environment.is_some() && !is_admin_environment && !master.config.trusts_pillarenv;
+
+        // Leave out a `saltenv` that changes nothing, so that runs share their cached pillar.
+        let snapshot = master.snapshot(&revisions)?;
+        let follows_saltenv = passes::of_repositories(&snapshot)
+            .iter()
+            .any(|(_, _, rule)| *rule == TopFileRule::WhenSelected);
         let inputs = RenderInputs {
+            saltenv: saltenv.filter(|_| follows_saltenv),
             secrets: master.secrets_of(&minion, &labels)?,
             minion,
             grains,
@@ -154,13 +168,13 @@ impl Rendering {
             options,
         };
 
-        let snapshot = master.snapshot(&revisions)?;
         let secrets = Secrets::default();
         let host = RenderHost {
             master: Arc::clone(master),
             snapshot,
             inputs,
             secrets,
+            pass: Mutex::default(),
             reads: Mutex::default(),
             render_permit: permit,
             large_permit: Mutex::default(),
@@ -252,30 +266,23 @@ impl Rendering {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
         self.host.secrets.set_named(self.host.inputs.secrets.clone());
 
-        let mut builder = PillarBuilder {
-            rendering: self,
-            key,
-            unnarrowed: None,
-            data: Map::new().into(),
-            origins: Vec::new(),
-            files: BTreeMap::new(),
-        };
+        let mut builder = PillarBuilder::new(self, self.host.inputs.environment.clone(), key);
 
         // If `pillarenv` narrows the pillar, external sources must still see all environments.
         match self.unnarrowed_tree() {
             Ok(tree) => builder.unnarrowed = tree,
             // An error in the requested environment is more useful to the reader than an error in
             // another environment.
-            Err(error) => return Err(builder.add_tree().err().unwrap_or(error)),
+            Err(error) => return Err(builder.add_whole_tree().err().unwrap_or(error)),
         }
 
-        // Merge the tree and the external sources in the configured order.
-        let mut steps = [PillarBuilder::add_tree, PillarBuilder::add_external];
-        if self.host.master.config.external_first {
-            steps.reverse();
-        }
-
-        let merged = steps.iter().try_for_each(|step| step(&mut builder));
+        // Merge the tree and the external sources in the configured order. As in Salt, `git_pillar`
+        // is the first of the external sources.
+        let merged = if self.host.master.config.external_first {
+            builder.add_external_first()
+        } else {
+            builder.add_whole_tree().and_then(|()| builder.add_external())
+        };
 
         // If the repository failed, the fault is this master's, and the result cannot be trusted.
         if self.host.snapshot.is_damaged() {
@@ -298,17 +305,29 @@ impl Rendering {
             return Ok(None);
         }
 
-        let subject = self.host.subject(&map_of::<&str>([]));
-        let tree = self.perform(WorkerTask::Render { subject, environment: None, key: None })?;
-        if tree.weight > LIGHT_BYTES_MAX {
-            self.host.render_permit.hold();
-        }
-        Ok(Some(tree.data))
+        let mut builder = PillarBuilder::new(self, None, None);
+        builder.add_whole_tree()?;
+        self.host.large_permit.lock().take();
+        Ok(Some(builder.data))
     }
 
     /// Returns the locations where a grain, which a minion can forge, decides who gets pillar data.
     pub(crate) fn grain_exposures(&self) -> Result<Vec<String>, RenderError> {
-        Ok(self.perform(WorkerTask::Exposed(self.host.subject(&map_of::<&str>([]))))?.exposed)
+        let repositories = passes::selected(
+            &self.host.snapshot,
+            &self.host.master.config,
+            &self.host.inputs,
+            None,
+        );
+        let mut exposed: Vec<String> = Vec::new();
+        for pass in [Pass::Local].into_iter().chain(repositories) {
+            *self.host.pass.lock() = pass;
+            let task = WorkerTask::Exposed(self.host.subject(&map_of::<&str>([])));
+            let mut found = self.perform(task)?.exposed;
+            found.retain(|location| !exposed.contains(location));
+            exposed.extend(found);
+        }
+        Ok(exposed)
     }
 
     /// Runs `task` in a worker process.
@@ -327,14 +346,19 @@ impl Rendering {
         files: BTreeMap<String, BTreeSet<String>>,
     ) -> Result<(), RenderError> {
         let RenderHost { snapshot, reads, .. } = &*self.host;
+        let has_repositories = snapshot.parts().next().is_some();
+
         // Reads in environments that do not exist need no record, because a new environment
         // invalidates every cache entry anyway.
         for environment in snapshot.revisions.keys().map(|name| name.as_str()) {
-            for path in files.get(environment).into_iter().flatten() {
+            // A pass without a top file reads nothing, so the top files always count.
+            let top_file = self.host.top_file();
+            let read = files.get(environment).into_iter().flatten().map(String::as_str);
+            for path in read.chain(has_repositories.then_some(top_file)) {
                 let id = snapshot
-                    .file_id(environment, path)
+                    .fingerprint(environment, path)
                     .map_err(|error| RenderError::Later(error.to_string()))?;
-                reads.lock().files.insert((environment.into(), path.clone()), id);
+                reads.lock().files.insert((environment.into(), path.into()), id);
             }
         }
         Ok(())
@@ -410,22 +434,96 @@ pub(crate) struct PillarBuilder<'a> {
     /// from pillar keys.
     unnarrowed: Option<Json>,
     rendering: &'a Rendering,
+    /// The `pillarenv` under which the tree is rendered.
+    environment: Option<String>,
     /// The pillar key whose origins are collected, if any.
     key: Option<&'a str>,
 }
 
-impl PillarBuilder<'_> {
-    /// Renders the pillar tree in a worker process and merges it over the data so far.
-    fn add_tree(&mut self) -> Result<(), RenderError> {
-        let host = &self.rendering.host;
-        let current = unpack(&self.data);
-        let environment = host.inputs.environment.clone();
-        let key = self.key.map(str::to_owned);
-        let tree = self.rendering.perform(WorkerTask::Render {
-            subject: host.subject(&current),
+impl<'a> PillarBuilder<'a> {
+    fn new(rendering: &'a Rendering, environment: Option<String>, key: Option<&'a str>) -> Self {
+        Self {
+            rendering,
             environment,
             key,
-        })?;
+            unnarrowed: None,
+            data: Map::new().into(),
+            origins: Vec::new(),
+            files: BTreeMap::new(),
+        }
+    }
+
+    /// Renders the local top files and then the repositories of `git_pillar`.
+    fn add_whole_tree(&mut self) -> Result<(), RenderError> {
+        let (local, repositories) = self.passes()?;
+        let all: Vec<_> = local.into_iter().chain(repositories).collect();
+        self.add_passes(&all, true)
+    }
+
+    /// Reads the repositories of `git_pillar`, the external sources, and then the local top files.
+    fn add_external_first(&mut self) -> Result<(), RenderError> {
+        let (local, repositories) = self.passes()?;
+        self.add_passes(&repositories, local.is_none())?;
+        self.add_external()?;
+        self.add_passes(local.as_slice(), true)
+    }
+
+    /// Returns the local pass and those of the repositories. Passes without a top file are left
+    /// out, but one always remains, in order to check the `pillarenv`.
+    fn passes(&self) -> Result<(Option<Pass>, Vec<Pass>), RenderError> {
+        let host = &self.rendering.host;
+        let has_top = |pass: &Pass| -> Result<bool, RenderError> {
+            for environment in host.snapshot.revisions.keys() {
+                let top = host.find(pass, environment.as_str(), host.top_file());
+                if top.map_err(|error| RenderError::Later(error.to_string()))?.is_some() {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+
+        let pillarenv = self.environment.as_deref();
+        let mut repositories = Vec::new();
+        for pass in passes::selected(&host.snapshot, &host.master.config, &host.inputs, pillarenv) {
+            if has_top(&pass)? {
+                repositories.push(pass);
+            }
+        }
+
+        let needs_local = repositories.is_empty() || has_top(&Pass::Local)?;
+        Ok((needs_local.then_some(Pass::Local), repositories))
+    }
+
+    /// Renders `passes` in order. `is_end` says whether no further pass follows them.
+    fn add_passes(&mut self, passes: &[Pass], is_end: bool) -> Result<(), RenderError> {
+        for (number, pass) in (1..).zip(passes) {
+            self.add_pass(pass, is_end && number == passes.len())?;
+        }
+        Ok(())
+    }
+
+    /// Renders one pass over the tree in a worker process, and merges it over the data so far.
+    fn add_pass(&mut self, pass: &Pass, is_last: bool) -> Result<(), RenderError> {
+        let host = &self.rendering.host;
+        *host.pass.lock() = pass.clone();
+
+        // As in Salt, the templates of a repository do not see the data of other sources.
+        let current = unpack(&self.data);
+        let empty = map_of::<&str>([]);
+        let mut subject = host.subject(if *pass == Pass::Local { &current } else { &empty });
+
+        // A `pillarenv` that the top file of `base` must list is refused only if no pass lists it.
+        let environment = self.environment.clone();
+        let is_listed = environment.as_ref().is_some_and(|name| self.files.contains_key(name));
+        if is_listed || !is_last {
+            subject.options.insert(UNLISTED_PILLARENV_IS_EMPTY.into(), true.into());
+        }
+
+        // The worker's result may need the permit that the last pass took.
+        host.large_permit.lock().take();
+        let key = self.key.map(str::to_owned);
+        let tree = self.rendering.perform(WorkerTask::Render { subject, environment, key });
+        let tree = tree.map_err(|error| self.naming_repository(pass, error))?;
         if tree.weight > LIGHT_BYTES_MAX {
             host.render_permit.hold();
         }
@@ -433,11 +531,30 @@ impl PillarBuilder<'_> {
         // Keep the large-pillar permit only for a large result. The `hold` above has then pinned
         // the render permit, so this rendering never waits for one while it blocks large pillars.
         *host.large_permit.lock() = tree.large_permit.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
-        self.origins.extend(tree.origins);
-        self.files = tree.files;
+        for mut origin in tree.origins {
+            let path = origin.location.rsplit_once(':').map_or("", |(path, _)| path);
+            let found = host.find(pass, &origin.environment, path).ok().flatten();
+            origin.source = found.and_then(|(_, source)| source).map(str::to_owned);
+            self.origins.push(origin);
+        }
+        for (environment, paths) in tree.files {
+            self.files.entry(environment).or_default().extend(paths);
+        }
         self.data =
             if current.is_true() { self.merged(&current, &unpack(&tree.data))? } else { tree.data };
         Ok(())
+    }
+
+    /// Adds to `error` the name of the repository that `pass` renders, if it renders one.
+    fn naming_repository(&self, pass: &Pass, mut error: RenderError) -> RenderError {
+        if let Pass::Repository { environment, index } = pass
+            && let RenderError::Broken { cause, .. } = &mut error
+            && let Some((_, parts)) =
+                self.rendering.host.snapshot.parts().find(|(name, _)| name == environment)
+        {
+            *cause = format!("{cause} (while rendering {})", parts[*index].name);
+        }
+        error
     }
 
     /// Merges `over` into `under` with the configured strategy, and returns the packed result.

@@ -166,8 +166,9 @@ impl Pillars {
         let options = job_revisions
             .map_or_else(|| self.master.tables().master_options(), |job| job.options.clone());
         let follows_saltenv = options.contains_key("pillarenv_from_saltenv");
-        let environment =
-            environment.or(saltenv.filter(|_| follows_saltenv)).map(|name| name.to_string());
+        let environment = environment
+            .or(saltenv.clone().filter(|_| follows_saltenv))
+            .map(|name| name.to_string());
 
         // The `pillarenv` counts as an admin's choice only if an admin's job names the same one.
         let admin_job = job.filter(|job| job.by_admin);
@@ -185,6 +186,7 @@ impl Pillars {
             minion: minion.clone(),
             revisions,
             environment,
+            saltenv: saltenv.map(|name| name.to_string()),
             is_admin_environment,
             job_pillar,
             grains,

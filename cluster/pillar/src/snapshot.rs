@@ -1,13 +1,16 @@
 //! A read-only view of the pillar tree at one revision of each environment, which caches the files
 //! that were read.
 
+use crate::passes::Pass;
 use parking_lot::RwLock;
+use saltern_config::pillar::PillarConfig;
 use saltern_fileserver::Files;
+use saltern_repository::manifest::{self, Part};
 use saltern_repository::{RepositoryError, View};
 use saltern_sls::Tree;
-use saltern_wire::files::{EntryKind, Environment, ObjectId, TreeKind, split_path};
+use saltern_wire::files::{EntryKind, Environment, ObjectId, ObjectKind, TreeKind, split_path};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,6 +27,8 @@ pub(crate) struct Snapshot {
     pub revisions: Revisions,
     files: Files,
     views: BTreeMap<String, View>,
+    /// The layers of the environments that have `git_pillar` repositories, and a view of each.
+    layers: BTreeMap<String, (Vec<Part>, Vec<View>)>,
     contents: RwLock<BTreeMap<ObjectId, Vec<u8>>>,
     bytes_read: AtomicUsize,
     damaged: AtomicBool,
@@ -31,14 +36,23 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(crate) fn open(files: &Files, revisions: &Revisions) -> Result<Self, RepositoryError> {
+        let repository = files.repository(TreeKind::Pillar);
+        let report = |error: &RepositoryError| files.report(TreeKind::Pillar, error);
+        let open = |commit: ObjectId| {
+            let cache = files.tree_cache(TreeKind::Pillar);
+            View::open_with(Arc::clone(repository), commit, cache).inspect_err(report)
+        };
+
         let mut views = BTreeMap::new();
+        let mut layers = BTreeMap::new();
         for (environment, revision) in revisions {
-            let repository = Arc::clone(files.repository(TreeKind::Pillar));
-            let view = View::open_with(repository, *revision, files.tree_cache(TreeKind::Pillar));
-            views.insert(
-                environment.to_string(),
-                view.inspect_err(|error| files.report(TreeKind::Pillar, error))?,
-            );
+            views.insert(environment.to_string(), open(*revision)?);
+            let parts = manifest::read(&**repository, *revision).inspect_err(report)?;
+            if !parts.is_empty() {
+                let opened: Vec<_> =
+                    parts.iter().map(|part| open(part.layer)).collect::<Result<_, _>>()?;
+                layers.insert(environment.to_string(), (parts, opened));
+            }
         }
 
         let revisions = revisions.clone();
@@ -47,6 +61,7 @@ impl Snapshot {
             revisions,
             files,
             views,
+            layers,
             contents: RwLock::default(),
             bytes_read: 0.into(),
             damaged: false.into(),
@@ -55,13 +70,125 @@ impl Snapshot {
 
     /// Returns the git object id of the file at `path`, or `None` if there is no such file.
     pub(crate) fn file_id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
-        let Some(view) = self.views.get(environment).filter(|_| split_path(path).is_ok()) else {
-            return Ok(None);
+        self.views.get(environment).map_or(Ok(None), |view| self.file_in(view, path))
+    }
+
+    /// Returns the layers of each environment that has `git_pillar` repositories.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (&str, &[Part])> {
+        self.layers.iter().map(|(environment, (parts, _))| (environment.as_str(), &parts[..]))
+    }
+
+    /// Returns the id of the file that `pass` finds at `path`, and the name of its source if the
+    /// environment has repositories. `top_file` is the path of the top file.
+    pub(crate) fn find(
+        &self,
+        (pass, config, top_file): (&Pass, &PillarConfig, &str),
+        environment: &str,
+        path: &str,
+    ) -> io::Result<Option<(ObjectId, Option<&str>)>> {
+        let is_top = path == top_file;
+        let Some((parts, views)) = self.layers.get(environment) else {
+            let is_hidden = is_top && *pass != Pass::Local;
+            return Ok(self
+                .file_id(environment, path)?
+                .filter(|_| !is_hidden)
+                .map(|id| (id, None)));
         };
-        Ok(self
-            .checked(view.entry(path))?
-            .filter(|entry| entry.kind.is_file())
-            .map(|entry| entry.id))
+
+        for index in pass.search_order(config, environment, parts, is_top) {
+            if let Some(id) = self.file_in(&views[index], path)? {
+                return Ok(Some((id, Some(parts[index].name.as_str()))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the sorted paths that `pass` finds in `environment`, as [`Tree::list`] does.
+    pub(crate) fn list_for(
+        &self,
+        pass: &Pass,
+        config: &PillarConfig,
+        environment: &str,
+    ) -> io::Result<Vec<String>> {
+        let Some((parts, views)) = self.layers.get(environment) else {
+            return self.list(environment);
+        };
+
+        let mut paths = BTreeSet::new();
+        for index in pass.search_order(config, environment, parts, false) {
+            paths.extend(self.paths_in(&views[index])?);
+        }
+        Ok(Vec::from_iter(paths))
+    }
+
+    /// Returns an id that changes whenever any pass would find another file at `path`.
+    pub(crate) fn fingerprint(
+        &self,
+        environment: &str,
+        path: &str,
+    ) -> io::Result<Option<ObjectId>> {
+        let Some((parts, views)) = self.layers.get(environment) else {
+            return self.file_id(environment, path);
+        };
+
+        let mut text = String::new();
+        for (part, view) in parts.iter().zip(views) {
+            let id = self.file_in(view, path)?.map(|id| id.to_string());
+            text += &format!("{:?} {} {id:?}\n", part.role, part.rank);
+        }
+        ObjectId::of(ObjectKind::Blob, text.as_bytes()).map(Some).map_err(io::Error::other)
+    }
+
+    /// Returns a list that changes whenever any pass would find other paths in `environment`.
+    pub(crate) fn all_paths(&self, environment: &str) -> io::Result<Vec<String>> {
+        let Some((_, views)) = self.layers.get(environment) else { return self.list(environment) };
+        let mut paths = Vec::new();
+        for view in views {
+            paths.extend(self.paths_in(view)?);
+            paths.push("/".into());
+        }
+        Ok(paths)
+    }
+
+    /// Returns the content of the file `id`. Errors name it by its `path`.
+    pub(crate) fn content(&self, id: ObjectId, path: &str) -> io::Result<Vec<u8>> {
+        if let Some(content) = self.contents.read().get(&id) {
+            return Ok(content.clone());
+        }
+
+        // Check the size first, so that a huge file is never loaded.
+        let repository = self.files.repository(TreeKind::Pillar);
+        let infos = self.checked(repository.infos(&[id]))?;
+        if infos.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
+            return Err(io::Error::other(format!(
+                "pillar file {path} exceeds the limit of {PILLAR_BYTES_MAX} bytes; serve large \
+                 data as salt:// files instead"
+            )));
+        }
+
+        let content = self.checked(repository.read(id))?.content;
+        if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < CACHED_BYTES_MAX {
+            self.contents.write().insert(id, content.clone());
+        }
+
+        Ok(content)
+    }
+
+    fn file_in(&self, view: &View, path: &str) -> io::Result<Option<ObjectId>> {
+        if split_path(path).is_err() {
+            return Ok(None);
+        }
+        let file = self.checked(view.entry(path))?.filter(|entry| entry.kind.is_file());
+        Ok(file.map(|entry| entry.id))
+    }
+
+    fn paths_in(&self, view: &View) -> io::Result<Vec<String>> {
+        let entries = self.checked(view.list(""))?.into_iter();
+        let mut paths: Vec<String> = entries
+            .map(|(path, entry)| if entry.kind == EntryKind::Directory { path + "/" } else { path })
+            .collect();
+        paths.sort_unstable();
+        Ok(paths)
     }
 
     /// Returns whether a read from the repository has failed. If so, a rendering error is this
@@ -88,35 +215,11 @@ impl Tree for Snapshot {
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         let Some(id) = self.file_id(environment, path)? else { return Ok(None) };
-        if let Some(content) = self.contents.read().get(&id) {
-            return Ok(Some(content.clone()));
-        }
-
-        // Check the size first, so that a huge file is never loaded.
-        let repository = self.files.repository(TreeKind::Pillar);
-        let infos = self.checked(repository.infos(&[id]))?;
-        if infos.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
-            return Err(io::Error::other(format!(
-                "pillar file {path} exceeds the limit of {PILLAR_BYTES_MAX} bytes; serve large \
-                 data as salt:// files instead"
-            )));
-        }
-
-        let content = self.checked(repository.read(id))?.content;
-        if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < CACHED_BYTES_MAX {
-            self.contents.write().insert(id, content.clone());
-        }
-
-        Ok(Some(content))
+        self.content(id, path).map(Some)
     }
 
     fn list(&self, environment: &str) -> io::Result<Vec<String>> {
         let Some(view) = self.views.get(environment) else { return Ok(Vec::new()) };
-        let entries = self.checked(view.list(""))?.into_iter();
-        let mut paths: Vec<String> = entries
-            .map(|(path, entry)| if entry.kind == EntryKind::Directory { path + "/" } else { path })
-            .collect();
-        paths.sort_unstable();
-        Ok(paths)
+        self.paths_in(view)
     }
 }

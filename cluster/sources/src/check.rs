@@ -3,8 +3,9 @@
 
 use saltern_pillar::Pillars;
 use saltern_repository::layer::{self, Checked};
-use saltern_repository::{Listing, Repository, RepositoryError, View, overlay};
-use saltern_wire::environment::{Source, SourceKind};
+use saltern_repository::manifest::{self, Role};
+use saltern_repository::{Listing, Repository, RepositoryError, TreeCache, View, overlay};
+use saltern_wire::environment::{HIDDEN_FILES_MAX, HiddenFile, Source, SourceKind, TopFileRule};
 use saltern_wire::files::ObjectId;
 use saltern_wire::io::Clock;
 use saltern_wire::target::Glob;
@@ -52,6 +53,8 @@ pub(crate) struct BuiltRevision {
     revision: ObjectId,
     to_check: Vec<ChangedFile>,
     warnings: Vec<String>,
+    /// The files that one source hides from another.
+    pub(crate) hidden: Vec<HiddenFile>,
 }
 
 /// A changed file whose content must be checked, because it is an SLS file or has the size of a Git
@@ -71,7 +74,7 @@ impl BuiltRevision {
         self,
         repository: &dyn Repository,
     ) -> Result<(ObjectId, Vec<String>), RepositoryError> {
-        let Self { candidate, revision, to_check, mut warnings } = self;
+        let Self { candidate, revision, to_check, mut warnings, .. } = self;
         let deadline = candidate.clock.monotonic() + CHECK_TIMEOUT;
 
         let mut findings = Vec::new();
@@ -125,6 +128,7 @@ impl Candidate {
         }
 
         let revision = overlay(&**repository, &all_layers)?;
+        let revision = manifest::attach(&**repository, revision, &self.sources)?;
         let checked = layer::check(&open(revision)?)?;
 
         // Compare with the current revision to find the files whose content needs checking.
@@ -137,22 +141,17 @@ impl Candidate {
         drop(before);
 
         // Warn about files of the changed sources that another source overrides.
-        if !changed_layers.is_empty() && changed_layers.len() < all_layers.len() {
-            let changed_listing =
-                open(overlay(&**repository, &changed_layers)?)?.list_uncached()?;
-            let hidden = changed_listing.iter().filter(|(path, entry)| {
-                entry.kind.is_file() && checked.listing.get(*path) != Some(entry)
-            });
-            let warn = |(path, _)| {
-                format!(
+        let hidden = hidden_files(repository, &self.sources)?;
+        for HiddenFile { path, source, by } in &hidden {
+            if self.sources.iter().any(|own| own.kind == self.changed && own.name == *source) {
+                warnings.push(format!(
                     "{path} is not served, because a source with higher priority has a file with \
-                     the same path; list the sources with `saltern files environments`"
-                )
-            };
-            warnings.extend(hidden.take(FINDINGS_MAX).map(warn));
+                     the same path: {by} hides {source}"
+                ));
+            }
         }
 
-        Ok(BuiltRevision { candidate: self, revision, to_check, warnings })
+        Ok(BuiltRevision { candidate: self, revision, to_check, warnings, hidden })
     }
 
     /// Compares the new listing with the previous one. Returns the changed files whose content must
@@ -201,4 +200,48 @@ impl Candidate {
             Ok(None)
         }
     }
+}
+
+/// Returns up to `HIDDEN_FILES_MAX` files of `sources` that an earlier source replaces with other
+/// content. SLS files come first.
+fn hidden_files(
+    repository: &Arc<dyn Repository>,
+    sources: &[Source],
+) -> Result<Vec<HiddenFile>, RepositoryError> {
+    let cache = Arc::new(TreeCache::default());
+    let open =
+        |source: &Source| View::open_with(Arc::clone(repository), source.layer, Arc::clone(&cache));
+    let views = sources.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+
+    let mut sls_files = Vec::new();
+    let mut other_files = Vec::new();
+    for (index, source) in sources.iter().enumerate().skip(1) {
+        // A pillar repository is rendered with its own top file and its own files first. Only a
+        // push overrides these files.
+        let has_own_top = source.top_file.is_some_and(|rule| rule != TopFileRule::Never);
+        let mut earlier: Vec<_> = sources.iter().zip(&views).take(index).collect();
+        earlier.retain(|(other, _)| !has_own_top || Role::of(other) == Role::Pushed);
+        if earlier.is_empty() {
+            continue;
+        }
+
+        for (path, entry) in views[index].list_uncached()? {
+            let found = if path.ends_with(".sls") { &mut sls_files } else { &mut other_files };
+            let is_skipped = !entry.kind.is_file() || (has_own_top && path == "top.sls");
+            if is_skipped || found.len() >= HIDDEN_FILES_MAX {
+                continue;
+            }
+
+            for (other, view) in &earlier {
+                let Some(winner) = view.entry(&path)? else { continue };
+                if winner != entry {
+                    let source = source.name.clone();
+                    found.push(HiddenFile { path: path.clone(), source, by: other.name.clone() });
+                }
+                break;
+            }
+        }
+    }
+
+    Ok(sls_files.into_iter().chain(other_files).take(HIDDEN_FILES_MAX).collect())
 }

@@ -2,6 +2,7 @@
 //! changes, and report problems with them.
 
 use crate::check::FINDINGS_MAX;
+use crate::isolate::SourceFailure;
 use crate::publish::{Sources, invalid};
 use crate::remote::Remotes;
 use crate::roots::{RootsWatcher, removal_command};
@@ -10,7 +11,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_repository::dir::Directory;
 use saltern_wire::MasterId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::environment::{EnvironmentRecord, SourceKind};
 use saltern_wire::files::TreeKind;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,9 +25,9 @@ use tokio_util::task::TaskTracker;
 /// them. This is also the minimum pause between two fetches.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval at which orphaned file sources are checked again while there are any. A directory
-/// or git remote is orphaned if it is still served but is no longer in this master's configuration.
-const ORPHANS_EVERY: Duration = Duration::from_secs(5);
+/// The interval at which a master looks for sources that nobody updates: orphans, which are still
+/// served but no longer configured, and directories whose master is gone.
+const PATROL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The watchers of the directories and git remotes in this master's configuration.
 pub struct Followers {
@@ -97,7 +98,7 @@ impl Followers {
             tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).poll_remotes()));
         }
 
-        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).report_orphans()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).patrol()));
         this
     }
 
@@ -111,7 +112,10 @@ impl Followers {
     /// Fetches the git remotes and scans this master's directories now, and publishes any changes.
     /// Returns a message for each problem.
     pub async fn update(&self) -> Vec<String> {
-        let mut failures = self.update_remotes().await;
+        let mut failures = Vec::new();
+        for remotes in &self.remotes {
+            failures.extend(self.update_remotes(&mut *remotes.lock().await, false).await);
+        }
         for watched in &self.watched {
             failures.extend(self.update_dirs(&mut *watched.lock().await).await);
         }
@@ -150,14 +154,20 @@ impl Followers {
     /// report would never be cleared.
     async fn poll_remotes(self: Arc<Self>) {
         let consensus = self.sources.consensus();
-        let mut due = Duration::ZERO;
+        let mut due = vec![Duration::ZERO; self.remotes.len()];
         loop {
             let webhook_called =
                 tokio::time::timeout(POLL_INTERVAL, self.webhook.notified()).await.is_ok();
-            let should_poll =
-                consensus.quorum().leader == Some(consensus.id()) || self.remotes_failed().await;
-            if webhook_called || (should_poll && consensus.clock().monotonic() >= due) {
-                let failures = self.update_remotes().await;
+            for (index, remotes) in self.remotes.iter().enumerate() {
+                let mut remotes = remotes.lock().await;
+                let is_leader = self.is_leader();
+                let is_due = consensus.clock().monotonic() >= due[index];
+                if !(webhook_called || (is_due && (is_leader || remotes.has_failed))) {
+                    continue;
+                }
+
+                let is_retry = !webhook_called && !is_leader;
+                let failures = self.update_remotes(&mut remotes, is_retry).await;
                 let is_transient = |failure: &ApiError| {
                     matches!(
                         failure.code,
@@ -169,92 +179,123 @@ impl Followers {
                 let pause = if failures.iter().any(is_transient) {
                     POLL_INTERVAL
                 } else {
-                    self.sources.config.update_interval
+                    self.sources.config.interval(remotes.tree)
                 };
-                due = consensus.clock().monotonic().saturating_add(pause);
+                due[index] = consensus.clock().monotonic().saturating_add(pause);
+            }
+
+            // A stream of webhooks must not make the master fetch without a pause.
+            if webhook_called {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    /// Returns whether the last update from the git remotes failed for either tree.
-    async fn remotes_failed(&self) -> bool {
-        let mut failed = false;
-        for remotes in &self.remotes {
-            failed |= remotes.lock().await.has_failed;
-        }
-        failed
+    fn is_leader(&self) -> bool {
+        let consensus = self.sources.consensus();
+        consensus.quorum().leader == Some(consensus.id())
     }
 
-    /// Publishes the changes in one environment's directories, records any failure for the cluster
-    /// status, and returns it.
-    async fn update_dirs(&self, watched: &mut RootsWatcher) -> Vec<ApiError> {
-        let failure = watched.update(&self.sources).await.err();
-        self.report(watched.tree, &watched.key(), Vec::from_iter(failure))
-    }
-
-    /// Fetches and publishes the git remotes of both trees, records the failures for the cluster
+    /// Publishes the changes in one environment's directories, records the failures for the cluster
     /// status, and returns them.
-    async fn update_remotes(&self) -> Vec<ApiError> {
-        let mut all = Vec::new();
-        for remotes in &self.remotes {
-            let mut remotes = remotes.lock().await;
-            let failures = remotes.update(&self.sources).await;
-            remotes.has_failed = !failures.is_empty();
-            all.extend(self.report(remotes.tree, remotes.config_key(), failures));
-        }
-        all
+    async fn update_dirs(&self, watched: &mut RootsWatcher) -> Vec<ApiError> {
+        let failures = watched.update(&self.sources).await.unwrap_or_else(|failure| vec![failure]);
+        self.report(watched.tree, &watched.key(), failures)
     }
 
-    /// Reports orphaned file sources: directories and git remotes that are still served, but that
-    /// this master no longer has in its configuration. Checks at startup and after each election,
-    /// and periodically while there are any.
-    async fn report_orphans(self: Arc<Self>) {
-        let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
-        let mut elections = self.sources.consensus().group().leader_changes();
+    /// Fetches and publishes the git remotes of one tree, records the failures for the cluster
+    /// status, and returns them. `is_retry` means that a follower repeats a round that failed.
+    async fn update_remotes(&self, remotes: &mut Remotes, is_retry: bool) -> Vec<ApiError> {
+        let failures = remotes.update(&self.sources, is_retry).await;
+        remotes.has_failed = !failures.is_empty();
+        self.report(remotes.tree, remotes.config_key(), failures)
+    }
+
+    /// Periodically reports the sources that nobody updates, and records them as stale. Never
+    /// returns.
+    async fn patrol(self: Arc<Self>) {
+        let consensus = self.sources.consensus();
+        let mut suspects = BTreeSet::new();
         loop {
-            if TreeKind::ALL.map(report) != [0, 0] {
-                tokio::time::sleep(ORPHANS_EVERY).await;
-            } else if elections.changed().await.is_err() {
-                return;
+            let records = consensus.tables().environments();
+            for tree in TreeKind::ALL {
+                let mut failures = Vec::new();
+                for record in &records {
+                    if record.tree == tree {
+                        failures.extend(self.record_orphans(record).await);
+                    }
+                }
+                self.report(tree, "configuration", failures);
             }
+
+            // A master counts as gone after two patrols, so that a restart writes nothing.
+            let mut unwatched = Vec::new();
+            if self.is_leader() {
+                unwatched = self.unwatched_roots(&consensus.reachable());
+            }
+            for roots in &unwatched {
+                if suspects.contains(&roots.master) {
+                    self.record_unwatched(roots).await;
+                }
+            }
+            suspects = unwatched.into_iter().map(|roots| roots.master).collect();
+
+            tokio::time::sleep(PATROL_INTERVAL).await;
         }
     }
 
-    /// Returns an error for each source in `tree` that is still served but that this master's
-    /// configuration no longer lists. These are directories that this master published, and git
-    /// remotes if it has none configured.
-    fn orphans(&self, tree: TreeKind) -> Vec<ApiError> {
-        let config = &self.sources.config;
-        let mut orphans = Vec::new();
-        for record in self
-            .sources
-            .consensus()
-            .tables()
-            .environments()
-            .iter()
-            .filter(|record| record.tree == tree)
-        {
-            let is_unconfigured = |source: &&Source| match source.kind {
-                SourceKind::Roots => {
-                    source.master.as_ref() == Some(&self.master)
-                        && !config.roots(tree).contains_key(&record.name)
-                }
-                SourceKind::Remote => config.remotes(tree).is_empty(),
-                // These sources are uploaded by users, and never appear in the configuration.
-                SourceKind::Push | SourceKind::Directory => false,
-            };
+    /// Records that the directories `roots` are stale. Their master clears that when it returns.
+    async fn record_unwatched(&self, roots: &UnwatchedRoots) {
+        let kind = SourceKind::Roots;
+        let error = invalid(format!("{}; {}", roots.reason(), roots.remedy()));
+        let dirs = self.sources.sources_of_kind(roots.tree, &roots.environment, kind).into_iter();
+        let failures: Vec<_> =
+            dirs.map(|dir| SourceFailure { name: dir.name, error: error.clone() }).collect();
 
-            for Source { kind, name, .. } in record.current.sources.iter().filter(is_unconfigured) {
-                let removal = removal_command(tree, &record.name, *kind);
-                orphans.push(invalid(format!(
+        // The next patrol repeats a record that was not committed.
+        let _ = self.sources.record_stale(roots.tree, &roots.environment, kind, &failures).await;
+    }
+
+    /// Returns an error for each source in `record` that is still served but that this master's
+    /// configuration no longer lists. These are directories that this master published, and git
+    /// remotes if it has none configured. Records them as stale, if this master would update them.
+    async fn record_orphans(&self, record: &EnvironmentRecord) -> Vec<ApiError> {
+        let EnvironmentRecord { tree, name: environment, current, .. } = record;
+        let config = &self.sources.config;
+        let is_watcher =
+            current.sources.iter().any(|source| source.master.as_ref() == Some(&self.master));
+        let kinds = [
+            (SourceKind::Roots, is_watcher && !config.roots(*tree).contains_key(environment)),
+            (SourceKind::Remote, config.remotes(*tree).is_empty()),
+        ];
+
+        let mut errors = Vec::new();
+        for (kind, is_unconfigured) in kinds {
+            if !is_unconfigured {
+                continue;
+            }
+
+            let removal = removal_command(*tree, environment, kind);
+            let mut failures = Vec::new();
+            for source in current.sources.iter().filter(|source| source.kind == kind) {
+                let name = source.name.clone();
+                let error = invalid(format!(
                     "{name} is still served but no longer updated, because it is not in this \
                      master's configuration; configure it again, or remove it with `{removal}`"
-                )));
+                ));
+                failures.push(SourceFailure { name, error });
             }
+
+            let has_news = !failures.is_empty() || !record.stale.is_empty();
+            let is_responsible = kind == SourceKind::Roots || self.is_leader();
+            if has_news && is_responsible && self.sources.consensus().quorum().fresh {
+                // The next patrol repeats a record that was not committed.
+                let _ = self.sources.record_stale(*tree, environment, kind, &failures).await;
+            }
+            errors.extend(failures.into_iter().map(|failure| failure.error));
         }
 
-        orphans
+        errors
     }
 
     /// Replaces the problems that `saltern doctor` and `saltern cluster status` show for the

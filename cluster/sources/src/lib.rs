@@ -11,8 +11,9 @@
 //! ```
 //!
 //! A change replaces all sources of one kind in one environment at once, and only if they are still
-//! the ones that its author started from. If a source is rejected, unreadable or offline, the
-//! previous revision stays current. Without configured sources, nothing is scanned or fetched.
+//! the ones that its author started from. If a source is rejected, unreadable or offline, it keeps
+//! its previous layer, and the environment is recorded as stale. Without configured sources,
+//! nothing is scanned or fetched.
 //!
 //! Git branches are not stored on disk. They are derived from the replicated state, so they only
 //! move when a log entry is applied.
@@ -22,12 +23,14 @@ pub mod browse;
 mod check;
 mod follow;
 pub mod git_http;
+mod isolate;
 mod publish;
 mod remote;
 mod rollback;
 mod roots;
 mod slots;
 mod spool;
+mod stale;
 mod unwatched;
 pub mod upload;
 

@@ -12,7 +12,9 @@ use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{PushResult, RemoveSources};
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, Source, SourceKind};
+use saltern_wire::environment::{
+    Advance, ENVIRONMENTS_MAX, FileRevision, HiddenFile, Source, SourceKind,
+};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -234,21 +236,7 @@ impl Sources {
         }
 
         // Build the revision and check its files.
-        let candidate = Candidate {
-            sources: sources.clone(),
-            changed: change.kind,
-            current: held_current,
-            unchecked: self.config.sls_check_ignore.clone(),
-            is_confidential: tree == TreeKind::Pillar && actor.is_none(),
-            pillars: self.pillars.clone(),
-            clock: Arc::clone(self.consensus().clock()),
-        };
-
-        let built =
-            self.walk(tree, actor.as_ref(), move |repository| candidate.build(repository)).await?;
-        let (commit, warnings) = self
-            .with_repository(tree, move |repository| built.check_content(&**repository))
-            .await?;
+        let (commit, warnings, hidden) = self.build(change, sources.clone(), held_current).await?;
         let mut pushed =
             PushResult { commit: Some(commit), changed: true, ..change.unchanged_outcome() };
         pushed.warnings.extend(warnings);
@@ -274,7 +262,7 @@ impl Sources {
                     sources,
                     subject,
                     forced,
-                    hidden: Vec::new(),
+                    hidden,
                     restores: None,
                 },
                 None,
@@ -282,6 +270,36 @@ impl Sources {
             .await?;
         tracing::info!(source = change.kind.as_str(), "{pushed}");
         Ok(pushed)
+    }
+
+    /// Builds a revision from `sources` for `change`, and checks the files in which it differs from
+    /// the commit `current`. Returns its id, the warnings, and the files that one source hides.
+    ///
+    /// Fails with `Invalid` if a check fails.
+    pub(crate) async fn build(
+        &self,
+        change: &SourceChange,
+        sources: Vec<Source>,
+        current: Option<ObjectId>,
+    ) -> Result<(ObjectId, Vec<String>, Vec<HiddenFile>), ApiError> {
+        let tree = change.tree;
+        let actor = change.actor.as_ref();
+        let candidate = Candidate {
+            sources,
+            changed: change.kind,
+            current,
+            unchecked: self.config.sls_check_ignore.clone(),
+            is_confidential: tree == TreeKind::Pillar && actor.is_none(),
+            pillars: self.pillars.clone(),
+            clock: Arc::clone(self.consensus().clock()),
+        };
+
+        let built = self.walk(tree, actor, move |repository| candidate.build(repository)).await?;
+        let hidden = built.hidden.clone();
+        let (commit, warnings) = self
+            .with_repository(tree, move |repository| built.check_content(&**repository))
+            .await?;
+        Ok((commit, warnings, hidden))
     }
 
     /// Returns whether a majority of the voters still holds `commit`. A committed revision can lose

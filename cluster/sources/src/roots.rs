@@ -3,19 +3,23 @@
 //!
 //! The directories are polled, because inotify works neither through symbolic links nor on network
 //! file systems. A change is published once two consecutive scans agree, so that a checkout in
-//! progress is not mistaken for a finished tree.
+//! progress is not mistaken for a finished tree. A directory that cannot be published keeps its
+//! previous files, and does not hold back the others.
 
-use crate::publish::{SourceChange, Sources, blocking, invalid};
+use crate::isolate::{LayerUpdate, PartialOutcome};
+use crate::publish::{SourceChange, Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
 use saltern_consensus::handle::Consensus;
 use saltern_repository::dir::{Directory, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::MasterId;
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::api::ApiError;
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use std::sync::Arc;
 use std::time::Duration;
+
+const KIND: SourceKind = SourceKind::Roots;
 
 /// The time for which the watched `file_roots` or `pillar_roots` must stay unchanged before a
 /// change is published.
@@ -36,6 +40,9 @@ const PAUSE_PER_SCAN: u32 = 20;
 /// not changed.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
+/// The result of scanning each directory.
+type Scans = Vec<Result<Scan, ApiError>>;
+
 /// The watcher of one environment's `file_roots` or `pillar_roots`.
 pub(crate) struct RootsWatcher {
     pub(crate) tree: TreeKind,
@@ -53,11 +60,10 @@ pub(crate) struct RootsWatcher {
 
 /// The last attempt to publish the directories.
 struct PublishAttempt {
-    scans: Vec<Scan>,
+    scans: Scans,
     /// The time of the attempt, on the monotonic clock.
     at: Duration,
-    /// The sources that were published, or the error.
-    outcome: Result<Vec<Source>, ApiError>,
+    outcome: PartialOutcome,
 }
 
 impl RootsWatcher {
@@ -82,46 +88,43 @@ impl RootsWatcher {
     }
 
     /// Scans the directories and publishes them, unless the current revision already has their
-    /// content.
+    /// content. Returns the errors of the directories that are not up to date, and records these
+    /// directories as stale.
     ///
-    /// Fails if another master watches the environment, if the directories cannot be read, keep
-    /// changing or were emptied, or if publishing fails.
-    pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), ApiError> {
-        let current_sources =
-            sources.sources_of_kind(self.tree, &self.environment, SourceKind::Roots);
+    /// Fails if another master watches the environment, or if the cluster cannot commit the change.
+    pub(crate) async fn update(&mut self, sources: &Sources) -> Result<Vec<ApiError>, ApiError> {
+        let current_sources = sources.sources_of_kind(self.tree, &self.environment, KIND);
         self.require_sole_watcher(sources, &current_sources)?;
 
         let scans = self.scan(sources).await?;
         let now = sources.consensus().clock().monotonic();
 
-        // If the directories have not changed since the last attempt, its result may still be
-        // valid.
-        if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
-            match &last.outcome {
-                // The last attempt succeeded, and what it published is still current and available.
-                Ok(published)
-                    if *published == current_sources
-                        && !sources.is_lost(self.tree, &self.environment).await =>
-                {
-                    return Ok(());
-                }
-
-                // The same content was rejected recently. Do not check it again yet.
-                Err(failure)
-                    if failure.code == ApiErrorCode::Invalid && now < last.at + RETRY_AFTER =>
-                {
-                    return Err(failure.clone());
-                }
-                Ok(_) | Err(_) => {}
+        // The last attempt still stands if the directories have not changed, and what it published
+        // is current and available. Rejected content is checked again only after a while.
+        let last = self.last.as_ref().filter(|last| {
+            last.scans == scans
+                && last.outcome.sources == current_sources
+                && (last.outcome.failures.is_empty() || now < last.at + RETRY_AFTER)
+        });
+        let last = last.map(|last| last.outcome.clone());
+        let is_lost = sources.is_lost(self.tree, &self.environment).await;
+        let outcome = match last {
+            Some(outcome) if !is_lost || !outcome.failures.is_empty() => outcome,
+            Some(_) | None => {
+                // Wait until the directories stop changing, then publish them.
+                sources.confirm().await?;
+                let scans = self.wait_until_stable(sources, scans).await?;
+                let outcome = self.publish(sources, &scans, current_sources, is_lost).await?;
+                self.last = Some(PublishAttempt { scans, at: now, outcome: outcome.clone() });
+                outcome
             }
-        }
+        };
 
-        // Wait until the directories stop changing, then publish them.
-        sources.confirm().await?;
-        let scans = self.wait_until_stable(sources, scans).await?;
-        let outcome = self.publish(sources, &scans, current_sources).await;
-        self.last = Some(PublishAttempt { scans, at: now, outcome: outcome.clone() });
-        outcome.map(drop)
+        // Before the first publication, no master is responsible for clearing a record.
+        if !outcome.sources.is_empty() {
+            sources.record_stale(self.tree, &self.environment, KIND, &outcome.failures).await?;
+        }
+        Ok(outcome.failures.into_iter().map(|failure| failure.error).collect())
     }
 
     /// Fails if another member of the cluster watches this environment. If the previous watcher has
@@ -143,26 +146,13 @@ impl RootsWatcher {
         )))
     }
 
-    /// Fails if a directory that had files in the current revision is now empty. This keeps an
-    /// unmounted volume from removing its files from the environment.
-    fn require_mounted(&self, scans: &[Scan], current_sources: &[Source]) -> Result<(), ApiError> {
-        let empty_layer = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
-        let had_files = |name: &String| {
-            current_sources.iter().any(|source| source.name == *name && source.layer != empty_layer)
-        };
-        let empty = self.dirs.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
-        empty
-            .map(|(dir, _)| dir.path.display().to_string())
-            .find(had_files)
-            .map_or(Ok(()), |name| Err(emptied(&name)))
-    }
-
     /// Scans all directories on a blocking thread, and records how long that took.
-    async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, ApiError> {
+    async fn scan(&mut self, sources: &Sources) -> Result<Scans, ApiError> {
         let clock = sources.consensus().clock();
         let dirs = self.dirs.clone();
         let began = clock.monotonic();
-        let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
+        let scan = |dir: &Directory| dir.scan().map_err(repository_error_to_api);
+        let scans = blocking(move || Ok(dirs.iter().map(scan).collect::<Scans>())).await;
 
         // Let the pause at most double, so that one slow scan, as with a cold cache, has little
         // effect.
@@ -172,72 +162,85 @@ impl RootsWatcher {
     }
 
     /// Scans repeatedly until two consecutive scans are equal, starting from `scans`, and returns
-    /// the result. Fails if the files keep changing.
+    /// the result. A directory whose files keep changing gets an error.
     async fn wait_until_stable(
         &mut self,
         sources: &Sources,
-        mut scans: Vec<Scan>,
-    ) -> Result<Vec<Scan>, ApiError> {
+        mut scans: Scans,
+    ) -> Result<Scans, ApiError> {
+        // Whether the last two scans of each directory agreed.
+        let mut has_settled = vec![false; scans.len()];
         for _ in 0..UNSETTLED_SCANS_MAX {
             tokio::time::sleep(SETTLE_TIME).await;
             let next = self.scan(sources).await?;
             if next == scans {
                 return Ok(scans);
             }
+            has_settled = next.iter().zip(&scans).map(|(next, last)| next == last).collect();
             scans = next;
         }
-        Err(invalid(
-            "cannot publish the directories because their files keep changing; exclude logs and \
-             similar files with file_ignore_glob",
-        ))
+
+        for (scan, _) in scans.iter_mut().zip(has_settled).filter(|(_, is_stable)| !is_stable) {
+            *scan = Err(invalid(
+                "cannot publish the directories because their files keep changing; exclude logs \
+                 and similar files with file_ignore_glob",
+            ));
+        }
+        Ok(scans)
     }
 
-    /// Stores each scanned directory as a git commit (a layer) and publishes these in place of
-    /// `current_sources`. Returns the new sources.
+    /// Stores each scanned directory as a git commit (a layer), and publishes the sound ones in
+    /// place of `current_sources`. `is_lost` means that no master has the layers of those any more.
     async fn publish(
         &mut self,
         sources: &Sources,
-        scans: &[Scan],
+        scans: &Scans,
         current_sources: Vec<Source>,
-    ) -> Result<Vec<Source>, ApiError> {
+        is_lost: bool,
+    ) -> Result<PartialOutcome, ApiError> {
         let tree = self.tree;
-        let kind = SourceKind::Roots;
 
         // Refuse to replace published files with nothing, because a file system may just be
         // unmounted.
-        self.require_mounted(scans, &current_sources)?;
-        if scans.iter().all(Scan::is_empty) {
-            return if current_sources.is_empty() {
-                Ok(current_sources)
-            } else {
-                Err(emptied("every configured directory"))
-            };
+        let empty_layer = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
+        let is_empty = |scan: &Result<Scan, ApiError>| scan.as_ref().is_ok_and(Scan::is_empty);
+        let is_all_empty = scans.iter().all(is_empty);
+        if is_all_empty && current_sources.is_empty() {
+            return Ok(PartialOutcome { sources: current_sources, failures: Vec::new() });
         }
 
         // Block garbage collection until the new layers are part of a held revision.
         let _writing = sources.files.block_collection(tree).await;
-        let mut layers = Vec::new();
+        let mut updates = Vec::new();
         for (index, scan) in scans.iter().enumerate() {
-            layers.push(self.store_layer(sources, index, scan.clone()).await?);
+            let name = self.dirs[index].path.display().to_string();
+            let rank = sources.config.rank(tree, KIND, index);
+            let previous = current_sources.iter().find(|source| source.name == name).cloned();
+            let had_files = previous.as_ref().is_some_and(|source| source.layer != empty_layer);
+            let new = match scan {
+                Ok(scan) if scan.is_empty() && had_files => Err(emptied(&name)),
+                Ok(_) if is_all_empty => Err(emptied("every configured directory")),
+                Ok(scan) => self.store_layer(sources, index, scan.clone()).await,
+                Err(error) => Err(error.clone()),
+            };
+
+            let previous = previous.filter(|_| !is_lost).map(|source| Source { rank, ..source });
+            updates.push(LayerUpdate { name, previous, new });
         }
 
         let change = SourceChange {
             tree,
             environment: self.environment.clone(),
-            kind,
+            kind: KIND,
             expected: current_sources,
-            sources: layers.clone(),
+            sources: Vec::new(),
             subject: format!("{} on {}", self.key(), self.master),
             forced: false,
             actor: None,
-            notes: scans.iter().flat_map(|scan| scan.notes.clone()).collect(),
+            notes: scans.iter().flatten().flat_map(|scan| scan.notes.clone()).collect(),
         };
-
-        for warning in sources.publish(change).await?.warnings {
-            tracing::warn!("{}: {warning}", self.key());
-        }
-
-        Ok(layers)
+        let republish = true;
+        sources.publish_sound(change, updates, republish).await
     }
 
     /// Stores the files of `self.dirs[index]`, as listed in `scan`, in the repository as a git

@@ -16,8 +16,8 @@ pub struct UnwatchedRoots {
     pub master: String,
     /// Whether that master still belongs to the cluster.
     is_member: bool,
-    tree: TreeKind,
-    environment: Environment,
+    pub(crate) tree: TreeKind,
+    pub(crate) environment: Environment,
 }
 
 impl UnwatchedRoots {
@@ -43,6 +43,17 @@ impl UnwatchedRoots {
         unwatched
     }
 
+    /// Returns the reason why the directories are stale, without the name of the environment.
+    pub(crate) fn reason(&self) -> String {
+        let state =
+            if self.is_member { "is not responding" } else { "is no longer in the cluster" };
+        let master = &self.master;
+        format!(
+            "edits are not published, because master {master}, which watches the directories, \
+             {state}"
+        )
+    }
+
     /// Returns advice for the operator on how to get edits published again.
     pub fn remedy(&self) -> String {
         let master = &self.master;
@@ -64,14 +75,6 @@ impl UnwatchedRoots {
 
 impl fmt::Display for UnwatchedRoots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { master, environment, .. } = self;
-        let key = configuration_key(self.tree);
-        let reason =
-            if self.is_member { "is not responding" } else { "is no longer in the cluster" };
-        write!(
-            f,
-            "{key} of {environment}: edits are not published, because master {master}, which \
-             watches the directories, {reason}"
-        )
+        write!(f, "{} of {}: {}", configuration_key(self.tree), self.environment, self.reason())
     }
 }

@@ -23,6 +23,10 @@ pub const UNMERGED_PILLAR_TOPS: &str = "__unmerged_pillar_tops";
 /// If the option is not set, `pillarenv` selects which environment's top file is used, as in Salt.
 pub const PILLARENV_NARROWS: &str = "__pillarenv_narrows";
 
+/// The name of the option with which a `pillarenv` that the top file of `base` does not list
+/// selects nothing, instead of failing. A master sets it if another source may list it.
+pub const UNLISTED_PILLARENV_IS_EMPTY: &str = "__unlisted_pillarenv_is_empty";
+
 /// An SLS name, or a glob of names, that a top file, an include or a job has selected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SlsSelection {
@@ -175,7 +179,8 @@ pub(crate) fn select_pillar(
         merged.retain(|name, _| name == only);
         // Fail instead of returning an empty pillar, which would look as if the environment had no
         // data for this minion.
-        if merged.is_empty() && !is_merged(only) {
+        let may_be_empty = renderer.option(UNLISTED_PILLARENV_IS_EMPTY).is_true();
+        if merged.is_empty() && !is_merged(only) && !may_be_empty {
             return Err(SourceLocation::default().error(format!(
                 "only a job of an admin can choose the pillar environment '{only}', because \
                  top.sls in base does not list it; add it to that file, or see the setting \

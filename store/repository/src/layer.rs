@@ -8,9 +8,11 @@ use crate::boundary::LINKS_MAX;
 use crate::budget::Budget;
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
-use crate::view::{Listing, View, join, read_commit, read_modes};
+use crate::overlay::overlay;
+use crate::view::{Listing, View, join, read_commit, read_modes, read_root};
 use saltern_wire::files::{
-    Entry, EntryKind, FormatError, Modes, Object, ObjectId, ObjectKind, Root, Tree, split_path,
+    Entry, EntryKind, FormatError, Modes, Object, ObjectId, ObjectKind, Root, Tree, entries_below,
+    split_path,
 };
 use saltern_wire::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -30,6 +32,18 @@ pub struct ImportOptions<'a> {
     /// Whether the user's commit becomes the parent of the imported commit, so that it is retained
     /// with its history.
     pub keeps_history: bool,
+    /// The git tree of each submodule that was fetched, by its path in the commit. The other
+    /// submodules are left out. With `None`, a submodule is refused.
+    pub submodules: Option<&'a BTreeMap<String, ObjectId>>,
+}
+
+/// A submodule that a layer needs, and whose content was not available.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MissingSubmodule {
+    /// The commit of the submodule's repository.
+    pub commit: ObjectId,
+    /// The paths in the layer that were left out: the submodule itself, or links into it.
+    pub left_out: Vec<String>,
 }
 
 /// The result of importing a git commit as a layer (one source's files in an environment).
@@ -41,6 +55,8 @@ pub struct Imported {
     pub notes: Vec<String>,
     /// The size of the objects that were added to the repository, in bytes.
     pub stored_bytes: u64,
+    /// The submodules that were left out, by their paths in the commit.
+    pub missing: BTreeMap<String, MissingSubmodule>,
 }
 
 /// Stores the files of a user's `commit` as a layer, which is a commit with one source's files in
@@ -48,7 +64,8 @@ pub struct Imported {
 /// One resource budget covers the whole walk, including the link targets.
 ///
 /// Fails with `Refused` if `import.root` is not a directory, a link loops or leaves the repository,
-/// there is a submodule, or a limit is exceeded. Also fails if an object cannot be read or stored.
+/// a submodule is not allowed, or a limit is exceeded. Also fails if an object cannot be read or
+/// stored.
 pub fn from_commit(
     repository: &Arc<dyn Repository>,
     commit: ObjectId,
@@ -65,12 +82,18 @@ pub fn from_commit(
         mountpoint: split_path(import.mountpoint)?.join("/"),
         modes: Modes::default(),
         notes: Vec::new(),
+        submodules: import.submodules,
+        missing: BTreeMap::new(),
     };
 
     // Copy the directory that is served.
     let mut top = match importer.resolve(import.root)? {
         Some((real, entry)) if entry.kind == EntryKind::Directory => {
             importer.import_dir("", &real, entry)?
+        }
+        Some((real, entry)) if entry.kind == EntryKind::Submodule => {
+            importer.leave_out("", &real, entry.id)?;
+            importer.draft.add_dir(&Tree::default())?
         }
         _ => {
             return Err(RepositoryError::Refused(format!(
@@ -81,10 +104,8 @@ pub fn from_commit(
         }
     };
 
-    // Wrap it in the directories of the mountpoint, innermost first.
-    for name in split_path(import.mountpoint)?.into_iter().rev() {
-        top = importer.draft.add_dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
-    }
+    // Wrap it in the directories of the mountpoint.
+    top = nest(&mut importer.draft, import.mountpoint, top)?;
 
     // The user's commit becomes the layer's parent only if its history is to be kept.
     let layer = importer.draft.add_commit(
@@ -93,7 +114,45 @@ pub fn from_commit(
         Vec::from_iter(import.keeps_history.then_some(commit)),
     )?;
     let stored_bytes = importer.draft.store(&**repository)?;
-    Ok(Imported { layer, notes: importer.notes, stored_bytes })
+    Ok(Imported { layer, notes: importer.notes, stored_bytes, missing: importer.missing })
+}
+
+/// Stores a layer that has the files of `layer`, and also what the layer `previous` has at `paths`.
+/// Returns its id.
+///
+/// Fails if a path is invalid, or if an object cannot be read or stored.
+pub fn with_previous(
+    repository: &Arc<dyn Repository>,
+    layer: ObjectId,
+    previous: ObjectId,
+    paths: &[String],
+) -> Result<ObjectId, RepositoryError> {
+    let previous = View::open(Arc::clone(repository), previous)?;
+    let links = previous.modes()?.links;
+
+    // Make a layer of each path, and overlay them all.
+    let mut draft = Draft::default();
+    let mut layers = vec![layer];
+    for path in paths {
+        let Some(entry) = previous.entry(path)? else { continue };
+        let top = nest(&mut draft, path, entry)?;
+        let links = entries_below(&links, path).map(|(link, to)| (link.clone(), to.clone()));
+        let modes = Modes { links: links.collect(), ..Modes::default() };
+        layers.push(draft.add_commit(top.id, &modes, Vec::new())?);
+    }
+    draft.store(&**repository)?;
+
+    // Drop the parents, so that the same files give the same layer each time.
+    let merged = overlay(&**repository, &layers)?;
+    from_root(&**repository, read_root(&**repository, merged)?)
+}
+
+/// Adds to `draft` the directories that lead to `entry` at `path`, and returns the top one.
+fn nest(draft: &mut Draft, path: &str, mut entry: Entry) -> Result<Entry, RepositoryError> {
+    for name in split_path(path)?.into_iter().rev() {
+        entry = draft.add_dir(&Tree { entries: [(name.to_owned(), entry)].into() })?;
+    }
+    Ok(entry)
 }
 
 /// Stores a commit for the git tree and the list of file modes in `root`, which are already stored,
@@ -183,7 +242,7 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
 }
 
 /// A walk through a git commit that copies its trees, replacing each symlink with its target.
-struct Importer {
+struct Importer<'a> {
     view: View,
     draft: Draft,
     budget: Budget,
@@ -194,9 +253,46 @@ struct Importer {
     /// The symlinks that were found, by their paths in the environment.
     modes: Modes,
     notes: Vec<String>,
+    /// See [`ImportOptions::submodules`].
+    submodules: Option<&'a BTreeMap<String, ObjectId>>,
+    missing: BTreeMap<String, MissingSubmodule>,
 }
 
-impl Importer {
+impl Importer<'_> {
+    /// Returns the directory with the content of `entry` if that is a submodule that was fetched,
+    /// and otherwise `entry`. `real` is its path in the source commit.
+    fn mounted(&self, real: &str, entry: Entry) -> Entry {
+        match self.submodules.and_then(|trees| trees.get(real)) {
+            Some(tree) if entry.kind == EntryKind::Submodule => {
+                Entry { kind: EntryKind::Directory, id: *tree }
+            }
+            Some(_) | None => entry,
+        }
+    }
+
+    /// Records that `path` in the copy is left out, because the submodule at `real` was not
+    /// fetched. Fails if submodules are not allowed.
+    fn leave_out(
+        &mut self,
+        path: &str,
+        real: &str,
+        commit: ObjectId,
+    ) -> Result<(), RepositoryError> {
+        if self.submodules.is_none() {
+            return Err(RepositoryError::Refused(format!(
+                "{real} is a git submodule, whose content a push does not include; configure this \
+                 repository as a remote, or push a checkout with `saltern files push`"
+            )));
+        }
+
+        // The record takes memory, even if the path in the copy is short.
+        self.budget.charge_path(real)?;
+        let new = MissingSubmodule { commit, left_out: Vec::new() };
+        let served = join(&self.mountpoint, path).trim_end_matches('/').to_owned();
+        self.missing.entry(real.to_owned()).or_insert(new).left_out.push(served);
+        Ok(())
+    }
+
     /// Copies the directory `dir` with its symlinks resolved, and returns the copy's entry. `path`
     /// is its path in the copy, and `real` is its path in the source commit.
     fn import_dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
@@ -226,6 +322,8 @@ impl Importer {
         real: &str,
         entry: Entry,
     ) -> Result<Option<Entry>, RepositoryError> {
+        let entry = self.mounted(real, entry);
+
         // A link is counted as its target.
         if entry.kind != EntryKind::Link {
             self.budget.charge_entry(path, entry.kind == EntryKind::Directory)?;
@@ -234,10 +332,7 @@ impl Importer {
         match entry.kind {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
             EntryKind::Directory => self.import_dir(path, real, entry).map(Some),
-            EntryKind::Submodule => Err(RepositoryError::Refused(format!(
-                "{real} is a git submodule, which is not supported; configure its repository as a \
-                 remote with a mountpoint, or push a checkout with `saltern files push`"
-            ))),
+            EntryKind::Submodule => self.leave_out(path, real, entry.id).map(|()| None),
             EntryKind::Link => {
                 let resolved = self.resolve(real)?;
                 self.record_link(path, entry)?;
@@ -261,7 +356,8 @@ impl Importer {
     }
 
     /// Follows all symlinks in `path` within the commit, and returns the real path and the entry
-    /// there. Returns `None` if the path does not exist.
+    /// there. Returns `None` if the path does not exist. A path that leads into a submodule that
+    /// was not fetched resolves to that submodule.
     fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
         let outside_error = || {
             RepositoryError::Refused(format!(
@@ -297,6 +393,16 @@ impl Importer {
             else {
                 return Ok(None);
             };
+            if entry.kind == EntryKind::Submodule {
+                let dirs = real.iter().map(|(dir, _)| dir.as_str());
+                let path = dirs.chain([name.as_str()]).collect::<Vec<_>>().join("/");
+                let entry = self.mounted(&path, entry);
+                real.push((name, entry));
+                if entry.kind == EntryKind::Submodule {
+                    break;
+                }
+                continue;
+            }
             if entry.kind != EntryKind::Link {
                 real.push((name, entry));
                 continue;

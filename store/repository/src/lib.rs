@@ -25,6 +25,7 @@ mod draft;
 mod engine;
 mod git;
 pub mod layer;
+pub mod manifest;
 mod memory;
 mod overlay;
 mod recent;

@@ -17,6 +17,7 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
     PillarConfig {
         external: keys.ext_pillar.clone().unwrap_or_default(),
         external_first: keys.ext_pillar_first.unwrap_or(false),
+        isolates_repositories: !keys.git_pillar_includes.unwrap_or(true),
         host_access: keys.pillar_host_access.unwrap_or(false),
         tells_causes: !keys.pillar_safe_render_error.unwrap_or(true),
         merges_tops: keys.pillar_merge_top_files,

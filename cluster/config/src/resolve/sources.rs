@@ -1,7 +1,7 @@
 //! Builds the settings for watched directories and git remotes from the configuration keys.
 
 use crate::keys::MasterKeys;
-use crate::sources::{RemoteEntry, RemoteOptions, SourcesConfig};
+use crate::sources::{RemoteOptions, SourcesConfig};
 use saltern_wire::limits::REPOSITORY_BYTES_MAX;
 use std::time::Duration;
 
@@ -19,12 +19,41 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         mountpoint: keys.gitfs_mountpoint,
         saltenv_whitelist: keys.gitfs_saltenv_whitelist,
         saltenv_blacklist: keys.gitfs_saltenv_blacklist,
+        fallback: keys.gitfs_fallback,
+        ref_types: keys.gitfs_ref_types,
+        saltenv: keys.gitfs_saltenv.unwrap_or_default().0,
+        disable_saltenv_mapping: keys.gitfs_disable_saltenv_mapping,
+        user: keys.gitfs_user,
+        password_secret: keys.gitfs_password_secret,
+        privkey_secret: keys.gitfs_privkey_secret,
+        insecure_auth: keys.gitfs_insecure_auth,
+        ssl_verify: keys.gitfs_ssl_verify,
+        proxy: keys.gitfs_proxy,
         ..RemoteOptions::default()
     };
+    let pillar_defaults = RemoteOptions {
+        base: keys.git_pillar_base,
+        env: keys.git_pillar_env,
+        root: keys.git_pillar_root,
+        fallback: keys.git_pillar_fallback,
+        user: keys.git_pillar_user,
+        password_secret: keys.git_pillar_password_secret,
+        privkey_secret: keys.git_pillar_privkey_secret,
+        insecure_auth: keys.git_pillar_insecure_auth,
+        ssl_verify: keys.git_pillar_ssl_verify,
+        proxy: keys.git_pillar_proxy,
+        ..RemoteOptions::default()
+    };
+    let pillar_branch = keys.git_pillar_branch.filter(|branch| !branch.is_empty());
+    let interval_seconds = keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS);
 
     let file_remotes =
         keys.gitfs_remotes.into_iter().flatten().map(|entry| entry.for_files(defaults.clone()));
-    let pillar_remotes = keys.git_pillar.into_iter().flatten().map(RemoteEntry::for_pillar);
+    let pillar_remotes = keys
+        .git_pillar
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.for_pillar(pillar_defaults.clone(), pillar_branch.as_deref()));
     let config = SourcesConfig {
         fileserver_backend: keys.fileserver_backend.unwrap_or_default(),
         file_roots: keys.file_roots.unwrap_or_default(),
@@ -38,8 +67,9 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         sls_check_ignore: keys.sls_check_ignore.unwrap_or_default(),
         gitfs_remotes: file_remotes.collect::<Result<_, _>>()?,
         git_pillar: pillar_remotes.collect::<Result<_, _>>()?,
-        update_interval: Duration::from_secs(
-            keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS),
+        update_interval: Duration::from_secs(interval_seconds),
+        pillar_update_interval: Duration::from_secs(
+            keys.git_pillar_update_interval.unwrap_or(interval_seconds),
         ),
     };
 

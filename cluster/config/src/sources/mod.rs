@@ -4,7 +4,7 @@
 mod remote;
 mod written;
 
-pub use remote::{Location, RefType, Remote, RemoteEntry, RemoteOptions};
+pub use remote::{Location, Locations, RefType, Remote, RemoteEntry, RemoteOptions};
 
 use saltern_repository::boundary::LinkPolicy;
 use saltern_wire::environment::{SOURCES_MAX, SourceKind};
@@ -53,8 +53,10 @@ pub struct SourcesConfig {
     pub gitfs_remotes: Vec<Remote>,
     /// The git remotes of pillar files.
     pub git_pillar: Vec<Remote>,
-    /// The interval at which the leader polls the git remotes.
+    /// The interval at which the leader polls the git remotes of state files.
     pub update_interval: Duration,
+    /// The interval at which the leader polls the git remotes of pillar files.
+    pub pillar_update_interval: Duration,
 }
 
 impl SourcesConfig {
@@ -110,8 +112,13 @@ impl SourcesConfig {
             }
         }
 
-        if self.update_interval.is_zero() {
-            return Err("gitfs_update_interval is 0; set it to at least 1 (seconds)".into());
+        for (key, interval) in [
+            ("gitfs_update_interval", self.update_interval),
+            ("git_pillar_update_interval", self.pillar_update_interval),
+        ] {
+            if interval.is_zero() {
+                return Err(format!("{key} is 0; set it to at least 1 (seconds)"));
+            }
         }
 
         Ok(())
@@ -143,6 +150,14 @@ impl SourcesConfig {
         match tree {
             TreeKind::Files => &self.gitfs_remotes,
             TreeKind::Pillar => &self.git_pillar,
+        }
+    }
+
+    /// Returns the interval at which the leader polls the git remotes of `tree`.
+    pub fn interval(&self, tree: TreeKind) -> Duration {
+        match tree {
+            TreeKind::Files => self.update_interval,
+            TreeKind::Pillar => self.pillar_update_interval,
         }
     }
 

@@ -1,11 +1,24 @@
 //! Parses and validates the entries of `gitfs_remotes` and `git_pillar`.
 
-use super::written::WrittenEntry;
+use super::written::{WrittenEntry, WrittenLocations};
+use saltern_wire::environment::TopFileRule;
 use saltern_wire::files::{Environment, split_path};
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+/// The name that stands for the selected environment in `git_pillar`.
+const ANY_ENVIRONMENT: &str = "__env__";
+
+/// Salt's options of a remote that are not supported, each with the remedy.
+const UNSUPPORTED_OPTIONS: [(&str, &str); 5] = [
+    ("depth", "remove it, because only the newest commit is fetched"),
+    ("passphrase", "store the key without a passphrase, and name it in `privkey_secret`"),
+    ("pubkey", "remove it, because ssh derives the public key from `privkey_secret`"),
+    ("refspecs", "remove it, because only branches and tags can be served"),
+    ("update_interval", "set gitfs_update_interval or git_pillar_update_interval instead"),
+];
 
 /// An entry of `gitfs_remotes` or `git_pillar` in Salt's format: a string, optionally with a list
 /// of options.
@@ -24,7 +37,14 @@ pub struct Remote {
     pub url: String,
     /// The options for accessing the repository and serving its files.
     pub options: RemoteOptions,
+    /// The rule for the repository's top file. `None` in `gitfs_remotes`.
+    pub top_file: Option<TopFileRule>,
 }
+
+/// The value of `gitfs_saltenv`: the ref, root and mountpoint of some environments.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "WrittenLocations")]
+pub struct Locations(pub BTreeMap<Environment, Location>);
 
 /// The options of one git remote.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -35,6 +55,13 @@ pub struct RemoteOptions {
     /// The branch or tag that serves the environment `base`. The default is `master`, or `main` if
     /// there is no `master`.
     pub base: Option<String>,
+    /// Whether `base` comes from a global key, so that this remote need not have it.
+    #[serde(skip)]
+    pub is_base_global: bool,
+    /// The branch or tag that serves every environment.
+    pub all_saltenvs: Option<String>,
+    /// The branch or tag that serves the environments whose own ref does not exist.
+    pub fallback: Option<String>,
     /// The directory of the repository that is served.
     pub root: Option<String>,
     /// The path under `salt://` at which the served directory appears.
@@ -42,7 +69,7 @@ pub struct RemoteOptions {
     /// The environments that have their own ref, root or mountpoint.
     pub saltenv: BTreeMap<Environment, Location>,
     /// Whether the remote serves only `base` and the environments in `saltenv`.
-    pub disable_saltenv_mapping: bool,
+    pub disable_saltenv_mapping: Option<bool>,
     /// Globs of the environments that the remote may serve.
     pub saltenv_whitelist: Option<Vec<String>>,
     /// Globs of the environments that the remote must not serve.
@@ -50,13 +77,13 @@ pub struct RemoteOptions {
     /// The kinds of refs that become environments. The default is branches only.
     pub ref_types: Option<Vec<RefType>>,
     /// The environment that the branch serves. Valid only in `git_pillar`.
-    pub env: Option<Environment>,
+    pub env: Option<String>,
     /// The user for HTTPS.
     pub user: Option<String>,
     /// The name of the secret that holds the password for HTTPS.
     pub password_secret: Option<String>,
     /// Whether the password may be sent over plain HTTP.
-    pub insecure_auth: bool,
+    pub insecure_auth: Option<bool>,
     /// Whether the server's certificate is verified. The default is `true`.
     pub ssl_verify: Option<bool>,
     /// A file with the CA certificates to trust instead of the system's.
@@ -66,6 +93,12 @@ pub struct RemoteOptions {
     /// The server's public keys, in the format of `ssh-keyscan`. They are trusted in addition to
     /// those in `/etc/ssh/ssh_known_hosts`.
     pub known_hosts: Option<String>,
+    /// The URL of the proxy for HTTP and HTTPS.
+    pub proxy: Option<String>,
+    /// Whether the content of submodules is served. The default is `true`.
+    pub submodules: Option<bool>,
+    /// Globs of further URLs from which submodules may be fetched.
+    pub submodule_urls: Option<Vec<String>>,
 }
 
 /// The location of one environment's files in a git remote.
@@ -75,6 +108,9 @@ pub struct Location {
     /// The branch or tag.
     #[serde(rename = "ref")]
     pub reference: Option<String>,
+    /// Whether `reference` comes from `gitfs_saltenv`, so that this remote need not have it.
+    #[serde(skip)]
+    pub is_reference_global: bool,
     /// The directory to serve, overriding the remote's `root`.
     pub root: Option<String>,
     /// The path under `salt://`, overriding the remote's `mountpoint`.
@@ -89,6 +125,21 @@ pub enum RefType {
     Branch,
     /// Tags (`refs/tags/`).
     Tag,
+    /// Commit ids. An option can name one, but none becomes an environment of its own.
+    Sha,
+}
+
+impl TryFrom<WrittenLocations> for Locations {
+    type Error = String;
+
+    fn try_from(WrittenLocations(value): WrittenLocations) -> Result<Self, String> {
+        if value.as_array().is_some_and(Vec::is_empty) {
+            return Ok(Self::default());
+        }
+        serde_json::from_value(merge_lists(&value))
+            .map(Self)
+            .map_err(|error| error.to_string().replace("field", "option"))
+    }
 }
 
 impl TryFrom<WrittenEntry> for RemoteEntry {
@@ -112,6 +163,12 @@ impl TryFrom<WrittenEntry> for RemoteEntry {
                  needs it; store it with `saltern secret set NAME` and write `{key}_secret: \
                  NAME`"
             ));
+        }
+
+        if let Some((key, remedy)) =
+            UNSUPPORTED_OPTIONS.into_iter().find(|(key, _)| options.get(key).is_some())
+        {
+            return Err(format!("a git remote does not support the option `{key}`; {remedy}"));
         }
 
         let options = serde_json::from_value(options);
@@ -145,53 +202,126 @@ impl RemoteEntry {
                 .into());
         }
 
-        let options = RemoteOptions {
-            base: self.options.base.or(defaults.base),
-            root: self.options.root.or(defaults.root),
-            mountpoint: self.options.mountpoint.or(defaults.mountpoint),
-            saltenv_whitelist: self.options.saltenv_whitelist.or(defaults.saltenv_whitelist),
-            saltenv_blacklist: self.options.saltenv_blacklist.or(defaults.saltenv_blacklist),
-            ..self.options
-        };
-        Remote::new(&self.head, options)
+        Remote::new(&self.head, self.options.or(defaults, &self.head), None)
     }
 
     /// Converts an entry of `git_pillar`, written as `BRANCH URL`, into a remote. The branch
-    /// `__env__` means all branches.
+    /// `__env__` stands for the selected environment. `defaults` holds the global options, and
+    /// `default_branch` is the branch of an entry that is only a URL.
     ///
     /// Fails if the branch is missing or is no valid environment name, or if the URL or options are
     /// invalid.
-    pub fn for_pillar(self) -> Result<Remote, String> {
-        let (branch, url) = self
+    pub fn for_pillar(
+        self,
+        defaults: RemoteOptions,
+        default_branch: Option<&str>,
+    ) -> Result<Remote, String> {
+        let (mut branch, url) = self
             .head
             .split_once(' ')
+            .or(default_branch.map(|branch| (branch, self.head.as_str())))
             .ok_or("an item of git_pillar has no branch; write it as BRANCH URL")?;
+        let mut options = self.options.or(defaults, url.trim());
 
-        // Restrict the remote to the one environment that its branch serves: `env` if that is set,
-        // and otherwise `base` or the name of the branch.
-        let mut options = self.options;
-        if branch != "__env__" {
-            let is_base = match &options.base {
-                Some(base) => base == branch,
-                None => matches!(branch, "master" | "main"),
-            };
-            let environment = match options.env.take() {
-                Some(environment) => environment,
-                None => Environment::new(if is_base { "base" } else { branch })
-                    .map_err(|error| error.to_string())?,
-            };
-            options.saltenv_whitelist = Some(vec![environment.to_string()]);
-            options.saltenv.entry(environment).or_default().reference = Some(branch.into());
+        if options.all_saltenvs.is_some() && branch != ANY_ENVIRONMENT {
+            return Err(format!(
+                "`all_saltenvs` has no effect with the branch {branch} in git_pillar; write \
+                 __env__ as the branch"
+            ));
         }
 
-        Remote::new(url.trim(), options)
+        // One branch in whichever environment is selected is another spelling of `all_saltenvs`.
+        if options.env.take_if(|name| name.as_str() == ANY_ENVIRONMENT).is_some()
+            && branch != ANY_ENVIRONMENT
+        {
+            options.all_saltenvs = Some(branch.into());
+            branch = ANY_ENVIRONMENT;
+        }
+
+        let mut top_file = TopFileRule::WhenSelected;
+        if branch != ANY_ENVIRONMENT {
+            options.serve_only(branch)?;
+            top_file = TopFileRule::Always;
+        } else if let Some(name) = &options.env {
+            return Err(format!(
+                "the branch __env__ cannot be combined with `env: {name}` in git_pillar; name a \
+                 branch, or remove `env` and git_pillar_env"
+            ));
+        }
+
+        if options.mountpoint.as_ref().is_some_and(|path| !path.is_empty()) {
+            top_file = TopFileRule::Never;
+        }
+        Remote::new(url.trim(), options, Some(top_file))
+    }
+}
+
+impl RemoteOptions {
+    /// Returns these options of the remote at `url`, with the values of `defaults` for those that
+    /// are not set. As in Salt, an empty text turns an option off.
+    fn or(mut self, mut defaults: Self, url: &str) -> Self {
+        // Only HTTP has passwords, so a global one does not apply to other remotes.
+        defaults.password_secret.take_if(|_| !url.starts_with("http"));
+
+        for (environment, global) in defaults.saltenv {
+            let own = self.saltenv.entry(environment).or_default();
+            own.is_reference_global = own.reference.is_none();
+            own.reference = own.reference.take().or(global.reference);
+            own.root = own.root.take().or(global.root);
+            own.mountpoint = own.mountpoint.take().or(global.mountpoint);
+        }
+
+        let text = |own: Option<String>, global: Option<String>| {
+            own.or(global).filter(|text| !text.is_empty())
+        };
+        Self {
+            is_base_global: self.base.is_none(),
+            base: text(self.base, defaults.base),
+            all_saltenvs: text(self.all_saltenvs, None),
+            fallback: text(self.fallback, defaults.fallback),
+            root: text(self.root, defaults.root),
+            mountpoint: text(self.mountpoint, defaults.mountpoint),
+            env: text(self.env, defaults.env),
+            user: text(self.user, defaults.user),
+            password_secret: text(self.password_secret, defaults.password_secret),
+            privkey_secret: text(self.privkey_secret, defaults.privkey_secret),
+            proxy: text(self.proxy, defaults.proxy),
+            disable_saltenv_mapping: self
+                .disable_saltenv_mapping
+                .or(defaults.disable_saltenv_mapping),
+            saltenv_whitelist: self.saltenv_whitelist.or(defaults.saltenv_whitelist),
+            saltenv_blacklist: self.saltenv_blacklist.or(defaults.saltenv_blacklist),
+            ref_types: self.ref_types.or(defaults.ref_types),
+            insecure_auth: self.insecure_auth.or(defaults.insecure_auth),
+            ssl_verify: self.ssl_verify.or(defaults.ssl_verify),
+            ..self
+        }
+    }
+
+    /// Restricts a pillar remote to the one environment that `branch` serves: `env` if that is set,
+    /// and otherwise `base` or the name of the branch.
+    fn serve_only(&mut self, branch: &str) -> Result<(), String> {
+        let is_base = match &self.base {
+            Some(base) => base == branch,
+            None => matches!(branch, "master" | "main"),
+        };
+        let name = self.env.take().unwrap_or_else(|| if is_base { "base" } else { branch }.into());
+        let environment = Environment::new(name).map_err(|error| error.to_string())?;
+
+        self.saltenv_whitelist = Some(vec![environment.to_string()]);
+        self.saltenv.entry(environment).or_default().reference = Some(branch.into());
+        Ok(())
     }
 }
 
 impl Remote {
     /// Validates `url` and `options`. Fails if the URL contains credentials or is not a git URL, if
     /// a password would be sent unencrypted, or if a root or mountpoint is not a valid path.
-    fn new(url: &str, options: RemoteOptions) -> Result<Self, String> {
+    fn new(
+        url: &str,
+        options: RemoteOptions,
+        top_file: Option<TopFileRule>,
+    ) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
 
         // Refuse credentials in the URL (`user:password@host`). Over HTTP, even a bare user name is
@@ -217,7 +347,8 @@ impl Remote {
             ));
         }
 
-        if options.password_secret.is_some() && scheme != "https" && !options.insecure_auth {
+        let is_insecure_allowed = options.insecure_auth == Some(true);
+        if options.password_secret.is_some() && scheme != "https" && !is_insecure_allowed {
             return Err(format!(
                 "the password for {url} would be sent unencrypted; use https://, or set \
                  `insecure_auth: true` to allow this"
@@ -234,7 +365,7 @@ impl Remote {
             })?;
         }
 
-        Ok(Self { url: url.into(), options })
+        Ok(Self { url: url.into(), options, top_file })
     }
 }
 
@@ -277,6 +408,64 @@ mod tests {
 
         assert!(with(false).unwrap_err().contains("would be sent unencrypted"));
         assert!(with(true).is_ok());
+    }
+
+    /// Parses and validates an entry of `git_pillar`, with the default branch `trunk`.
+    fn parse_pillar(item: Value) -> Result<Remote, String> {
+        RemoteEntry::try_from(WrittenEntry(item))?
+            .for_pillar(RemoteOptions::default(), Some("trunk"))
+    }
+
+    #[test]
+    fn salts_other_options_are_refused_with_a_remedy() {
+        for (key, remedy) in UNSUPPORTED_OPTIONS {
+            let error = parse(json!({"https://git.test/salt": [{key: 1}]})).unwrap_err();
+
+            assert_eq!(
+                error,
+                format!("a git remote does not support the option `{key}`; {remedy}")
+            );
+        }
+    }
+
+    #[test]
+    fn the_entry_of_a_pillar_repository_decides_when_its_top_file_applies() {
+        let rules = [
+            (json!("https://git.test/p"), TopFileRule::Always),
+            (json!("__env__ https://git.test/p"), TopFileRule::WhenSelected),
+            (json!({"main https://git.test/p": [{"env": "__env__"}]}), TopFileRule::WhenSelected),
+            (json!({"main https://git.test/p": [{"mountpoint": "db"}]}), TopFileRule::Never),
+        ];
+
+        for (item, rule) in rules {
+            assert_eq!(parse_pillar(item).unwrap().top_file, Some(rule));
+        }
+    }
+
+    #[test]
+    fn pillar_options_that_contradict_the_branch_are_refused() {
+        let all = parse_pillar(json!({"main https://git.test/p": [{"all_saltenvs": "v1"}]}));
+        let env = parse_pillar(json!({"__env__ https://git.test/p": [{"env": "dev"}]}));
+
+        assert_eq!(
+            all.unwrap_err(),
+            "`all_saltenvs` has no effect with the branch main in git_pillar; write __env__ as the \
+             branch"
+        );
+        assert_eq!(
+            env.unwrap_err(),
+            "the branch __env__ cannot be combined with `env: dev` in git_pillar; name a branch, \
+             or remove `env` and git_pillar_env"
+        );
+    }
+
+    #[test]
+    fn a_global_password_does_not_apply_to_ssh() {
+        let entry = RemoteEntry::try_from(WrittenEntry(json!("git@git.test:salt"))).unwrap();
+        let defaults =
+            RemoteOptions { password_secret: Some("git".into()), ..RemoteOptions::default() };
+
+        assert_eq!(entry.for_files(defaults).unwrap().options.password_secret, None);
     }
 
     #[test]

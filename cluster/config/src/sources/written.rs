@@ -10,13 +10,17 @@ use serde_json::json;
 use std::fmt;
 
 /// The options whose value is one name or path.
-const TEXT_OPTIONS: [&str; 7] = ["base", "env", "mountpoint", "name", "ref", "root", "user"];
+const TEXT_OPTIONS: [&str; 9] =
+    ["all_saltenvs", "base", "env", "fallback", "mountpoint", "name", "ref", "root", "user"];
 
 /// The options whose value is a list of names.
 const LIST_OPTIONS: [&str; 2] = ["saltenv_blacklist", "saltenv_whitelist"];
 
 /// An entry as it is written in the configuration, before it is validated.
 pub(super) struct WrittenEntry(pub Value);
+
+/// The value of `gitfs_saltenv` as it is written in the configuration, before it is validated.
+pub(super) struct WrittenLocations(pub Value);
 
 /// A reader for a part of an entry. The variant says what the keys of its mappings are.
 #[derive(Clone, Copy)]
@@ -28,6 +32,12 @@ enum Keys {
 }
 
 impl<'de> Deserialize<'de> for WrittenEntry {
+    fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
+        parser.deserialize_any(Keys::Names).map(Self)
+    }
+}
+
+impl<'de> Deserialize<'de> for WrittenLocations {
     fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
         parser.deserialize_any(Keys::Names).map(Self)
     }

@@ -3,6 +3,7 @@
 
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
+use crate::passes::Pass;
 use crate::snapshot::Revisions;
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
@@ -39,6 +40,8 @@ pub(crate) enum WorkerTask {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TaskInputs {
     pub revisions: Revisions,
+    /// The pass over the tree. Each pass sees other files at the same revisions.
+    pub pass: Pass,
     pub grains: Map,
     /// The pillar data merged before this task, in the JSON encoding of `pack`.
     pub pillar: Value,

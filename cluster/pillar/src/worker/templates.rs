@@ -3,6 +3,7 @@
 use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
 use super::remote::{CachedFiles, MasterProxy, weigh};
 use crate::error::RenderError;
+use crate::passes::Pass;
 use crate::snapshot::Revisions;
 use lru::LruCache;
 use saltern_sls::data::{from_json, pack, to_json, unpack};
@@ -10,6 +11,7 @@ use saltern_sls::pillar::{self, MergedPillar, PillarSourceFile};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Minion, Renderer, TemplateCache, check_syntax};
 use saltern_wire::pillar::PillarOrigin;
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -20,10 +22,13 @@ const TREES_MAX: NonZeroUsize = NonZeroUsize::new(3).expect("not zero");
 /// The maximum number of reported locations where a grain decides who gets pillar data.
 const EXPOSED_MAX: usize = 1000;
 
+/// The files and the compiled templates of one pass over a pillar tree.
+type CachedTree = (Arc<CachedFiles>, Arc<TemplateCache>);
+
 /// A worker's task runner, with its cache of files and compiled templates.
 pub(super) struct Templates {
     master: Arc<dyn MasterAccess>,
-    trees: LruCache<Revisions, (Arc<CachedFiles>, Arc<TemplateCache>)>,
+    trees: LruCache<Revisions, BTreeMap<Pass, CachedTree>>,
     /// The data of the last rendering. It is freed only after the result has been sent.
     last_rendering: Option<(MergedPillar, Renderer)>,
 }
@@ -98,7 +103,7 @@ impl Templates {
     /// Creates a renderer for the minion that `inputs` describes. Also returns the proxy through
     /// which its templates reach the master.
     fn renderer(&mut self, inputs: TaskInputs) -> (Renderer, Arc<MasterProxy>) {
-        let (files, compiled) = self.tree(&inputs.revisions);
+        let (files, compiled) = self.tree(&inputs.revisions, &inputs.pass);
         let proxy = Arc::new(MasterProxy::new(files, &inputs));
         let [grains, options] =
             [inputs.grains, inputs.options].map(|map| from_json(&map.into(), false));
@@ -106,13 +111,14 @@ impl Templates {
         (Renderer::with_cache(compiled, proxy.clone(), proxy.clone(), &minion), proxy)
     }
 
-    /// Returns the files and compiled templates at `revisions`, from the cache if possible.
-    fn tree(&mut self, revisions: &Revisions) -> (Arc<CachedFiles>, Arc<TemplateCache>) {
+    /// Returns the files and compiled templates of `pass` at `revisions`, cached if possible.
+    fn tree(&mut self, revisions: &Revisions, pass: &Pass) -> CachedTree {
         let open = || {
             let files = Arc::new(CachedFiles::new(Arc::clone(&self.master), revisions.clone()));
             (Arc::clone(&files), Arc::new(TemplateCache::new(files)))
         };
-        self.trees.get_or_insert(revisions.clone(), open).clone()
+        let passes = self.trees.get_or_insert_mut(revisions.clone(), BTreeMap::new);
+        passes.entry(pass.clone()).or_insert_with(open).clone()
     }
 }
 

@@ -283,7 +283,7 @@ fn import(
         None => true,
     };
 
-    let layer::Imported { layer, notes, stored_bytes } = layer::from_commit(
+    let layer::Imported { layer, notes, stored_bytes, .. } = layer::from_commit(
         repository,
         new,
         ImportOptions { keeps_history: true, ..ImportOptions::default() },

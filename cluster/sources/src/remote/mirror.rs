@@ -4,21 +4,23 @@
 //! repository, and only these files are replicated.
 
 use super::refs::{RefMapping, Refs};
+use super::submodule::{self, Access, DEPTH_MAX, Origin, SUBMODULES_MAX};
 use crate::publish::{Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
-use saltern_config::sources::Remote;
+use saltern_config::sources::{Remote, RemoteOptions};
 use saltern_consensus::pki::{Credentials, secrets};
 use saltern_repository::layer::{self, ImportOptions, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
-use saltern_wire::api::ApiError;
-use saltern_wire::files::{ObjectId, TreeKind};
-use std::collections::BTreeSet;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Seek, Write};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -27,6 +29,13 @@ use tokio::process::{Child, Command};
 /// The timeout for git commands that only read refs.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// The timeout for fetching one submodule. It is short, because any author of the repository can
+/// name a server, and the other remotes wait meanwhile.
+const SUBMODULE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The maximum number of paths that keep their previous content in place of missing submodules.
+const KEPT_PATHS_MAX: usize = 1000;
 
 /// The interval between checks of the free disk space while git runs.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,9 +63,18 @@ pub(super) struct Mirror {
     tree: TreeKind,
     repository: Arc<GitRepository>,
     credentials: Arc<Credentials>,
-    /// The number of fetches since the mirror was created. `None` if the mirror may contain lock
-    /// files of a killed git process, in which case it is recreated before its next use.
-    fetches: Option<u32>,
+    /// The number of fetches since the mirror was created.
+    fetches: u32,
+    /// Whether the mirror may contain lock files of a killed git process, in which case it is
+    /// recreated before its next use.
+    is_tainted: AtomicBool,
+    /// The commits that the mirror has with all of their files.
+    complete: BTreeSet<ObjectId>,
+    /// The errors of the submodules that could not be fetched in this round, by URL and commit.
+    /// Branches share submodules, and must not each wait for a dead server.
+    failed_submodules: BTreeMap<(String, ObjectId), ApiError>,
+    /// The refs that the log has named as having invalid names.
+    invalid_names: BTreeSet<String>,
 }
 
 /// A ref that was fetched from a remote and stored as a layer (a commit with only the files to
@@ -70,6 +88,25 @@ pub(super) struct FetchedLayer {
     pub(super) subject: String,
     /// Warnings from importing the commit.
     pub(super) notes: Vec<String>,
+    /// The reason why the layer lacks the current content of a submodule, if it does.
+    pub(super) problem: Option<ApiError>,
+}
+
+/// The server that a git command contacts.
+#[derive(Clone, Copy)]
+struct Peer<'a> {
+    /// The transports that git may use, separated by colons.
+    protocols: &'a str,
+    /// Whether the server gets the remote's credentials and its TLS options.
+    is_own_server: bool,
+}
+
+impl Peer<'_> {
+    /// The remote itself.
+    const REMOTE: Peer<'static> =
+        Peer { protocols: "file:git:http:https:ssh", is_own_server: true };
+    /// No server, for a command that only reads the mirror.
+    const NONE: Peer<'static> = Peer { protocols: "", is_own_server: false };
 }
 
 /// A git process that leads its own process group. Dropping it kills the whole group, including
@@ -97,63 +134,232 @@ impl Mirror {
             tree,
             repository: Arc::new(GitRepository::open(path)),
             credentials,
-            fetches: None,
+            fetches: 0,
+            is_tainted: AtomicBool::new(true),
+            complete: BTreeSet::new(),
+            failed_submodules: BTreeMap::new(),
+            invalid_names: BTreeSet::new(),
         }
     }
 
-    /// Lists the branches and tags of the remote with `git ls-remote`.
+    /// Lists the branches and tags of the remote with `git ls-remote`. This begins a round.
     pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, ApiError> {
+        self.failed_submodules.clear();
         self.recreate_if_needed().await?;
-        let arguments =
-            ["ls-remote", "--heads", "--tags", self.upload_pack_option(), "--", &self.remote.url];
-        Ok(Refs::parse(&self.run_git(sources, &arguments, LIST_TIMEOUT).await?))
+        let url = &self.remote.url;
+        let arguments = ["ls-remote", "--heads", "--tags", upload_pack_option(url), "--", url];
+        Ok(Refs::parse(&self.run_git(sources, &arguments, Peer::REMOTE, LIST_TIMEOUT).await?))
     }
 
-    /// Fetches `reference` from the remote, and copies the directory that `mapping` selects into
-    /// this master's repository as a commit of its own (a layer).
+    /// Writes to the log, once for each, which of `refs` cannot be environments. These are no
+    /// errors, because programs create branches with long names.
+    pub(super) fn warn_of_invalid_names(&mut self, refs: &Refs) {
+        let names = refs.invalid_names(&self.remote);
+        for name in names.difference(&self.invalid_names) {
+            tracing::warn!(
+                "{}: {name:.200} is not served, because its name is not valid for an environment; \
+                 rename it, or add it to saltenv_blacklist",
+                self.remote.url
+            );
+        }
+        self.invalid_names = names;
+    }
+
+    /// Fetches `reference` from the remote, whose listing has it at `commit`. Copies the directory
+    /// that `mapping` selects into this master's repository as a commit of its own (a layer).
+    ///
+    /// A submodule that cannot be fetched keeps the content that it has in the layer `previous`.
     pub(super) async fn fetch(
         &mut self,
         sources: &Sources,
-        reference: &str,
+        (reference, mut commit): (String, ObjectId),
         mapping: &RefMapping,
+        previous: Option<ObjectId>,
     ) -> Result<FetchedLayer, ApiError> {
         self.recreate_if_needed().await?;
+        if !self.complete.contains(&commit) {
+            let url = self.remote.url.clone();
+            commit =
+                self.fetch_commit(sources, &url, &reference, Peer::REMOTE, FETCH_TIMEOUT).await?;
+        }
 
-        // The count stays `None` if git fails or is cancelled, so the mirror is then recreated.
-        let fetches = self.fetches.take();
+        let (imported, problem) = self.import_with_submodules(sources, commit, mapping).await?;
+        let Imported { mut layer, notes, missing, .. } = imported;
+        let (subject, ids) = self
+            .walk(sources, move |mirror| {
+                Ok((read_commit(&**mirror, commit)?.subject, objects_of(mirror, layer)?))
+            })
+            .await?;
+        self.copy_out(sources, ids).await?;
 
-        // Fetch only the newest commit of the ref. The `+` also accepts a rewritten history.
-        let refspec = format!("+{reference}:{reference}");
+        if let (Some(previous), Some(problem)) = (previous, &problem) {
+            let left_out = missing.into_values().flat_map(|submodule| submodule.left_out);
+            let paths: Vec<_> = left_out.take(KEPT_PATHS_MAX + 1).collect();
+            if paths.len() > KEPT_PATHS_MAX {
+                return Err(problem.clone());
+            }
+            layer = sources
+                .walk(self.tree, None, move |repository| {
+                    layer::with_previous(repository, layer, previous, &paths)
+                })
+                .await?;
+        }
+
+        Ok(FetchedLayer { commit, layer, subject, notes, problem })
+    }
+
+    /// Builds the layer of `commit` in the mirror, and fetches the submodules that it turns out to
+    /// need. Also returns the error of the first submodule that could not be fetched.
+    async fn import_with_submodules(
+        &mut self,
+        sources: &Sources,
+        commit: ObjectId,
+        mapping: &RefMapping,
+    ) -> Result<(Imported, Option<ApiError>), ApiError> {
+        // The repositories that were fetched, by their path in `commit`, and their git trees.
+        let top = Origin { url: self.remote.url.clone(), commit };
+        let mut origins = BTreeMap::from([(String::new(), top)]);
+        let mut trees = BTreeMap::new();
+        let mut tried = BTreeSet::new();
+        let mut problem = None;
+
+        // Each import finds the submodules one level further down.
+        let mut depth = 0;
+        loop {
+            let mapping = mapping.clone();
+            let known = trees.clone();
+            let import = move |mirror: &Arc<dyn Repository>| {
+                let options = ImportOptions {
+                    root: &mapping.root,
+                    mountpoint: &mapping.mountpoint,
+                    keeps_history: false,
+                    submodules: Some(&known),
+                };
+                layer::from_commit(mirror, commit, options)
+            };
+            let imported = self.walk(sources, import).await?;
+
+            let mut wanted = Vec::new();
+            for (path, submodule) in &imported.missing {
+                wanted.extend(tried.insert(path.clone()).then(|| (path.clone(), submodule.commit)));
+            }
+            if wanted.is_empty() || self.remote.options.submodules == Some(false) {
+                return Ok((imported, problem));
+            }
+            if depth == DEPTH_MAX || tried.len() > SUBMODULES_MAX {
+                return Err(submodule::too_many());
+            }
+            depth += 1;
+
+            for (path, commit) in wanted {
+                match self.fetch_submodule(sources, &origins, &path, commit).await {
+                    Ok((origin, tree)) => {
+                        origins.insert(path.clone(), origin);
+                        trees.insert(path, tree);
+                    }
+                    Err(error) => {
+                        let message = format!("submodule {path} is not updated: {}", error.message);
+                        problem.get_or_insert(invalid(message));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Fetches `commit` of the submodule at `path`, and returns its origin and its git tree.
+    /// `origins` has the repositories that may contain the submodule, by their paths.
+    async fn fetch_submodule(
+        &mut self,
+        sources: &Sources,
+        origins: &BTreeMap<String, Origin>,
+        path: &str,
+        commit: ObjectId,
+    ) -> Result<(Origin, ObjectId), ApiError> {
+        // Git parses `.gitmodules`. If there is none, the submodule has no URL.
+        let (parent, inner_path) = submodule::parent_of(origins, path);
+        let blob = format!("--blob={}:.gitmodules", parent.commit);
+        let arguments = ["config", "--no-includes", "--null", "--list", &blob];
+        let declared = self.run_git(sources, &arguments, Peer::NONE, LIST_TIMEOUT).await;
+        let Access { url, protocol, is_own_server } =
+            Access::of(&self.remote, &parent.url, &declared.unwrap_or_default(), inner_path)?;
+
+        if !self.complete.contains(&commit) {
+            let key = (url.clone(), commit);
+            if let Some(error) = self.failed_submodules.get(&key) {
+                return Err(error.clone());
+            }
+
+            // After one timeout, the commit's other submodules wait for the next round.
+            if self.is_tainted.load(Ordering::Relaxed) {
+                return Err(invalid(git_error_message("another submodule timed out")));
+            }
+
+            let peer = Peer { protocols: protocol, is_own_server };
+            let id = commit.to_string();
+            if let Err(error) = self.fetch_commit(sources, &url, &id, peer, SUBMODULE_TIMEOUT).await
+            {
+                self.failed_submodules.insert(key, error.clone());
+                return Err(error);
+            }
+        }
+
+        let tree =
+            self.walk(sources, move |mirror| Ok(read_commit(&**mirror, commit)?.tree)).await?;
+        Ok((Origin { url, commit }, tree))
+    }
+
+    /// Fetches the newest commit of `reference`, a full ref name or a commit id, from `url` into the
+    /// mirror. Returns the commit's id.
+    async fn fetch_commit(
+        &mut self,
+        sources: &Sources,
+        url: &str,
+        reference: &str,
+        peer: Peer<'_>,
+        timeout: Duration,
+    ) -> Result<ObjectId, ApiError> {
+        // The local ref is named after a hash, because `a` and `a/b` could not both be refs. The
+        // `+` also accepts a rewritten history.
+        let hash = ObjectId::of(ObjectKind::Blob, reference.as_bytes()).map_err(invalid)?;
+        let local = format!("refs/fetched/{hash}");
+        let refspec = format!("+{reference}:{local}");
         let options =
             ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
-        self.run_git(
-            sources,
-            &[&options[..], &[self.upload_pack_option(), "--", &self.remote.url, &refspec]]
-                .concat(),
-            FETCH_TIMEOUT,
-        )
-        .await?;
+        let arguments = [&options[..], &[upload_pack_option(url), "--", url, &refspec]].concat();
+        self.fetches += 1;
+        let fetched = self.run_git(sources, &arguments, peer, timeout).await;
+
+        // A failure of the remote itself may come from a damaged mirror.
+        if fetched.is_err() && url == self.remote.url {
+            self.fetches = FETCHES_MAX;
+        }
+        fetched?;
 
         // Resolve the ref to a commit id. `^{commit}` peels an annotated tag.
-        let commit = self
-            .run_git(
-                sources,
-                &["rev-parse", "--verify", &format!("{reference}^{{commit}}")],
-                LIST_TIMEOUT,
-            )
-            .await?;
-        let commit = commit.trim().parse().map_err(invalid)?;
-        let mapping = mapping.clone();
-        self.fetches = fetches.map(|count| count + 1);
+        let peeled = format!("{local}^{{commit}}");
+        let arguments = ["rev-parse", "--verify", &peeled];
+        let commit = self.run_git(sources, &arguments, Peer::NONE, LIST_TIMEOUT).await?;
+        let commit: ObjectId = commit.trim().parse().map_err(invalid)?;
+        self.complete.insert(commit);
+        Ok(commit)
+    }
 
-        // Build the layer in the mirror. The permit to walk a tree moves into the blocking task,
-        // which keeps running if this future is cancelled.
+    /// Runs `work` on the mirror, on a thread that may block. The permit to walk a tree moves into
+    /// that task, which keeps running if this future is cancelled.
+    async fn walk<T: Send + 'static>(
+        &self,
+        sources: &Sources,
+        work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
+    ) -> Result<T, ApiError> {
         let mirror: Arc<dyn Repository> = self.repository.clone();
         let permit = sources.acquire_walk_slot(None).await?;
-        let (fetched, ids) =
-            blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(permit))).await?;
-        self.copy_out(sources, ids).await?;
-        Ok(fetched)
+        let result = blocking(move || work(&mirror).inspect(|_| drop(permit))).await;
+
+        // Anything but a refusal of the content means that the mirror cannot be trusted.
+        if result.as_ref().is_err_and(|error| error.code != ApiErrorCode::Invalid) {
+            self.is_tainted.store(true, Ordering::Relaxed);
+        }
+        result
     }
 
     /// Copies those of the objects `ids` that the master's repository lacks from the mirror into
@@ -179,48 +385,45 @@ impl Mirror {
     /// Recreates the mirror if it is missing, may hold stale locks, or has reached `FETCHES_MAX`
     /// fetches.
     async fn recreate_if_needed(&mut self) -> Result<(), ApiError> {
-        if self.fetches.is_none_or(|count| count >= FETCHES_MAX) || !self.repository.path().exists()
-        {
+        let is_tainted = self.is_tainted.load(Ordering::Relaxed);
+        if is_tainted || self.fetches >= FETCHES_MAX || !self.repository.path().exists() {
+            self.is_tainted.store(true, Ordering::Relaxed);
+            self.complete.clear();
             let mirror = Arc::clone(&self.repository);
             blocking(move || mirror.reset().and_then(|()| mirror.create())).await?;
-            self.fetches = Some(0);
+            self.fetches = 0;
+            self.is_tainted.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Returns the `--upload-pack` option for this remote.
-    ///
-    /// A repository on this machine belongs to a different user than the master. Git reads such a
-    /// repository only if `safe.directory` allows it.
-    fn upload_pack_option(&self) -> &'static str {
-        let is_local = self.remote.url.starts_with('/') || self.remote.url.starts_with("file://");
-        if is_local {
-            "--upload-pack=git -c 'safe.directory=*' upload-pack"
-        } else {
-            "--upload-pack=git-upload-pack"
-        }
-    }
-
-    /// Runs git in the mirror with the remote's credentials, and returns its standard output.
+    /// Runs git in the mirror with access to `peer`, and returns its standard output.
     ///
     /// Fails if git fails, prints too much, runs longer than `timeout`, or fills the disk.
     async fn run_git(
         &self,
         sources: &Sources,
         arguments: &[&str],
+        peer: Peer<'_>,
         timeout: Duration,
     ) -> Result<String, ApiError> {
         let mut command = Command::from(self.repository.command(arguments));
-        let _credential_files = self.authenticate(sources, &mut command)?;
+        let _credential_files = self.authenticate(sources, peer, &mut command)?;
 
         // Pass the proxy settings on, and restrict the protocols. Abort an HTTP transfer that stays
         // below 1 byte per second for 120 s. Git gets its own process group, so that its children
         // can be killed with it.
         command
             .envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
-        command.envs([("GIT_ALLOW_PROTOCOL", "file:git:http:https:ssh"), ("GIT_SSH_COMMAND", SSH)]);
+        if let Some(proxy) = &self.remote.options.proxy {
+            command.envs([("http_proxy", proxy), ("https_proxy", proxy)]);
+        }
+        command.envs([("GIT_ALLOW_PROTOCOL", peer.protocols), ("GIT_SSH_COMMAND", SSH)]);
         command.envs([("GIT_HTTP_LOW_SPEED_LIMIT", "1"), ("GIT_HTTP_LOW_SPEED_TIME", "120")]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+
+        // The mirror stays tainted if git is killed, which includes cancelling this future.
+        let was_tainted = self.is_tainted.swap(true, Ordering::Relaxed);
 
         // Read both pipes at once, so that git never blocks on a full pipe.
         let mut git = ProcessGroup(command.spawn().map_err(|error| {
@@ -234,8 +437,9 @@ impl Mirror {
 
         tokio::select! {
             (status, output, errors) = finished => {
-                let is_complete =
-                    status.map_err(repository_error_to_api)?.success() && (output.len() as u64) < OUTPUT_BYTES_MAX;
+                self.is_tainted.store(was_tainted, Ordering::Relaxed);
+                let is_complete = status.map_err(repository_error_to_api)?.success()
+                    && (output.len() as u64) < OUTPUT_BYTES_MAX;
                 if is_complete { Ok(output) } else { Err(invalid(git_error_message(&errors))) }
             }
             Err(full) = self.watch_free_space(sources) => Err(full),
@@ -261,9 +465,15 @@ impl Mirror {
     fn authenticate(
         &self,
         sources: &Sources,
+        peer: Peer<'_>,
         command: &mut Command,
     ) -> Result<Vec<NamedTempFile>, ApiError> {
-        let options = &self.remote.options;
+        // Another server gets no credentials, and its certificate is always verified.
+        let anonymous = RemoteOptions {
+            known_hosts: self.remote.options.known_hosts.clone(),
+            ..RemoteOptions::default()
+        };
+        let options = if peer.is_own_server { &self.remote.options } else { &anonymous };
         let secret = |name: &String| {
             secrets::read(sources.consensus().tables(), &self.credentials.ring, name)
                 .map_err(invalid)
@@ -313,26 +523,28 @@ impl Mirror {
     }
 }
 
-/// Builds, inside `mirror`, a commit (layer) with only those files of `commit` that `mapping`
-/// selects. Returns it with the ids of all git objects that it consists of.
-fn import(
+/// Returns the `--upload-pack` option for the repository at `url`.
+///
+/// A repository on this machine belongs to a different user than the master. Git reads such a
+/// repository only if `safe.directory` allows it.
+fn upload_pack_option(url: &str) -> &'static str {
+    if url.starts_with('/') || url.starts_with("file://") {
+        "--upload-pack=git -c 'safe.directory=*' upload-pack"
+    } else {
+        "--upload-pack=git-upload-pack"
+    }
+}
+
+/// Checks `layer` in `mirror`, and returns the ids of all git objects that it consists of.
+fn objects_of(
     mirror: &Arc<dyn Repository>,
-    commit: ObjectId,
-    mapping: &RefMapping,
-) -> Result<(FetchedLayer, Vec<ObjectId>), RepositoryError> {
-    let import = ImportOptions {
-        root: &mapping.root,
-        mountpoint: &mapping.mountpoint,
-        keeps_history: false,
-    };
-    let Imported { layer, notes, .. } = layer::from_commit(mirror, commit, import)?;
+    layer: ObjectId,
+) -> Result<Vec<ObjectId>, RepositoryError> {
     let view = View::open(Arc::clone(mirror), layer)?;
     let mut ids = BTreeSet::from([layer, read_commit(&**mirror, layer)?.tree, view.root().files]);
+    ids.extend(view.root().modes);
     ids.extend(layer::check(&view)?.listing.values().map(|entry| entry.id));
-    Ok((
-        FetchedLayer { commit, layer, subject: read_commit(&**mirror, commit)?.subject, notes },
-        Vec::from_iter(ids),
-    ))
+    Ok(Vec::from_iter(ids))
 }
 
 /// Reads up to `OUTPUT_BYTES_MAX` bytes from a pipe of git, as text.

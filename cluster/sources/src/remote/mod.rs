@@ -6,15 +6,17 @@
 //! A round reads the replicated state before it reads the remotes, so a slow round never replaces
 //! what a later round has published.
 //!
-//! A remote that fails keeps its previous layer. If it has none, its environment is not published,
-//! because it would be incomplete. A layer that matches no remote of this master is dropped only if
-//! all masters are configured with the same remotes.
+//! A remote that fails keeps its previous layer, and the environments that it serves are recorded
+//! as stale. A layer that matches no remote of this master is dropped only if all masters are
+//! configured with the same remotes.
 
 mod mirror;
 mod refs;
+mod submodule;
 
+use crate::isolate::{LayerUpdate, SourceFailure};
 use crate::publish::{SourceChange, Sources, invalid};
-use mirror::{FetchedLayer, Mirror};
+use mirror::Mirror;
 use refs::{RefMapping, Refs};
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
@@ -26,6 +28,10 @@ use std::sync::Arc;
 
 const KIND: SourceKind = SourceKind::Remote;
 
+/// The maximum number of remotes that are listed at the same time. Listing them one by one would
+/// let each dead server delay all others.
+const LISTINGS_MAX: usize = 16;
+
 /// The configured git remotes of one tree (state files or pillar), with their local mirrors.
 pub(crate) struct Remotes {
     pub(crate) tree: TreeKind,
@@ -34,7 +40,7 @@ pub(crate) struct Remotes {
     mirrors: Vec<Mirror>,
 }
 
-/// The result of listing a remote: its refs, and the environments that it may serve.
+/// The result of listing a remote: its refs, and the environments that it brings into being.
 type RemoteListing = Result<(Refs, BTreeSet<Environment>), ApiError>;
 
 impl Remotes {
@@ -65,7 +71,10 @@ impl Remotes {
 
     /// Lists the refs of every remote and publishes each environment that has changed. Returns all
     /// errors of the round.
-    pub(crate) async fn update(&mut self, sources: &Sources) -> Vec<ApiError> {
+    ///
+    /// `is_retry` means that a follower repeats a round that failed. It then records no source as
+    /// stale, because the leader may have no such problem, and the two would undo each other.
+    pub(crate) async fn update(&mut self, sources: &Sources, is_retry: bool) -> Vec<ApiError> {
         if let Err(failure) = sources.confirm().await {
             return vec![failure];
         }
@@ -74,67 +83,116 @@ impl Remotes {
         // contacting any remote. Publishing fails if another round has replaced them in the
         // meantime.
         let tree = self.tree;
-        let records = sources
-            .consensus()
-            .tables()
-            .environments()
-            .into_iter()
-            .filter(|record| record.tree == tree);
-
-        let mut published: BTreeMap<_, _> = records
-            .map(|record| (record.name.clone(), sources.sources_of_kind(tree, &record.name, KIND)))
-            .collect();
-
-        // List the remotes, and add the environments that are new.
-        let mut listings = Vec::new();
-        let mut failures = Vec::new();
-        for mirror in &mut self.mirrors {
-            let listing = list_remote(mirror, sources)
-                .await
-                .map_err(|failure| with_subject(&mirror.remote.url, failure));
-            for environment in listing.iter().flat_map(|(_, environments)| environments) {
-                published.entry(environment.clone()).or_default();
-            }
-            failures.extend(listing.as_ref().err().cloned());
-            listings.push(listing);
+        let records = sources.consensus().tables().environments();
+        let mut published: BTreeMap<Environment, Vec<Source>> = BTreeMap::new();
+        for record in records.iter().filter(|record| record.tree == tree) {
+            let layers = record.current.sources.iter().filter(|source| source.kind == KIND);
+            published.insert(record.name.clone(), layers.cloned().collect());
         }
 
-        // Build and publish one change per environment.
-        for (environment, published) in published {
-            let no_layers = Vec::new();
-            let subject = "the remotes changed".into();
-            let notes = Vec::new();
+        let (listings, mut failures) = self.list(sources).await;
+
+        // Find the environments that exist for a reason other than `all_saltenvs` or `fallback`.
+        // While a remote is unreachable, any environment may be one of its branches. Every
+        // environment of the states can be selected as a pillar environment.
+        let is_unsure = listings.iter().any(Result::is_err);
+        let mut wanted = BTreeSet::new();
+        for (_, environments) in listings.iter().flatten() {
+            wanted.extend(environments.iter().cloned());
+        }
+        for record in &records {
+            let has_other_source = record.current.sources.iter().any(|source| source.kind != KIND);
+            let is_wanted = if record.tree == tree {
+                has_other_source || is_unsure
+            } else {
+                tree == TreeKind::Pillar
+            };
+            wanted.extend(is_wanted.then(|| record.name.clone()));
+        }
+        for environment in &wanted {
+            published.entry(environment.clone()).or_default();
+        }
+
+        // Build and publish one change per environment. `base` must not wait for any branch.
+        let mut published = Vec::from_iter(published);
+        published.sort_by_key(|(environment, _)| *environment != Environment::base());
+        for (environment, expected) in published {
             let change = SourceChange {
                 tree,
-                environment,
+                environment: environment.clone(),
                 kind: KIND,
-                expected: published,
-                sources: no_layers,
-                subject,
+                expected,
+                sources: Vec::new(),
+                subject: "the remotes changed".into(),
                 forced: false,
                 actor: None,
-                notes,
+                notes: Vec::new(),
             };
-            failures.extend(self.update_environment(sources, &listings, change).await);
+            let is_wanted = wanted.contains(&environment);
+            let stale = match self.update_environment(sources, &listings, change, is_wanted).await {
+                Ok(stale) => stale,
+                Err(failure) => {
+                    failures.push(with_subject(environment.as_str(), failure));
+                    continue;
+                }
+            };
+
+            if stale.is_empty() || !is_retry {
+                failures.extend(sources.record_stale(tree, &environment, KIND, &stale).await.err());
+            }
+
+            // An unreachable remote was already reported once, for all of its environments.
+            for SourceFailure { name, error } in stale {
+                if !listings.iter().any(|listing| listing.as_ref().err() == Some(&error)) {
+                    failures
+                        .push(with_subject(&format!("{name} (environment {environment})"), error));
+                }
+            }
         }
 
         failures
     }
 
+    /// Lists every remote. Returns one listing for each, and the problems that the listings show.
+    async fn list(&mut self, sources: &Sources) -> (Vec<RemoteListing>, Vec<ApiError>) {
+        let mut listings = Vec::new();
+        for mirrors in self.mirrors.chunks_mut(LISTINGS_MAX) {
+            let mut pending = Vec::new();
+            for mirror in mirrors {
+                pending.push(list_remote(mirror, sources));
+            }
+            listings.extend(futures::future::join_all(pending).await);
+        }
+
+        let mut failures = Vec::new();
+        for (mirror, listing) in self.mirrors.iter().zip(&listings) {
+            let errors = match listing {
+                Ok((refs, _)) => refs.collisions(&mirror.remote).into_iter().map(invalid).collect(),
+                Err(error) => vec![error.clone()],
+            };
+            failures
+                .extend(errors.into_iter().map(|error| with_subject(&mirror.remote.url, error)));
+        }
+        (listings, failures)
+    }
+
     /// Builds the layers of one environment (one commit of files per git remote), and publishes
-    /// them if they have changed. Returns the errors that occurred.
+    /// the sound ones if they have changed. Returns the remotes that are not up to date.
     ///
     /// `listings` has one entry per remote. `change` arrives with the published layers in
-    /// `expected` and no new layers yet.
+    /// `expected` and no new layers yet. `is_wanted` says whether remotes with `all_saltenvs` or
+    /// `fallback` serve the environment.
+    ///
+    /// Fails if the cluster cannot commit the change.
     async fn update_environment(
         &mut self,
         sources: &Sources,
         listings: &[RemoteListing],
         mut change: SourceChange,
-    ) -> Vec<ApiError> {
+        is_wanted: bool,
+    ) -> Result<Vec<SourceFailure>, ApiError> {
         let _writing = sources.files.block_collection(self.tree).await;
         let environment = change.environment.clone();
-        let mut failures = Vec::new();
 
         // If no reachable master holds the current revision, its layers must be fetched again.
         let is_lost = !change.expected.is_empty() && sources.is_lost(self.tree, &environment).await;
@@ -142,85 +200,103 @@ impl Remotes {
         // A layer from a remote that this master lacks may come from another master's
         // configuration. Dropping it is safe only if all masters have the same remotes.
         let unknown_layer = self.unknown_layer(&change);
-        if let Some(name) = &unknown_layer
+        let is_settled = !change.expected.is_empty() && unknown_layer.is_none() && !is_lost;
+        if let Some(name) = unknown_layer
             && !sources.files.have_same_remotes(self.tree).await
         {
-            return vec![invalid(format!(
+            let error = invalid(format!(
                 "environment {environment} is not updated, because it has files from {name}, \
                  which is not configured on this master; make sure that all masters are online \
                  and have the same remotes"
-            ))];
+            ));
+            return Ok(vec![SourceFailure { name, error }]);
         }
 
-        // Collect each remote's layer. `is_settled` means that the published layers are intact and
-        // all come from this master's remotes.
-        let is_settled = !change.expected.is_empty() && unknown_layer.is_none() && !is_lost;
+        // Collect each remote's layer.
+        let mut updates = Vec::new();
+        let mut incomplete = Vec::new();
+        let mut is_waiting = false;
         for (index, (mirror, listing)) in self.mirrors.iter_mut().zip(listings).enumerate() {
             let Some(mapping) = RefMapping::of(&mirror.remote, &environment) else { continue };
+            let name = mapping.name.clone();
             let rank = sources.config.rank(self.tree, KIND, index);
-            let previous =
-                change.expected.iter().find(|source| source.name == mapping.name && !is_lost);
-            let previous = previous.map(|source| Source { rank, ..source.clone() });
-            let fetched =
-                match choose_action(listing, &environment, &mapping, previous.as_ref(), is_settled)
+            let top_file = mirror.remote.top_file;
+            let previous = change.expected.iter().find(|source| source.name == name && !is_lost);
+            let previous = previous.map(|source| Source { rank, top_file, ..source.clone() });
+
+            let serves_any = is_wanted && RefMapping::serves_any(&mirror.remote);
+            let is_base = environment == Environment::base();
+            let new = match listing {
+                Err(error)
+                    if previous.is_some() || mapping.is_explicit || serves_any || is_base =>
                 {
-                    // Leave this remote out of the environment.
-                    LayerAction::Drop => continue,
-                    // Postpone the whole environment to a later round.
-                    LayerAction::Wait => return failures,
-                    // Reuse the previous layer.
-                    LayerAction::Keep => None,
-                    LayerAction::RefMissing => Some(Err(invalid(format!(
-                        "branch or tag {} not found in the remote; correct the remote's options \
-                         in the master's configuration",
-                        mapping.candidates.join(" or ")
-                    )))),
-                    LayerAction::Fetch(reference) => {
-                        Some(mirror.fetch(sources, &reference, &mapping).await)
+                    Err(error.clone())
+                }
+
+                // The remote has not served this environment. That says nothing about one that is
+                // new, which therefore waits until the remote is back.
+                Err(error) => {
+                    if !is_settled && !change.expected.is_empty() {
+                        incomplete.push(SourceFailure { name, error: error.clone() });
                     }
-                };
-
-            // Use the new layer, or else the previous one. A failed fetch without a previous layer
-            // leaves the environment unpublished.
-            match fetched {
-                None => change.sources.extend(previous),
-                Some(Ok(FetchedLayer { commit, layer, subject, notes })) => {
-                    change.sources.push(Source {
-                        kind: KIND,
-                        name: mapping.name,
-                        rank,
-                        layer,
-                        commit: Some(commit),
-                        master: None,
-                        top_file: None,
-                    });
-
-                    change.subject = subject;
-                    change.notes.extend(notes);
+                    is_waiting |= !is_settled;
+                    continue;
                 }
-                Some(Err(failure)) => {
-                    failures.push(with_subject(
-                        &format!("{} (environment {environment})", mirror.remote.url),
-                        failure,
-                    ));
-                    let Some(previous) = previous else { return failures };
-                    change.sources.push(previous);
+
+                Ok((refs, own)) => {
+                    let is_served = serves_any || own.contains(&environment);
+                    match (refs.find(&mapping).filter(|_| is_served), &previous) {
+                        (Some((_, commit)), Some(kept)) if kept.commit == Some(commit) => {
+                            Ok(kept.clone())
+                        }
+                        (Some(found), _) => {
+                            let before = previous.as_ref().map(|source| source.layer);
+                            mirror.fetch(sources, found, &mapping, before).await.map(|fetched| {
+                                change.subject = fetched.subject;
+                                change.notes.extend(fetched.notes);
+
+                                // A layer that lacks a submodule is not that of the commit, so
+                                // the next round tries again.
+                                let commit = fetched.problem.is_none().then_some(fetched.commit);
+                                let failure = |error| SourceFailure { name: name.clone(), error };
+                                incomplete.extend(fetched.problem.map(failure));
+                                let layer = fetched.layer;
+                                let name = name.clone();
+                                Source {
+                                    kind: KIND,
+                                    name,
+                                    rank,
+                                    layer,
+                                    commit,
+                                    master: None,
+                                    top_file,
+                                }
+                            })
+                        }
+                        (None, _)
+                            if is_served
+                                && (mapping.is_explicit || (is_base && previous.is_some())) =>
+                        {
+                            Err(invalid(format!(
+                                "branch or tag {} not found in the remote; correct the remote's \
+                                 options in the master's configuration",
+                                mapping.candidates.join(" or ")
+                            )))
+                        }
+                        (None, _) => continue,
+                    }
                 }
-            }
+            };
+            updates.push(LayerUpdate { name, previous, new });
         }
 
-        if change.sources != change.expected || is_lost {
-            match sources.publish(change).await {
-                Ok(pushed) => {
-                    for warning in &pushed.warnings {
-                        tracing::warn!("{}: {warning}", self.config_key());
-                    }
-                }
-                Err(failure) => failures.push(with_subject(environment.as_str(), failure)),
-            }
+        if is_waiting || (updates.is_empty() && change.expected.is_empty()) {
+            return Ok(incomplete);
         }
 
-        failures
+        let mut failures = sources.publish_sound(change, updates, is_lost).await?.failures;
+        failures.extend(incomplete);
+        Ok(failures)
     }
 
     /// Returns the name of a published source in `change.expected` that none of this master's git
@@ -240,58 +316,18 @@ impl Remotes {
     }
 }
 
-/// The action to take for the files that one git remote contributes to one environment (its layer).
-enum LayerAction {
-    /// The remote does not serve the environment, so it contributes no files.
-    Drop,
-    /// The remote's previously published files, if any, stay as they are.
-    Keep,
-    /// The remote is unreachable, and the environment would be incomplete without it.
-    Wait,
-    /// A required branch or tag is missing on the remote.
-    RefMissing,
-    /// The ref with this name is new or has moved, and must be fetched.
-    Fetch(String),
-}
-
-/// Decides what to do with the files that one git remote contributes to `environment`. `previous`
-/// is what was last published from that remote, if anything.
-///
-/// `is_settled` means that the environment was published before with this master's remotes. A
-/// remote without `previous` is then known not to serve it, so there is no need to wait for that
-/// remote while it is unreachable.
-fn choose_action(
-    listing: &RemoteListing,
-    environment: &Environment,
-    mapping: &RefMapping,
-    previous: Option<&Source>,
-    is_settled: bool,
-) -> LayerAction {
-    let is_base = *environment == Environment::base();
-    let Ok((refs, environments)) = listing else {
-        return if previous.is_none() && (!is_settled || mapping.is_explicit) {
-            LayerAction::Wait
-        } else {
-            LayerAction::Keep
-        };
-    };
-
-    match refs.find(mapping).filter(|_| environments.contains(environment)) {
-        Some((_, commit)) if previous.is_some_and(|previous| previous.commit == Some(commit)) => {
-            LayerAction::Keep
-        }
-        Some((reference, _)) => LayerAction::Fetch(reference),
-        None if mapping.is_explicit || (is_base && previous.is_some()) => LayerAction::RefMissing,
-        None => LayerAction::Drop,
-    }
-}
-
-/// Lists the refs of a remote and the environments that its options let it serve. Fails if there
+/// Lists the refs of a remote and the environments that it brings into being. Fails if there
 /// are more than `ENVIRONMENTS_MAX` environments.
 async fn list_remote(mirror: &mut Mirror, sources: &Sources) -> RemoteListing {
     let refs = mirror.list(sources).await?;
+    mirror.warn_of_invalid_names(&refs);
+
+    // A pillar repository that serves the same ref everywhere has no use for its other branches.
     let mut environments = refs.environments(&mirror.remote);
-    environments.retain(|environment| RefMapping::of(&mirror.remote, environment).is_some());
+    if mirror.remote.top_file.is_some() && mirror.remote.options.all_saltenvs.is_some() {
+        environments.retain(|environment| *environment == Environment::base());
+    }
+
     if environments.len() > ENVIRONMENTS_MAX {
         return Err(invalid(format!(
             "the remote exceeds the limit of {ENVIRONMENTS_MAX} environments; select the ones you \

@@ -22,7 +22,9 @@ pub(super) struct RefMapping {
     pub(super) mountpoint: String,
     /// The possible names of the branch or tag. The first that exists is used.
     pub(super) candidates: Vec<String>,
-    /// Whether the configuration names the ref explicitly. If so, a missing ref is an error.
+    /// The branch or tag that is used if none of the candidates exists.
+    pub(super) fallback: Option<String>,
+    /// Whether the remote's own options name the ref. If so, a missing ref is an error.
     pub(super) is_explicit: bool,
 }
 
@@ -42,35 +44,118 @@ impl Refs {
         )
     }
 
-    /// Returns the environments that `remote` may serve: `base`, those named in its `saltenv`
-    /// option, and one for each remaining ref. A ref whose name is not a valid environment name,
-    /// such as `feature/x`, is skipped.
+    /// Returns the environments that `remote` brings into being: `base`, those named in its
+    /// `saltenv` option, and one for each remaining ref with a valid name.
     pub(super) fn environments(&self, remote: &Remote) -> BTreeSet<Environment> {
-        let types = remote.options.ref_types.as_deref().unwrap_or(&[RefType::Branch]);
-        let prefixes = types
-            .iter()
-            .map(|kind| if *kind == RefType::Branch { "refs/heads/" } else { "refs/tags/" });
+        let options = &remote.options;
+        let configured = options.saltenv.keys().cloned().chain([Environment::base()]);
+        let mut environments: BTreeSet<_> = configured.collect();
+        if options.disable_saltenv_mapping != Some(true) {
+            let names = self.unassigned(remote).into_iter();
+            environments.extend(names.filter_map(|(_, name)| Environment::new(name).ok()));
+        }
 
-        // A ref that serves `base` or a configured environment does not also become an environment
-        // of its own.
-        let configured = || remote.options.saltenv.keys().cloned().chain([Environment::base()]);
-        let used_refs: Vec<_> = configured()
-            .filter_map(|name| Some(self.find(&RefMapping::unfiltered(remote, &name))?.0))
-            .collect();
-        let unused_refs = || self.0.keys().filter(|name| !used_refs.contains(name));
-        let names = prefixes
-            .flat_map(|prefix| unused_refs().filter_map(move |name| name.strip_prefix(prefix)));
-        names.filter_map(|name| name.parse().ok()).chain(configured()).collect()
+        environments.retain(|environment| RefMapping::of(remote, environment).is_some());
+        environments
     }
 
-    /// Returns the full name and the commit of the first candidate ref of `mapping` that exists.
-    /// Branches take precedence over tags.
+    /// Returns a message for each ref that would be an environment, if another ref did not serve
+    /// the environment of its name.
+    pub(super) fn collisions(&self, remote: &Remote) -> Vec<String> {
+        let options = &remote.options;
+        if options.disable_saltenv_mapping == Some(true) || options.all_saltenvs.is_some() {
+            return Vec::new();
+        }
+
+        let collision = |(full_name, name): (&str, &str)| {
+            let environment: Environment = name.parse().ok()?;
+            let mapping = RefMapping::of(remote, &environment)?;
+            let (winner, commit) = self.find_among(&mapping.candidates)?;
+
+            // An environment that the options assign to another ref is no accident.
+            let is_hidden = self.0.get(full_name) != Some(&commit)
+                && !options.saltenv.contains_key(&environment);
+            is_hidden.then(|| {
+                format!(
+                    "{full_name} is not served, because {winner} is the environment {name}; \
+                     rename or delete one of them"
+                )
+            })
+        };
+        self.unassigned(remote).into_iter().filter_map(collision).collect()
+    }
+
+    /// Returns the refs that would be environments if their names were valid.
+    pub(super) fn invalid_names(&self, remote: &Remote) -> BTreeSet<String> {
+        let mut names = self.unassigned(remote);
+        names.retain(|(_, name)| {
+            remote.options.disable_saltenv_mapping != Some(true)
+                && is_listed(remote, name)
+                && Environment::new(*name).is_err()
+        });
+        names.into_iter().map(|(full_name, _)| full_name.to_owned()).collect()
+    }
+
+    /// Returns the full name and the commit of the ref that `mapping` selects, if it exists.
     pub(super) fn find(&self, mapping: &RefMapping) -> Option<(String, ObjectId)> {
-        let full_names =
-            |kind| mapping.candidates.iter().map(move |name| format!("refs/{kind}/{name}"));
+        self.find_among(&mapping.candidates)
+            .or_else(|| self.find_among(mapping.fallback.as_slice()))
+    }
+
+    /// Returns the full name and the commit of the first of `names` that exists. Branches take
+    /// precedence over tags. A commit id is its own name, and is assumed to exist.
+    fn find_among(&self, names: &[String]) -> Option<(String, ObjectId)> {
+        let full_names = |kind| names.iter().map(move |name| format!("refs/{kind}/{name}"));
         full_names("heads")
             .chain(full_names("tags"))
             .find_map(|name| self.0.get(&name).map(|id| (name, *id)))
+            .or_else(|| names.iter().find_map(|name| Some((name.clone(), name.parse().ok()?))))
+    }
+
+    /// Returns the full and the short name of each ref that has one of the remote's `ref_types`,
+    /// and that serves neither `base` nor a configured environment.
+    fn unassigned(&self, remote: &Remote) -> Vec<(&str, &str)> {
+        let configured = remote.options.saltenv.keys().cloned().chain([Environment::base()]);
+        let assigned: Vec<_> = configured
+            .filter_map(|name| Some(self.find_among(&own_candidates(remote, &name).0)?.0))
+            .collect();
+
+        let mut refs = Vec::new();
+        for kind in remote.options.ref_types.as_deref().unwrap_or(&[RefType::Branch]) {
+            let prefix = match kind {
+                RefType::Branch => "refs/heads/",
+                RefType::Tag => "refs/tags/",
+                RefType::Sha => continue,
+            };
+            let names = self.0.keys().filter(|name| !assigned.contains(name));
+            refs.extend(names.filter_map(|name| Some((name.as_str(), name.strip_prefix(prefix)?))));
+        }
+        refs
+    }
+}
+
+/// Returns whether the whitelist and the blacklist of `remote` allow the environment `name`.
+fn is_listed(remote: &Remote, name: &str) -> bool {
+    let options = &remote.options;
+    let matches_any = |globs: &Vec<String>| globs.iter().any(|glob| Glob::new(glob).matches(name));
+    options.saltenv_whitelist.as_ref().is_none_or(|globs| globs.is_empty() || matches_any(globs))
+        && !options.saltenv_blacklist.as_ref().is_some_and(matches_any)
+}
+
+/// Returns the possible names of the ref for `environment`, without regard to `all_saltenvs`, and
+/// whether the remote's own options name it.
+fn own_candidates(remote: &Remote, environment: &Environment) -> (Vec<String>, bool) {
+    let options = &remote.options;
+    if let Some(location) = options.saltenv.get(environment)
+        && let Some(reference) = &location.reference
+    {
+        return (vec![reference.clone()], !location.is_reference_global);
+    }
+
+    match &options.base {
+        _ if *environment != Environment::base() => (vec![environment.to_string()], false),
+        Some(base) => (vec![base.clone()], !options.is_base_global),
+        None => (vec!["master".into(), "main".into()], false),
     }
 }
 
@@ -79,25 +164,13 @@ impl RefMapping {
     /// (whitelist, blacklist, `disable_saltenv_mapping`) exclude the environment.
     pub(super) fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
         let options = &remote.options;
-        let matches_any = |globs: &Vec<String>| {
-            globs.iter().any(|glob| Glob::new(glob).matches(environment.as_str()))
-        };
-        let is_named =
-            *environment == Environment::base() || options.saltenv.contains_key(environment);
-        let is_served = (is_named || !options.disable_saltenv_mapping)
-            && options
-                .saltenv_whitelist
-                .as_ref()
-                .is_none_or(|globs| globs.is_empty() || matches_any(globs))
-            && !options.saltenv_blacklist.as_ref().is_some_and(matches_any);
-        is_served.then(|| Self::unfiltered(remote, environment))
-    }
-
-    /// Returns which ref and which directory of the Git `remote` serve the Salt `environment`, even
-    /// if the remote's options exclude that environment.
-    fn unfiltered(remote: &Remote, environment: &Environment) -> Self {
-        let options = &remote.options;
-        let is_base = *environment == Environment::base();
+        let is_named = *environment == Environment::base()
+            || options.saltenv.contains_key(environment)
+            || options.all_saltenvs.is_some();
+        let is_mapped = is_named || options.disable_saltenv_mapping != Some(true);
+        if !is_mapped || !is_listed(remote, environment.as_str()) {
+            return None;
+        }
 
         // The options for this environment override those of the remote.
         let overrides = options.saltenv.get(environment).cloned().unwrap_or_default();
@@ -107,14 +180,18 @@ impl RefMapping {
             .or(options.mountpoint.clone())
             .unwrap_or_default()
             .replace("salt://", "");
-        let explicit_ref = overrides.reference.or(options.base.clone().filter(|_| is_base));
+        let (candidates, is_explicit) = match &options.all_saltenvs {
+            Some(reference) => (vec![reference.clone()], true),
+            None => own_candidates(remote, environment),
+        };
 
         // The name includes every option that affects the files served.
         let mut name = options.name.as_ref().unwrap_or(&remote.url).clone();
         let details = [
-            ("ref", explicit_ref.as_deref().unwrap_or_default()),
+            ("ref", if is_explicit { candidates[0].as_str() } else { "" }),
             ("root", &root),
             ("mountpoint", &mountpoint),
+            ("submodules", if options.submodules == Some(false) { "false" } else { "" }),
         ];
 
         name.extend(
@@ -124,14 +201,13 @@ impl RefMapping {
                 .map(|(key, value)| format!(" {key}={value}")),
         );
 
-        // Without an explicit ref, `base` uses the default branch, and any other environment the
-        // ref of its own name.
-        let candidates = match &explicit_ref {
-            Some(reference) => vec![reference.clone()],
-            None if is_base => vec!["master".into(), "main".into()],
-            None => vec![environment.to_string()],
-        };
-        Self { name, root, mountpoint, candidates, is_explicit: explicit_ref.is_some() }
+        let fallback = options.fallback.clone();
+        Some(Self { name, root, mountpoint, candidates, fallback, is_explicit })
+    }
+
+    /// Returns whether `remote` also serves environments that other sources have created.
+    pub(super) fn serves_any(remote: &Remote) -> bool {
+        remote.options.all_saltenvs.is_some() || remote.options.fallback.is_some()
     }
 }
 
@@ -165,7 +241,10 @@ mod tests {
     fn main_serves_base_and_other_branches_serve_their_names() {
         let served = served(&remote(json!({})));
 
-        assert_eq!(served, ["base=heads/main", "dev=heads/dev", "prod=heads/prod"]);
+        assert_eq!(
+            served,
+            ["base=heads/main", "dev=heads/dev", "feature/x=heads/feature/x", "prod=heads/prod"]
+        );
     }
 
     #[test]
@@ -174,7 +253,10 @@ mod tests {
 
         let served = served(&remote(options));
 
-        assert_eq!(served, ["base=heads/prod", "main=heads/main", "test=heads/dev"]);
+        assert_eq!(
+            served,
+            ["base=heads/prod", "feature/x=heads/feature/x", "main=heads/main", "test=heads/dev"]
+        );
     }
 
     #[test]
@@ -202,7 +284,58 @@ mod tests {
     fn an_item_of_git_pillar_serves_only_its_branch() {
         let entry: RemoteEntry = serde_json::from_value(json!(format!("dev {URL}"))).unwrap();
 
-        assert_eq!(served(&entry.for_pillar().unwrap()), ["dev=heads/dev"]);
+        assert_eq!(
+            served(&entry.for_pillar(RemoteOptions::default(), None).unwrap()),
+            ["dev=heads/dev"]
+        );
+    }
+
+    /// Returns refs with the given names, each at a commit of its own.
+    fn refs(names: &[&str]) -> Refs {
+        Refs(
+            (1..).zip(names).map(|(n, name)| (format!("refs/{name}"), ObjectId([n; 20]))).collect(),
+        )
+    }
+
+    /// Returns the ref with which `remote` serves `environment`.
+    fn ref_for(remote: &Remote, environment: &str) -> Option<String> {
+        let mapping = RefMapping::of(remote, &environment.parse().unwrap())?;
+        Some(refs(&["heads/main", "heads/dev", "tags/v1"]).find(&mapping)?.0)
+    }
+
+    #[test]
+    fn all_saltenvs_replaces_every_ref_and_fallback_only_a_missing_one() {
+        let pinned = remote(json!([{"all_saltenvs": "v1"}]));
+        let with_fallback = remote(json!([{"fallback": "v1"}]));
+
+        assert_eq!(ref_for(&pinned, "dev").unwrap(), "refs/tags/v1");
+        assert_eq!(ref_for(&with_fallback, "dev").unwrap(), "refs/heads/dev");
+        assert_eq!(ref_for(&with_fallback, "test").unwrap(), "refs/tags/v1");
+        assert_eq!(ref_for(&remote(json!({})), "test"), None);
+    }
+
+    #[test]
+    fn a_ref_can_be_a_commit_id() {
+        let commit = ObjectId([0xab; 20]).to_string();
+
+        assert_eq!(ref_for(&remote(json!([{"base": commit}])), "base"), Some(commit));
+    }
+
+    #[test]
+    fn refs_that_cannot_be_environments_are_named() {
+        let remote = remote(json!([{"ref_types": ["branch", "tag"]}]));
+        let refs = refs(&["heads/main", "heads/base", "heads/v1", "tags/v1", "heads/a+b"]);
+
+        assert_eq!(
+            refs.collisions(&remote),
+            [
+                "refs/heads/base is not served, because refs/heads/main is the environment base; \
+                 rename or delete one of them",
+                "refs/tags/v1 is not served, because refs/heads/v1 is the environment v1; rename \
+                 or delete one of them",
+            ]
+        );
+        assert_eq!(refs.invalid_names(&remote), ["refs/heads/a+b".to_owned()].into());
     }
 
     #[test]
