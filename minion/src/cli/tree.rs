@@ -4,6 +4,8 @@
 
 use super::call::dir;
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
+use crate::config::load::build_config;
+use crate::config::{Config, salt_import};
 use crate::grains;
 use crate::modules::Context;
 use clap::{Args, ValueEnum};
@@ -12,8 +14,8 @@ use saltern_pubsub::stdio;
 use saltern_sls::{BASE, data};
 use saltern_states::testing::{sls_of, test_case_from};
 use saltern_states::{Engine, RunLocation, STACK_BYTES, StateSettings, assess};
-use saltern_wire::migration::TestCase;
-use saltern_wire::{Map, Value};
+use saltern_wire::migration::{ServedTrees, TestCase};
+use saltern_wire::{Map, Value, master_options};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -36,6 +38,12 @@ pub(super) struct TreeArgs {
     /// A YAML file that maps minion ids to their grains.
     #[arg(long)]
     grains: Option<PathBuf>,
+    /// Salt's configuration directory, whose minion files are read. All environments are assessed.
+    #[arg(long, value_name = "DIR")]
+    salt_config: Option<PathBuf>,
+    /// A JSON file with the trees and options of the master in that directory.
+    #[arg(long, value_name = "FILE", requires = "salt_config")]
+    served: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
 }
@@ -65,7 +73,10 @@ impl TreeArgs {
     /// Assesses the state tree or runs its tests, as `self.task` selects, and returns the result as
     /// JSON. An assessment reports which parts of the tree Saltern can run without stock Salt.
     fn run_task(&self) -> Result<Value, MinionCliError> {
-        let config = self.settings.clone().load()?;
+        let (config, installation) = match &self.salt_config {
+            Some(dir) => self.load_installation(dir).map(|(config, found)| (config, Some(found)))?,
+            None => (self.load_directories()?, None),
+        };
         let grains = Arc::new(grains::merge_layers(
             &config.id,
             &grains::host_facts(),
@@ -82,16 +93,9 @@ impl TreeArgs {
             job: None,
         };
 
-        // Serve the given directories locally, both as `base` and as the requested environment. The
-        // configured masters and environments do not apply.
-        let environments = BTreeSet::from([BASE, self.saltenv.as_deref().unwrap_or(BASE)]);
-        let [file_roots, pillar_roots] = [&self.file_root, &self.pillar_root].map(|dirs| {
-            environments.iter().map(|name| (name.to_string(), dirs.clone())).collect::<Vec<_>>()
-        });
-        let mut settings = StateSettings { local: true, file_roots, pillar_roots, ..config.states };
-        settings
-            .options
-            .retain(|key, _| !["master", "saltenv", "pillarenv"].contains(&key.as_str()));
+        // No master is contacted.
+        let mut settings = StateSettings { local: true, ..config.states };
+        settings.options.shift_remove("master");
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
 
         let scratch = tempfile::tempdir().map_err(MinionCliError::other)?;
@@ -114,10 +118,65 @@ impl TreeArgs {
                 settings,
                 scratch.path().into(),
                 &minions,
-                self.task == TreeTask::AssessAgainstSalt
+                self.task == TreeTask::AssessAgainstSalt,
+                installation.as_ref()
             )
             .map_err(MinionCliError::other)?
         ))
+    }
+
+    /// Returns this host's configuration with the directories of the command line as its roots,
+    /// both as `base` and as the requested environment.
+    fn load_directories(&self) -> Result<Config, MinionCliError> {
+        let mut config = self.settings.clone().load()?;
+        let environments = BTreeSet::from([BASE, self.saltenv.as_deref().unwrap_or(BASE)]);
+        let roots = |dirs: &[PathBuf]| {
+            environments.iter().map(|name| (name.to_string(), dirs.to_vec())).collect::<Vec<_>>()
+        };
+
+        config.states.file_roots = roots(&self.file_root);
+        config.states.pillar_roots = roots(&self.pillar_root);
+        config.states.options.retain(|key, _| !["saltenv", "pillarenv"].contains(&key.as_str()));
+        Ok(config)
+    }
+
+    /// Returns the configuration of a minion of the Salt installation in `dir`, with the trees and
+    /// options that its master serves. Also returns those, with the findings about both programs.
+    fn load_installation(&self, dir: &Path) -> Result<(Config, ServedTrees), MinionCliError> {
+        let imported = salt_import::read(dir).map_err(MinionCliError::config)?;
+        let mut keys = imported.keys;
+
+        // The static grains of the master's host say nothing about the minions in the grains file.
+        if self.served.is_some() && self.grains.is_some() {
+            keys.grains = None;
+        }
+
+        // Saltern's own configuration only says how to run stock Salt.
+        let own = self.settings.clone().load()?;
+        let mut config = build_config(keys, own.id.as_str()).map_err(MinionCliError::config)?;
+        let settings = &mut config.states;
+        settings.salt.process = own.states.salt.process;
+
+        let mut served = ServedTrees::default();
+        if let Some(path) = &self.served {
+            let text = std::fs::read(path).map_err(MinionCliError::other)?;
+            served = serde_json::from_slice(&text).map_err(MinionCliError::other)?;
+            settings.file_roots = served.file_roots.clone().into_iter().collect();
+            settings.pillar_roots = served.pillar_roots.clone().into_iter().collect();
+            settings.file_link_targets.clone_from(&served.file_link_targets);
+            settings.pillar_link_targets.clone_from(&served.pillar_link_targets);
+
+            // The master's options replace the minion's, except for the minion's `pillarenv`.
+            master_options::adopt(&mut settings.options, &served.options);
+            for (name, value) in &served.options {
+                if name != "pillarenv" || !settings.options.contains_key(name) {
+                    settings.options.insert(name.clone(), value.clone());
+                }
+            }
+        }
+
+        served.findings.extend(imported.conversion.obstacles());
+        Ok((config, served))
     }
 
     /// Runs the `*.test.yaml` files of the selected SLS names, or all of them if none is selected.

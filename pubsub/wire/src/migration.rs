@@ -1,9 +1,11 @@
 //! The reports of `saltern assess` and `saltern state test`. The minion program produces them,
 //! because it contains the state engine.
 
+use crate::Map;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 /// The report of `saltern assess`, which shows how well an existing Salt state tree would work
 /// under Saltern.
@@ -27,13 +29,46 @@ pub struct Assessment {
     pub verdict: String,
 }
 
+/// The directories of a tree by environment. The first directory that has a file wins.
+pub type Roots = BTreeMap<String, Vec<PathBuf>>;
+
+/// A part of the pillar with its own top files: `pillar_roots`, or a repository of `git_pillar`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PillarSource {
+    /// The directories from which this part reads its files.
+    pub roots: Roots,
+    /// Whether only the selected pillar environment is rendered, or `base` if none is selected.
+    pub is_dynamic: bool,
+}
+
+/// What a Salt master serves to its minions. `saltern assess` reads it from the master's
+/// configuration and passes it to the minion program.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServedTrees {
+    /// The directories of the state tree by environment, including copies of git remotes.
+    pub file_roots: Roots,
+    /// The directories of the pillar tree by environment, including copies of git remotes.
+    pub pillar_roots: Roots,
+    /// The parts of the pillar, in the order in which they are merged.
+    pub pillar_sources: Vec<PillarSource>,
+    /// The paths outside `file_roots` to which symbolic links may point.
+    pub file_link_targets: Vec<PathBuf>,
+    /// The paths outside `pillar_roots` to which symbolic links may point.
+    pub pillar_link_targets: Vec<PathBuf>,
+    /// The master's options for states and pillar, and its `nodegroups`.
+    pub options: Map,
+    /// The findings about the master's configuration.
+    pub findings: Vec<Finding>,
+}
+
 /// A problem or note about one line of a Salt tree, found by `saltern assess`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// The effect on a migration to Saltern.
     pub kind: FindingKind,
-    /// The path of the file within its tree. Pillar files have the prefix `pillar:`. A finding
-    /// about a minion's system has `grains:` and the minion's id instead.
+    /// The path of the file within its tree. Pillar files have the prefix `pillar:`, and files
+    /// outside `base` may have their environment as a prefix. A finding about a minion's system has
+    /// `grains:` and the minion's id instead, and one about Salt's configuration an absolute path.
     pub file: String,
     /// The line number, starting at 1.
     pub line: usize,

@@ -9,7 +9,7 @@ use super::render::{RenderedMinion, sls_names, validate_document};
 use super::{AssessmentInput, id_of_minion};
 use saltern_bridge::{Bridge, Peer, Request};
 use saltern_sls::data::{self, from_json, to_json};
-use saltern_sls::{BASE, Document, Host, Minion, Renderer, SourceLocation, Tree};
+use saltern_sls::{Document, Host, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::function::Invocation;
 use saltern_wire::migration::FindingKind::{Mismatch, Unknown};
 use saltern_wire::{Map, Value};
@@ -64,7 +64,7 @@ pub(super) fn compare_with_salt(
     // Start Salt first, so that a failure to start is an error and not a finding about the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
     for RenderedMinion { minion, sls, salt_grains, .. } in rendered {
-        for sls in sls.iter().map(String::as_str).chain(["top"]) {
+        for sls in sls.iter().chain(&files.top_files()) {
             identical +=
                 usize::from(files.compare(&mut salt, minion, salt_grains, sls, findings)?);
         }
@@ -96,7 +96,7 @@ pub(super) fn compare_with_salt(
     let pillar = ComparedTree { input, prefix: PILLAR_TREE, tree: &input.pillar };
     let mut salt = new_bridge();
     for (minion, RenderedMinion { salt_grains, .. }) in input.minions.iter().zip(rendered) {
-        for sls in sls_names(&input.pillar)?.iter().map(String::as_str).chain(["top"]) {
+        for sls in sls_names(input, &input.pillar)?.iter().chain(&pillar.top_files()) {
             identical +=
                 usize::from(pillar.compare(&mut salt, minion, salt_grains, sls, findings)?);
         }
@@ -106,8 +106,14 @@ pub(super) fn compare_with_salt(
 }
 
 impl ComparedTree<'_> {
-    /// Renders the SLS `sls` for `minion` with both Saltern and stock Salt, and returns whether the
-    /// data is identical. Salt uses `salt_grains` instead of the minion's grains.
+    /// Returns the environment and the SLS name of each top file that the tree may have.
+    fn top_files(&self) -> Vec<(String, String)> {
+        let environments = self.input.environments(self.tree);
+        environments.into_iter().map(|environment| (environment, "top".into())).collect()
+    }
+
+    /// Renders an SLS for `minion` with both Saltern and stock Salt, and returns whether the data
+    /// is identical. Salt uses `salt_grains` instead of the minion's grains.
     ///
     /// A difference is added to `findings`. A missing or encrypted file is skipped and returns
     /// `false`.
@@ -116,10 +122,11 @@ impl ComparedTree<'_> {
         salt: &mut Bridge,
         minion: &Minion,
         salt_grains: &Map,
-        sls: &str,
+        (environment, sls): &(String, String),
         findings: &mut Findings,
     ) -> io::Result<bool> {
-        let Some((path, source)) = self.tree.read_sls(BASE, sls)? else { return Ok(false) };
+        findings.enter(environment);
+        let Some((path, source)) = self.tree.read_sls(environment, sls)? else { return Ok(false) };
 
         // Skip files encrypted with GPG or SOPS, because only the masters have the keys.
         if source.lines().next().is_some_and(|first| first.ends_with("gpg"))
@@ -129,7 +136,7 @@ impl ComparedTree<'_> {
         }
 
         let renderer = Renderer::new(self.tree.clone(), self.input.host.clone(), minion);
-        let ours = renderer.render_document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
+        let ours = renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
 
         // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
         // same one.
@@ -138,7 +145,7 @@ impl ComparedTree<'_> {
         let in_salt = Minion { grains, ..minion.clone() };
 
         let request = Request::Render {
-            environment: BASE,
+            environment,
             sls,
             path: &path,
             source: &source,
@@ -148,7 +155,7 @@ impl ComparedTree<'_> {
         // Turn the two results into a finding, unless they agree or there is nothing to report.
         let file_start = SourceLocation::new(path.clone(), 1);
         let is_unvalidated =
-            self.prefix == STATE_TREE && findings.unvalidated_files.contains(&path);
+            self.prefix == STATE_TREE && findings.unvalidated_files.contains(&(environment.clone(), path.clone()));
         let (kind, location, description) = match (salt.request(&in_salt, &request, self), ours) {
             (Ok(salt_data), Ok(ours)) => {
                 let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };
@@ -177,6 +184,7 @@ impl ComparedTree<'_> {
                 return validate_document(
                     self.input,
                     &renderer,
+                    environment,
                     document,
                     Some(&file_start),
                     findings,

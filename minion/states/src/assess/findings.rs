@@ -1,6 +1,6 @@
 //! Collects the findings of an assessment and derives its verdict.
 
-use saltern_sls::{Error, ErrorKind, SourceLocation};
+use saltern_sls::{BASE, Error, ErrorKind, SourceLocation};
 use saltern_wire::migration::{Assessment, Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,16 +17,48 @@ pub(super) const GRAINS_FILE: &str = "grains:";
 #[derive(Default)]
 pub(super) struct Findings {
     all: BTreeSet<Finding>,
+    /// The environment that is being assessed, which applies to locations that name none. `None`
+    /// if the assessment has only one environment, so that paths need no prefix.
+    environment: Option<String>,
     /// The built-in state functions in use, each with the file and line of every use.
     pub built_in_states: BTreeMap<String, BTreeSet<(String, usize)>>,
     /// The state functions in use that are not built in, each with the location of its first use.
     pub bridged_states: BTreeMap<String, SourceLocation>,
-    /// The paths of SLS files that only stock Salt can render, and whose states have not been
-    /// validated yet.
-    pub unvalidated_files: BTreeSet<String>,
+    /// The environments and paths of SLS files that only stock Salt can render, and whose states
+    /// have not been validated yet.
+    pub unvalidated_files: BTreeSet<(String, String)>,
 }
 
 impl Findings {
+    /// Creates a collection that begins with the `known` findings. With `names_environments`, the
+    /// path of a file outside `base` has its environment as a prefix.
+    pub(super) fn new(known: &[Finding], names_environments: bool) -> Self {
+        Self {
+            all: known.iter().cloned().collect(),
+            environment: names_environments.then(|| BASE.to_owned()),
+            ..Self::default()
+        }
+    }
+
+    /// Attributes the locations that follow to `environment`, unless they name their own.
+    pub(super) fn enter(&mut self, environment: &str) {
+        if let Some(current) = &mut self.environment {
+            environment.clone_into(current);
+        }
+    }
+
+    /// Returns the path under which `location` is reported. `tree` is the path prefix that
+    /// identifies the state tree or the pillar tree.
+    pub(super) fn path(&self, tree: &str, location: &SourceLocation) -> String {
+        let current = self.environment.as_ref();
+        match current.map(|current| location.environment.as_deref().unwrap_or(current)) {
+            Some(environment) if environment != BASE => {
+                format!("{tree}{environment}:{}", location.file)
+            }
+            Some(_) | None => format!("{tree}{}", location.file),
+        }
+    }
+
     /// Records a finding at `location`. `tree` is the path prefix that identifies the state tree or
     /// the pillar tree.
     pub(super) fn add(
@@ -36,7 +68,7 @@ impl Findings {
         location: &SourceLocation,
         message: impl Into<String>,
     ) {
-        let file = format!("{tree}{}", location.file);
+        let file = self.path(tree, location);
         let message = message.into();
         self.all.insert(Finding { kind, file, line: location.line, message });
     }
@@ -71,7 +103,7 @@ impl Findings {
         location: &SourceLocation,
         text: &str,
     ) -> bool {
-        let file = format!("{tree}{}", location.file);
+        let file = self.path(tree, location);
         self.all.remove(&Finding {
             kind: FindingKind::Bridge,
             file,
@@ -98,7 +130,7 @@ impl Findings {
     }
 
     fn at(&self, tree: &str, location: &SourceLocation) -> impl Iterator<Item = &Finding> {
-        let file = format!("{tree}{}", location.file);
+        let file = self.path(tree, location);
         let line = location.line;
         self.all.iter().filter(move |finding| finding.line == line && finding.file == file)
     }
@@ -106,7 +138,8 @@ impl Findings {
     /// Converts the findings into an [`Assessment`] with a verdict on whether the tree is ready for
     /// a switch to Saltern.
     pub(super) fn into_assessment(mut self) -> Assessment {
-        for file in std::mem::take(&mut self.unvalidated_files) {
+        for (environment, file) in std::mem::take(&mut self.unvalidated_files) {
+            self.enter(&environment);
             let message = "only stock Salt can render this file, so its states were not checked; \
                            pass --against-salt to check them";
             self.add(FindingKind::Unknown, STATE_TREE, &SourceLocation::new(file, 1), message);

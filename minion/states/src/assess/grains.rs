@@ -13,7 +13,7 @@ use saltern_modules::python;
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP_FILE};
-use saltern_sls::{BASE, Minion, Renderer, SourceLocation, pillar};
+use saltern_sls::{BASE, Minion, Renderer, SourceLocation};
 use saltern_wire::migration::FindingKind::{Mismatch, Refused, Unknown};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -36,8 +36,9 @@ const FIRST_SUPPORTED_RELEASES: [(&str, u64); 8] = [
     ("Ubuntu", 22),
 ];
 
-/// The output of both trees for one minion, by the tree, file and line that produced it.
-type Output = BTreeMap<(&'static str, String, usize), String>;
+/// The output of both trees for one minion, by the tree, environment, file and line that produced
+/// it.
+type Output = BTreeMap<(&'static str, String, String, usize), String>;
 
 /// Checks the grains of each minion, and adds the results to `findings`.
 ///
@@ -48,6 +49,7 @@ pub(super) fn check_grains(
     findings: &mut Findings,
 ) -> io::Result<()> {
     for rendered in minions {
+        findings.enter(BASE);
         if let Some(system) = unsupported_system(&rendered.salt_grains) {
             let location = SourceLocation::new(id_of_minion(&rendered.minion), 1);
             let message =
@@ -122,7 +124,7 @@ fn compare_outputs(
     for (name, value) in differing {
         let theirs = render_with(Map::from_iter([(name.clone(), value)]))?;
         let mut places = ours.keys().chain(theirs.keys());
-        let Some((tree, file, line)) = places.find(|place| {
+        let Some((tree, environment, file, line)) = places.find(|place| {
             ours.get(*place) == again.get(*place) && ours.get(*place) != theirs.get(*place)
         }) else {
             continue;
@@ -133,6 +135,7 @@ fn compare_outputs(
             Some(grain) => (if grain.is_absent { Mismatch } else { Unknown }, describe(grain)),
             None => (Mismatch, format!("the grain '{name}', which has another value in Salt")),
         };
+        findings.enter(environment);
         let location = SourceLocation::new(file.clone(), *line);
         findings.add(kind, tree, &location, format!("the output depends on {grain}"));
     }
@@ -154,9 +157,8 @@ fn render_output(
     };
     let mut output = Output::new();
 
-    let pillar_renderer = Renderer::new(input.pillar.clone(), input.pillar_host.clone(), &minion);
-    if let Ok(pillar) = pillar::render(&pillar_renderer, None) {
-        output.insert((PILLAR_TREE, TOP_FILE.into(), 1), to_json(&pillar).to_string());
+    if let Ok(pillar) = input.render_pillar(&minion) {
+        output.insert((PILLAR_TREE, BASE.into(), TOP_FILE.into(), 1), to_json(&pillar).to_string());
         minion.pillar = pillar;
     }
 
@@ -164,26 +166,26 @@ fn render_output(
     let selected =
         top::select(&renderer, &top::path(&renderer), input.environment).unwrap_or_default();
     let names: Vec<&str> = selected.iter().map(|selection| selection.sls.as_str()).collect();
-    output.insert((STATE_TREE, TOP_FILE.into(), 1), names.join(","));
+    output.insert((STATE_TREE, BASE.into(), TOP_FILE.into(), 1), names.join(","));
 
-    for sls in &rendered.sls {
-        let Some((path, source)) = input.files.read_sls(BASE, sls)? else { continue };
-        let document = renderer.render_document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
+    for (environment, sls) in &rendered.sls {
+        let Some((path, source)) = input.files.read_sls(environment, sls)? else { continue };
+        let document = renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
         let text = match &document {
             Ok(document) => to_json(&document.data).to_string(),
             Err(error) => error.to_string(),
         };
-        output.entry((STATE_TREE, path, 1)).or_default().push_str(&text);
+        output.entry((STATE_TREE, environment.clone(), path, 1)).or_default().push_str(&text);
 
         let Ok(document) = document else { continue };
-        let Ok(high) = High::from_document(&renderer, BASE, None, &without_includes(document))
+        let Ok(high) = High::from_document(&renderer, environment, None, &without_includes(document))
         else {
             continue;
         };
         for state in high.states() {
             for template in FileTemplate::for_state(&*input.files, &state)? {
                 let text = template.render(&renderer).unwrap_or_else(|error| error.to_string());
-                let place = (STATE_TREE, state.location.file.clone(), state.location.line);
+                let place = (STATE_TREE, environment.clone(), state.location.file.clone(), state.location.line);
                 output.entry(place).or_default().push_str(&text);
             }
         }

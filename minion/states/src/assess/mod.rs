@@ -32,22 +32,31 @@ pub use template::FileTemplate;
 use findings::Findings;
 use saltern_bridge::{Bridge, CustomModules};
 use saltern_sls::compile::State;
-use saltern_sls::{Error, Minion, Tree};
+use saltern_sls::data::Value;
+use saltern_sls::{BASE, Error, Minion, Renderer, Tree, pillar};
 use saltern_wire::Map;
-use saltern_wire::migration::Assessment;
+use saltern_wire::migration::{Assessment, Finding};
 use std::io;
 use std::sync::Arc;
 
 /// The input of an assessment, consisting of the trees to assess, the minions to render them for,
 /// and the functions that are built in.
 pub struct AssessmentInput<'a> {
-    /// The state tree, in the environment `base`.
+    /// The state tree.
     pub files: Arc<dyn Tree>,
-    /// The environment to select from the top file, if the operator named one. Both trees are then
-    /// available under that name as well as under `base`.
+    /// The environment to select from the top file, if the operator named one. Unless the trees
+    /// are those of a whole installation, they are then available under that name and as `base`.
     pub environment: Option<&'a str>,
+    /// The only environment of the pillar tree that minions get, if one is configured.
+    pub pillar_environment: Option<&'a str>,
+    /// The findings about Salt's configuration, if the trees are those of a whole installation.
+    /// Otherwise the trees have the content of only one environment.
+    pub installation: Option<&'a [Finding]>,
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
+    /// The parts of the pillar tree that have their own top files, in the order in which they are
+    /// merged. Each comes with the only environment that is rendered of it, if there is one.
+    pub pillar_sources: &'a [(Arc<dyn Tree>, Option<&'a str>)],
     /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
     pub custom_python: &'a CustomModules,
     /// The minions for which the trees are rendered, with the grains that they would have in
@@ -73,6 +82,40 @@ pub struct AssessmentInput<'a> {
 /// The type of [`AssessmentInput::find_missing_inputs`].
 pub type MissingInputsFn<'a> = dyn Fn(&State, &Minion, bool) -> io::Result<Vec<Error>> + 'a;
 
+impl AssessmentInput<'_> {
+    /// Returns the environments of `tree` whose files are assessed.
+    fn environments(&self, tree: &Arc<dyn Tree>) -> Vec<String> {
+        if self.installation.is_none() {
+            return vec![BASE.into()];
+        }
+
+        let is_pillar = Arc::ptr_eq(tree, &self.pillar);
+        let only = if is_pillar { self.pillar_environment } else { self.environment };
+        let mut environments = tree.environments();
+        environments.retain(|name| only.is_none_or(|only| only == name));
+        environments
+    }
+
+    /// Renders and merges the parts of the pillar of `minion`. Fails with the first error.
+    fn render_pillar(&self, minion: &Minion) -> Result<Value, Error> {
+        let mut merged: Option<Value> = None;
+        for (tree, only) in self.pillar_sources {
+            let renderer = Renderer::new(tree.clone(), self.pillar_host.clone(), minion);
+            let part = pillar::render(&renderer, *only)?;
+            match &merged {
+                Some(merged) => pillar::merge(&minion.options, merged, &part)?,
+                None => merged = Some(part),
+            }
+        }
+        Ok(merged.unwrap_or_else(|| minion.pillar.clone()))
+    }
+
+    /// Returns the name under which the files of `environment` are assessed.
+    fn assessed_as(&self, environment: &str) -> String {
+        if self.installation.is_some() { environment.into() } else { BASE.into() }
+    }
+}
+
 /// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.
 ///
 /// If `new_bridge` is given, every SLS is also rendered by stock Salt, and the results are
@@ -84,7 +127,7 @@ pub fn assess(
     input: &AssessmentInput<'_>,
     new_bridge: Option<&dyn Fn() -> Bridge>,
 ) -> io::Result<Assessment> {
-    let mut findings = Findings::default();
+    let mut findings = Findings::new(input.installation.unwrap_or_default(), input.installation.is_some());
     let mut rendered = render::render_trees(input, &mut findings)?;
     if let Some(new_bridge) = new_bridge {
         compare::add_salt_grains(input, &mut rendered, new_bridge)?;
@@ -96,7 +139,7 @@ pub fn assess(
         .transpose()?;
     grains::check_grains(input, &rendered, &mut findings)?;
 
-    let sls_count = render::sls_names(&input.files)?.len();
+    let sls_count = render::sls_names(input, &input.files)?.len();
     Ok(Assessment {
         minions: input.minions.iter().map(id_of_minion).collect(),
         sls: sls_count,

@@ -5,18 +5,20 @@ use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::{AssessmentInput, FileTemplate};
 use saltern_sls::compile::{High, State};
 use saltern_sls::data::{Value, map_of, pairs, python_str};
-use saltern_sls::top::{self, SlsSelection, TOP_FILE};
-use saltern_sls::{BASE, Document, Error, Minion, Renderer, SourceLocation, Tree, pillar};
+use saltern_sls::top::{self, SlsSelection};
+use saltern_sls::{BASE, Document, Error, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::Map;
+use saltern_wire::master_options::top_file_path;
 use saltern_wire::migration::FindingKind::{self, Differs, Refused, Unknown};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-/// A minion with its rendered pillar, and the names of the SLS that were rendered for it.
+/// A minion with its rendered pillar, and the SLS that were rendered for it.
 pub(super) struct RenderedMinion {
     pub minion: Minion,
-    pub sls: BTreeSet<String>,
+    /// The environment and the name of each SLS.
+    pub sls: BTreeSet<(String, String)>,
     /// The grains that the minion has in Salt, as far as they are known.
     pub salt_grains: Map,
     /// Whether the top file assigns any SLS to the minion, even one without states.
@@ -38,27 +40,33 @@ pub(super) fn render_trees(
     }
 
     // Report it if there is a top file, but it assigns no SLS to any of the minions.
+    findings.enter(BASE);
+    let state_top = input.minions.first().and_then(|first| first.options.get_attr("state_top").ok());
+    let top_file = top_file_path(state_top.as_ref().and_then(Value::as_str));
     if !minions.iter().any(|rendered| rendered.is_in_top_file)
-        && input.files.read(BASE, TOP_FILE)?.is_some()
+        && input.files.read(BASE, top_file)?.is_some()
     {
         let message = "no highstate was checked, because the top file matches none of the \
                        assessed minions; pass the grains of real minions with --grains";
-        findings.add(Unknown, STATE_TREE, &SourceLocation::new(TOP_FILE.into(), 1), message);
+        findings.add(Unknown, STATE_TREE, &SourceLocation::new(top_file.into(), 1), message);
     }
 
-    let mut remaining_sls = sls_names(&input.files)?;
+    let mut remaining_sls = sls_names(input, &input.files)?;
+    let top_sls = top_file.trim_end_matches(".sls").replace('/', ".");
+    remaining_sls.retain(|(_, sls)| *sls != top_sls);
     remaining_sls.retain(|sls| !minions.iter().any(|rendered| rendered.sls.contains(sls)));
 
     // Render the remaining SLS one by one, for the first minion.
     let Some(first) = minions.first_mut() else { return Ok(minions) };
-    for sls in remaining_sls {
+    for (environment, sls) in remaining_sls {
+        findings.enter(&environment);
         let renderer = Renderer::new(input.files.clone(), input.host.clone(), &first.minion);
-        if is_test_data(input, &renderer, &sls) {
+        if is_test_data(input, &renderer, &environment, &sls) {
             continue;
         }
 
-        assess_unassigned_sls(input, &renderer, &sls, findings)?;
-        first.sls.insert(sls);
+        assess_unassigned_sls(input, &renderer, &environment, &sls, findings)?;
+        first.sls.insert((environment, sls));
     }
 
     Ok(minions)
@@ -66,13 +74,13 @@ pub(super) fn render_trees(
 
 /// Returns whether `sls` is a pillar file or a top file that a formula keeps among its states for
 /// its own tests. A file with such a name counts as states if it declares a built-in one.
-fn is_test_data(input: &AssessmentInput<'_>, renderer: &Renderer, sls: &str) -> bool {
+fn is_test_data(input: &AssessmentInput<'_>, renderer: &Renderer, environment: &str, sls: &str) -> bool {
     if !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top") {
         return false;
     }
 
-    let Ok(Some(document)) = renderer.render_sls(BASE, sls, &Value::UNDEFINED) else { return true };
-    let Ok(high) = High::from_document(renderer, BASE, None, &without_includes(document)) else {
+    let Ok(Some(document)) = renderer.render_sls(environment, sls, &Value::UNDEFINED) else { return true };
+    let Ok(high) = High::from_document(renderer, environment, None, &without_includes(document)) else {
         return true;
     };
     !high.states().any(|state| (input.has_state)(&state.full_function()))
@@ -82,18 +90,19 @@ fn is_test_data(input: &AssessmentInput<'_>, renderer: &Renderer, sls: &str) -> 
 fn assess_unassigned_sls(
     input: &AssessmentInput<'_>,
     renderer: &Renderer,
+    environment: &str,
     sls: &str,
     findings: &mut Findings,
 ) -> io::Result<()> {
     let selection =
-        SlsSelection { environment: BASE.into(), sls: sls.into(), ..SlsSelection::default() };
+        SlsSelection { environment: environment.into(), sls: sls.into(), ..SlsSelection::default() };
     let high = match High::gather(renderer, &[selection]) {
         Ok(high) => high,
         Err(errors) => {
             for error in &errors {
                 findings.add_error(Unknown, STATE_TREE, error);
             }
-            return validate_single_sls(input, renderer, sls, findings);
+            return validate_single_sls(input, renderer, environment, sls, findings);
         }
     };
 
@@ -104,7 +113,7 @@ fn assess_unassigned_sls(
     }
 
     // Only compiling applies `extend`.
-    let extended = extended_ids(renderer, sls)?;
+    let extended = extended_ids(renderer, environment, sls)?;
     if !extended.is_empty()
         && let Ok(low) = high.compile()
     {
@@ -116,13 +125,13 @@ fn assess_unassigned_sls(
 }
 
 /// Returns the IDs of the states that `sls` extends. Fails if the file cannot be read.
-fn extended_ids(renderer: &Renderer, sls: &str) -> io::Result<Vec<String>> {
-    let file = renderer.tree().read_sls(BASE, sls)?;
+fn extended_ids(renderer: &Renderer, environment: &str, sls: &str) -> io::Result<Vec<String>> {
+    let file = renderer.tree().read_sls(environment, sls)?;
     let Some((path, source)) = file.filter(|(_, source)| source.contains("extend")) else {
         return Ok(Vec::new());
     };
 
-    let document = renderer.render_document(BASE, sls, &path, &source, &Value::UNDEFINED);
+    let document = renderer.render_document(environment, sls, &path, &source, &Value::UNDEFINED);
     let extend = document.ok().and_then(|document| document.data.get_attr("extend").ok());
     Ok(extend.iter().flat_map(pairs).map(|(id, _)| python_str(&id)).collect())
 }
@@ -141,14 +150,15 @@ pub(super) fn without_includes(mut document: Document) -> Document {
 fn validate_single_sls(
     input: &AssessmentInput<'_>,
     renderer: &Renderer,
+    environment: &str,
     sls: &str,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    match renderer.render_sls(BASE, sls, &Value::UNDEFINED) {
-        Ok(Some(document)) => validate_document(input, renderer, document, None, findings)?,
+    match renderer.render_sls(environment, sls, &Value::UNDEFINED) {
+        Ok(Some(document)) => validate_document(input, renderer, environment, document, None, findings)?,
         Err(error) if error.needs_bridge() => findings
             .unvalidated_files
-            .extend(input.files.read_sls(BASE, sls)?.map(|(path, _)| path)),
+            .extend(input.files.read_sls(environment, sls)?.map(|(path, _)| (environment.into(), path))),
         Ok(None) | Err(_) => {}
     }
     Ok(())
@@ -161,12 +171,13 @@ fn validate_single_sls(
 pub(super) fn validate_document(
     input: &AssessmentInput<'_>,
     renderer: &Renderer,
+    environment: &str,
     document: Document,
     location: Option<&SourceLocation>,
     findings: &mut Findings,
 ) -> io::Result<()> {
     let reported_location = |original: &SourceLocation| location.unwrap_or(original).clone();
-    match High::from_document(renderer, BASE, None, &without_includes(document)) {
+    match High::from_document(renderer, environment, None, &without_includes(document)) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
                 state.location = reported_location(&state.location);
@@ -187,17 +198,27 @@ pub(super) fn validate_document(
     Ok(())
 }
 
-/// Returns the dotted names of all SLS in the tree's `base` environment. Leaves out the top file,
-/// and files that no name can refer to because their path contains a dot.
-pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
-    let paths = tree.list(BASE)?;
-    let stems = paths
-        .iter()
-        .filter_map(|path| path.strip_suffix("/init.sls").or(path.strip_suffix(".sls")));
-    Ok(stems
-        .filter(|stem| *stem != "top" && !stem.contains('.'))
-        .map(|stem| stem.replace('/', "."))
-        .collect())
+/// Returns the environment and the dotted name of every assessed SLS in `tree`. Leaves out the top
+/// files, and files that no name can refer to because their path contains a dot.
+pub(super) fn sls_names(
+    input: &AssessmentInput<'_>,
+    tree: &Arc<dyn Tree>,
+) -> io::Result<BTreeSet<(String, String)>> {
+    let mut names = BTreeSet::new();
+    for environment in input.environments(tree) {
+        let paths = tree.list(&environment)?;
+        let stems = paths
+            .iter()
+            .filter_map(|path| path.strip_suffix("/init.sls").or(path.strip_suffix(".sls")))
+            .filter(|stem| *stem != "top" && !stem.contains('.'));
+        names.extend(stems.map(|stem| (environment.clone(), stem.replace('/', "."))));
+    }
+    Ok(names)
+}
+
+/// Returns the environment of the SLS that declares `state`.
+fn environment_of(state: &State) -> &str {
+    state.chunk.get("__env__").and_then(Value::as_str).unwrap_or(BASE)
 }
 
 /// Renders the pillar of `minion`, compiles its highstate and validates each state. Problems are
@@ -210,6 +231,7 @@ fn assess_highstate(
     salt_grains: &Map,
     findings: &mut Findings,
 ) -> io::Result<RenderedMinion> {
+    findings.enter(BASE);
     let mut rendered = RenderedMinion {
         minion: minion.clone(),
         sls: BTreeSet::new(),
@@ -221,10 +243,7 @@ fn assess_highstate(
     // pillar are missing here, a real run may work, so the error counts as unknown.
     let mut severity: FindingKind =
         if input.custom_python.grains().is_some() { Unknown } else { Refused };
-    match pillar::render(
-        &Renderer::new(input.pillar.clone(), input.pillar_host.clone(), minion),
-        None,
-    ) {
+    match input.render_pillar(minion) {
         Ok(pillar) => rendered.minion.pillar = pillar,
         Err(error) => {
             findings.add_error(severity, PILLAR_TREE, &error);
@@ -243,9 +262,11 @@ fn assess_highstate(
     match High::gather(&renderer, &selected_sls).and_then(High::compile) {
         Ok(low) => {
             for state in low.states() {
+                let environment = input.assessed_as(environment_of(state));
+                findings.enter(&environment);
                 assess_state(input, &renderer, state, severity, findings)?;
+                rendered.sls.insert((environment, state.sls.clone()));
             }
-            rendered.sls.extend(low.states().map(|state| state.sls.clone()));
         }
         Err(errors) => {
             for error in &errors {
@@ -253,9 +274,11 @@ fn assess_highstate(
             }
 
             // The highstate does not compile, so validate each of its SLS separately.
-            for (_, sls) in High::reachable_sls(&renderer, &selected_sls).0 {
-                validate_single_sls(input, &renderer, &sls, findings)?;
-                rendered.sls.insert(sls);
+            for (environment, sls) in High::reachable_sls(&renderer, &selected_sls).0 {
+                let environment = input.assessed_as(&environment);
+                findings.enter(&environment);
+                validate_single_sls(input, &renderer, &environment, &sls, findings)?;
+                rendered.sls.insert((environment, sls));
             }
         }
     }
@@ -271,12 +294,16 @@ fn select_from_top(
     findings: &mut Findings,
 ) -> Result<Vec<SlsSelection>, Error> {
     let all = top::select(renderer, &top::path(renderer), input.environment)?;
+    if input.installation.is_some() {
+        return Ok(all);
+    }
+
     let (here, elsewhere): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|entry| entry.environment == input.environment.unwrap_or(BASE));
     for SlsSelection { environment, location, .. } in elsewhere {
         let message = format!(
-            "the environment '{environment}' was not checked; assess each environment's \
-             directories separately with --saltenv"
+            "the environment '{environment}' was not checked; pass --salt-config to assess all \
+             environments, or --saltenv with this one's directories"
         );
         findings.add(Unknown, STATE_TREE, &location, message);
     }
@@ -313,11 +340,8 @@ fn assess_state(
     }
 
     if errors.is_empty() {
-        findings
-            .built_in_states
-            .entry(function)
-            .or_default()
-            .insert((state.location.file.clone(), state.location.line));
+        let place = (findings.path(STATE_TREE, &state.location), state.location.line);
+        findings.built_in_states.entry(function).or_default().insert(place);
         for template in templates {
             // An error counts as unknown, because the template may depend on earlier states.
             if let Err(error) = template.render(renderer) {

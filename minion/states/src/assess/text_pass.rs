@@ -33,15 +33,15 @@ pub(super) fn scan_trees(
     findings: &mut Findings,
 ) -> io::Result<()> {
     // Report targets in the pillar's top file that a minion can match by forging its grains.
+    findings.enter(BASE);
     for minion in input.minions {
         // Errors are ignored here, because the rendering pass has already reported them.
-        let exposed = pillar::find_exposures(&Renderer::new(
-            input.pillar.clone(),
-            input.pillar_host.clone(),
-            minion,
-        ));
+        let exposed = input.pillar_sources.iter().flat_map(|(tree, _)| {
+            let renderer = Renderer::new(tree.clone(), input.pillar_host.clone(), minion);
+            pillar::find_exposures(&renderer).unwrap_or_default()
+        });
 
-        for exposure in exposed.unwrap_or_default() {
+        for exposure in exposed {
             findings.add(
                 Exposed,
                 PILLAR_TREE,
@@ -63,15 +63,19 @@ pub(super) fn scan_trees(
         let mut missing_functions = host.missing_functions();
         missing_functions.retain(|name| !name.starts_with("__filter__."));
 
-        for file in tree
-            .list(BASE)?
-            .into_iter()
-            .filter(|path| !path.ends_with('/') && !path.starts_with('.'))
-        {
+        let mut files = Vec::new();
+        for environment in input.environments(tree) {
+            let mut paths = tree.list(&environment)?;
+            paths.retain(|path| !path.ends_with('/') && !path.starts_with('.'));
+            files.extend(paths.into_iter().map(|path| (environment.clone(), path)));
+        }
+
+        for (environment, file) in files {
+            findings.enter(&environment);
             if file.starts_with('_') && file.ends_with(".py") {
                 report_python_file(tree_prefix, &SourceLocation::new(file, 1), findings);
             } else if !file.ends_with(".md") && !file.ends_with(".rst") {
-                let source = template::read(&**tree, BASE, &file)?.unwrap_or_default();
+                let source = template::read(&**tree, &environment, &file)?.unwrap_or_default();
                 for tag in scan::tags(&source) {
                     let location = SourceLocation::new(file.clone(), tag.line);
                     for function in missing_functions.iter().filter(|name| tag.tests_for(name)) {
@@ -89,6 +93,7 @@ pub(super) fn scan_trees(
         }
 
         // A template has computed the names that remain, so their location is unknown.
+        findings.enter(BASE);
         for function in missing_functions {
             if !findings.mention_anywhere(&format!("'{function}'")) {
                 let location = SourceLocation::new(TOP_FILE.into(), 1);

@@ -5,14 +5,14 @@ use super::engine::{Engine, RunLocation, failed};
 use super::roots::LocalRoots;
 use crate::assess::{AssessmentInput, OfflineHost};
 use crate::masters::{Masters, Pending, Request, Response};
-use crate::settings::StateSettings;
+use crate::settings::{EnvironmentRoots, StateSettings};
 use saltern_bridge::Bridge;
 use saltern_modules::grains::{DIFFERING_GRAINS, merge_layers};
 use saltern_modules::{Context, FunctionError, find_state};
-use saltern_sls::Minion;
 use saltern_sls::data::from_json;
+use saltern_sls::{BASE, Minion, Tree};
 use saltern_wire::catalog::{self, Flag};
-use saltern_wire::migration::Assessment;
+use saltern_wire::migration::{Assessment, ServedTrees};
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,6 +43,9 @@ impl Masters for StubAgent {
 /// With `against_salt`, the trees are also rendered by stock Salt and compared, and templates may
 /// run commands. Without it, templates can call only read-only functions.
 ///
+/// `installation` is given if the roots are those of a whole installation. All environments are
+/// then assessed, and its findings and its parts of the pillar are used.
+///
 /// Fails if a tree cannot be read or stock Salt does not start.
 pub fn assess(
     context: Context,
@@ -50,6 +53,7 @@ pub fn assess(
     data_dir: PathBuf,
     minions: &Map,
     against_salt: bool,
+    installation: Option<&ServedTrees>,
 ) -> Result<Assessment, FunctionError> {
     // Turn off the bridge to stock Salt, so that everything that needs it is reported.
     settings.salt.bridge = false;
@@ -89,10 +93,37 @@ pub fn assess(
     let host =
         |for_pillar| Arc::new(OfflineHost::new(run_context.templates.clone(), may_run, for_pillar));
     let custom_python = run_context.custom_python()?;
+    let option = |name: &str| run_context.settings.options.get(name);
+    let environment = option("saltenv").and_then(Value::as_str);
+    let pillar_environment = option("pillarenv").and_then(Value::as_str);
+    let follows_saltenv = option("pillarenv_from_saltenv").is_some_and(|value| *value == true);
+    let pillar_environment = pillar_environment.or(environment.filter(|_| follows_saltenv));
+
+    // Without a master's repositories, the pillar tree is the only part of the pillar.
+    let pillar: Arc<dyn Tree> = Arc::new(LocalRoots::of_pillar(&run_context.settings));
+    let parts = installation.map(|served| served.pillar_sources.as_slice()).unwrap_or_default();
+    let mut pillar_sources = Vec::new();
+    if parts.is_empty() {
+        pillar_sources.push((pillar.clone(), pillar_environment));
+    }
+    for part in parts {
+        let only = pillar_environment.or(part.is_dynamic.then_some(BASE));
+        if only.is_none_or(|name| part.roots.contains_key(name)) {
+            let roots: EnvironmentRoots = part.roots.clone().into_iter().collect();
+            let targets = &run_context.settings.pillar_link_targets;
+            let tree: Arc<dyn Tree> =
+                Arc::new(LocalRoots::new(&roots, targets, "pillar_link_targets"));
+            pillar_sources.push((tree, only));
+        }
+    }
+
     let input = AssessmentInput {
         files: run_context.files(),
-        pillar: Arc::new(LocalRoots::of_pillar(&run_context.settings)),
-        environment: run_context.settings.options.get("saltenv").and_then(Value::as_str),
+        pillar,
+        pillar_sources: &pillar_sources,
+        environment,
+        pillar_environment,
+        installation: installation.map(|served| served.findings.as_slice()),
         custom_python: &custom_python,
         minions: &minions.keys().zip(&salt_grains).map(build_minion).collect::<Vec<_>>(),
         salt_grains: &salt_grains,

@@ -44,7 +44,7 @@ impl LocalRoots {
 
     /// Creates a tree from root directories. `targets` are further locations to which links may
     /// point, and `option` is the name of that setting for error messages.
-    fn new(dirs: &EnvironmentRoots, targets: &[PathBuf], option: &'static str) -> Self {
+    pub(super) fn new(dirs: &EnvironmentRoots, targets: &[PathBuf], option: &'static str) -> Self {
         let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
         Self { dirs: dirs.clone(), links: LinkPolicy { roots, targets: targets.to_vec(), option } }
     }

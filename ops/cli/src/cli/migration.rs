@@ -3,7 +3,7 @@
 //! Neither contacts a master. Both run `saltern-minion`, which contains the state engine, as a
 //! child process and format its JSON output.
 
-use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
+use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH, installation};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
@@ -20,6 +20,7 @@ use tokio::process::Command;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
+  saltern assess --salt-config /etc/salt --grains grains.json
   saltern assess /srv/salt --pillar-root /srv/pillar
   saltern assess /srv/salt /srv/formulas/nginx --grains grains.json --against-salt
 
@@ -29,8 +30,12 @@ Exit codes:
   2   the tree has no SLS files")]
 pub struct AssessArguments {
     /// The directories of the state tree, as in file_roots
-    #[arg(value_name = "TREE", required = true)]
+    #[arg(value_name = "TREE", required_unless_present = "salt_config")]
     file_root: Vec<PathBuf>,
+    /// Assess the whole installation that Salt's configuration directory describes: its keys, and
+    /// all environments of its directories and git remotes
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["file_root", "pillar_root"])]
+    salt_config: Option<PathBuf>,
     #[command(flatten)]
     site: RenderOptions,
     /// A file with the grains of the minions to render for, as printed by Salt's
@@ -38,7 +43,7 @@ pub struct AssessArguments {
     #[arg(long, value_name = "FILE")]
     grains: Option<PathBuf>,
     /// The environment that the directories belong to, if the top file has environments other than
-    /// base
+    /// base. With --salt-config, the only environment to assess
     #[arg(long, value_name = "NAME")]
     saltenv: Option<String>,
     /// Also render each SLS with stock Salt and compare. This runs the tree's Python code, and the
@@ -107,19 +112,32 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     let mut command = arguments.site.command(task, &arguments.file_root)?;
     command.args(arguments.grains.iter().flat_map(|path| ["--grains".as_ref(), path.as_os_str()]));
     command.args(arguments.saltenv.iter().map(|name| format!("--saltenv={name}")));
+
+    // The copies of git remotes must exist until the assessment is done.
+    let scratch = tempfile::tempdir()?;
+    if let Some(dir) = &arguments.salt_config {
+        command.arg("--salt-config").arg(dir);
+        if let Some(served) = installation::read_master(dir, scratch.path()).await? {
+            let path = scratch.path().join("served.json");
+            std::fs::write(&path, document(&served).to_string())?;
+            command.arg("--served").arg(path);
+        }
+    }
+
     let assessment: Assessment = match run_and_parse(command).await? {
         Ok(assessment) => assessment,
         Err(code) => return Ok(code),
     };
 
-    if assessment.sls == 0 {
+    let is_installation = arguments.salt_config.is_some();
+    if assessment.sls == 0 && (!is_installation || assessment.findings.is_empty()) {
         screen.error(
             "no SLS files found in the state tree; pass the directories that are listed in Salt's \
-             file_roots",
+             file_roots, or Salt's configuration with --salt-config",
         )?;
         return Ok(EXIT_NO_MATCH);
     }
-    if !assessment.ready && arguments.site.pillar_root.is_empty() {
+    if !assessment.ready && !is_installation && arguments.site.pillar_root.is_empty() {
         screen.warn(
             "the tree was assessed with an empty pillar, which may cause failures; pass the pillar \
              directory with --pillar-root",

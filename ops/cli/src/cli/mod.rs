@@ -32,6 +32,7 @@ mod freeze;
 mod global;
 mod history;
 mod import;
+mod installation;
 pub(crate) mod job;
 mod key;
 mod live;

@@ -9,6 +9,7 @@ mod roots;
 
 use crate::read::SaltConfig;
 use saltern_config_loader::salt::{self, Handling, Role};
+use saltern_wire::migration::{self, FindingKind};
 use saltern_wire::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -127,9 +128,27 @@ impl Conversion {
         self.findings.iter().filter(|finding| finding.class == Class::Unsupported)
     }
 
+    /// Returns the keys whose effect is lost, as findings that count against a switch to Saltern.
+    pub fn obstacles(&self) -> Vec<migration::Finding> {
+        self.unsupported().map(|finding| finding.in_assessment(FindingKind::Refused)).collect()
+    }
+
     /// Returns the text of Saltern's configuration file.
     pub fn to_yaml(&self) -> String {
         to_yaml(&self.keys)
+    }
+}
+
+impl Finding {
+    /// Returns this finding as one of an assessment, at the line that sets the key.
+    pub fn in_assessment(&self, kind: FindingKind) -> migration::Finding {
+        let path = self.file.clone().unwrap_or_default();
+        let start = format!("{}:", self.key.split(':').next().unwrap_or_default());
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let index = text.lines().position(|line| line.starts_with(&start)).unwrap_or(0);
+
+        let file = path.display().to_string();
+        migration::Finding { kind, file, line: index + 1, message: self.to_string() }
     }
 }
 

@@ -3,6 +3,7 @@
 //! restrictions of shadow mode.
 
 mod import;
+mod installation;
 pub mod sandbox;
 mod verdict;
 
