@@ -74,7 +74,9 @@ impl TreeArgs {
     /// JSON. An assessment reports which parts of the tree Saltern can run without stock Salt.
     fn run_task(&self) -> Result<Value, MinionCliError> {
         let (config, installation) = match &self.salt_config {
-            Some(dir) => self.load_installation(dir).map(|(config, found)| (config, Some(found)))?,
+            Some(dir) => {
+                self.load_installation(dir).map(|(config, found)| (config, Some(found)))?
+            }
             None => (self.load_directories()?, None),
         };
         let grains = Arc::new(grains::merge_layers(

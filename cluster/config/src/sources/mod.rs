@@ -1,10 +1,14 @@
 //! The settings for the directories and git remotes from which a master publishes state files and
 //! pillar. They use Salt's key names.
 
+mod refs;
 mod remote;
 mod written;
 
-pub use remote::{Location, Locations, RefType, Remote, RemoteEntry, RemoteOptions};
+pub use refs::{RefMapping, Refs};
+pub use remote::{
+    Location, Locations, RefType, Remote, RemoteEntry, RemoteOptions, upload_pack_option,
+};
 
 use saltern_repository::boundary::LinkPolicy;
 use saltern_wire::environment::{SOURCES_MAX, SourceKind};

@@ -369,6 +369,18 @@ impl Remote {
     }
 }
 
+/// Returns the `--upload-pack` option for the repository at `url`.
+///
+/// A repository on this machine belongs to a different user than the master. Git reads such a
+/// repository only if `safe.directory` allows it.
+pub fn upload_pack_option(url: &str) -> &'static str {
+    if url.starts_with('/') || url.starts_with("file://") {
+        "--upload-pack=git -c 'safe.directory=*' upload-pack"
+    } else {
+        "--upload-pack=git-upload-pack"
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

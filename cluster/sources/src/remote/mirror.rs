@@ -3,13 +3,12 @@
 //! The mirror is only a cache. The files to be served are copied from it into the master's own
 //! repository, and only these files are replicated.
 
-use super::refs::{RefMapping, Refs};
 use super::submodule::{self, Access, DEPTH_MAX, Origin, SUBMODULES_MAX};
 use crate::publish::{Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
-use saltern_config::sources::{Remote, RemoteOptions};
+use saltern_config::sources::{RefMapping, Refs, Remote, RemoteOptions, upload_pack_option};
 use saltern_consensus::pki::{Credentials, secrets};
 use saltern_repository::layer::{self, ImportOptions, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
@@ -520,18 +519,6 @@ impl Mirror {
         }
 
         Ok(files)
-    }
-}
-
-/// Returns the `--upload-pack` option for the repository at `url`.
-///
-/// A repository on this machine belongs to a different user than the master. Git reads such a
-/// repository only if `safe.directory` allows it.
-fn upload_pack_option(url: &str) -> &'static str {
-    if url.starts_with('/') || url.starts_with("file://") {
-        "--upload-pack=git -c 'safe.directory=*' upload-pack"
-    } else {
-        "--upload-pack=git-upload-pack"
     }
 }
 

@@ -11,13 +11,12 @@
 //! configured with the same remotes.
 
 mod mirror;
-mod refs;
 mod submodule;
 
 use crate::isolate::{LayerUpdate, SourceFailure};
 use crate::publish::{SourceChange, Sources, invalid};
 use mirror::Mirror;
-use refs::{RefMapping, Refs};
+use saltern_config::sources::{RefMapping, Refs};
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
 use saltern_wire::api::ApiError;

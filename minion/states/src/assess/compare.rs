@@ -136,7 +136,8 @@ impl ComparedTree<'_> {
         }
 
         let renderer = Renderer::new(self.tree.clone(), self.input.host.clone(), minion);
-        let ours = renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
+        let ours =
+            renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
 
         // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
         // same one.
@@ -144,18 +145,13 @@ impl ComparedTree<'_> {
         let grains = from_json(&salt_grains.clone().into(), /* ordered */ false);
         let in_salt = Minion { grains, ..minion.clone() };
 
-        let request = Request::Render {
-            environment,
-            sls,
-            path: &path,
-            source: &source,
-            names: Value::Null,
-        };
+        let request =
+            Request::Render { environment, sls, path: &path, source: &source, names: Value::Null };
 
         // Turn the two results into a finding, unless they agree or there is nothing to report.
         let file_start = SourceLocation::new(path.clone(), 1);
-        let is_unvalidated =
-            self.prefix == STATE_TREE && findings.unvalidated_files.contains(&(environment.clone(), path.clone()));
+        let is_unvalidated = self.prefix == STATE_TREE
+            && findings.unvalidated_files.contains(&(environment.clone(), path.clone()));
         let (kind, location, description) = match (salt.request(&in_salt, &request, self), ours) {
             (Ok(salt_data), Ok(ours)) => {
                 let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };

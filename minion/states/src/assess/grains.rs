@@ -170,7 +170,8 @@ fn render_output(
 
     for (environment, sls) in &rendered.sls {
         let Some((path, source)) = input.files.read_sls(environment, sls)? else { continue };
-        let document = renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
+        let document =
+            renderer.render_document(environment, sls, &path, &source, &data::Value::UNDEFINED);
         let text = match &document {
             Ok(document) => to_json(&document.data).to_string(),
             Err(error) => error.to_string(),
@@ -178,14 +179,20 @@ fn render_output(
         output.entry((STATE_TREE, environment.clone(), path, 1)).or_default().push_str(&text);
 
         let Ok(document) = document else { continue };
-        let Ok(high) = High::from_document(&renderer, environment, None, &without_includes(document))
+        let Ok(high) =
+            High::from_document(&renderer, environment, None, &without_includes(document))
         else {
             continue;
         };
         for state in high.states() {
             for template in FileTemplate::for_state(&*input.files, &state)? {
                 let text = template.render(&renderer).unwrap_or_else(|error| error.to_string());
-                let place = (STATE_TREE, environment.clone(), state.location.file.clone(), state.location.line);
+                let place = (
+                    STATE_TREE,
+                    environment.clone(),
+                    state.location.file.clone(),
+                    state.location.line,
+                );
                 output.entry(place).or_default().push_str(&text);
             }
         }

@@ -127,7 +127,8 @@ pub fn assess(
     input: &AssessmentInput<'_>,
     new_bridge: Option<&dyn Fn() -> Bridge>,
 ) -> io::Result<Assessment> {
-    let mut findings = Findings::new(input.installation.unwrap_or_default(), input.installation.is_some());
+    let mut findings =
+        Findings::new(input.installation.unwrap_or_default(), input.installation.is_some());
     let mut rendered = render::render_trees(input, &mut findings)?;
     if let Some(new_bridge) = new_bridge {
         compare::add_salt_grains(input, &mut rendered, new_bridge)?;

@@ -41,7 +41,8 @@ pub(super) fn render_trees(
 
     // Report it if there is a top file, but it assigns no SLS to any of the minions.
     findings.enter(BASE);
-    let state_top = input.minions.first().and_then(|first| first.options.get_attr("state_top").ok());
+    let state_top =
+        input.minions.first().and_then(|first| first.options.get_attr("state_top").ok());
     let top_file = top_file_path(state_top.as_ref().and_then(Value::as_str));
     if !minions.iter().any(|rendered| rendered.is_in_top_file)
         && input.files.read(BASE, top_file)?.is_some()
@@ -74,13 +75,21 @@ pub(super) fn render_trees(
 
 /// Returns whether `sls` is a pillar file or a top file that a formula keeps among its states for
 /// its own tests. A file with such a name counts as states if it declares a built-in one.
-fn is_test_data(input: &AssessmentInput<'_>, renderer: &Renderer, environment: &str, sls: &str) -> bool {
+fn is_test_data(
+    input: &AssessmentInput<'_>,
+    renderer: &Renderer,
+    environment: &str,
+    sls: &str,
+) -> bool {
     if !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top") {
         return false;
     }
 
-    let Ok(Some(document)) = renderer.render_sls(environment, sls, &Value::UNDEFINED) else { return true };
-    let Ok(high) = High::from_document(renderer, environment, None, &without_includes(document)) else {
+    let Ok(Some(document)) = renderer.render_sls(environment, sls, &Value::UNDEFINED) else {
+        return true;
+    };
+    let Ok(high) = High::from_document(renderer, environment, None, &without_includes(document))
+    else {
         return true;
     };
     !high.states().any(|state| (input.has_state)(&state.full_function()))
@@ -94,8 +103,11 @@ fn assess_unassigned_sls(
     sls: &str,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let selection =
-        SlsSelection { environment: environment.into(), sls: sls.into(), ..SlsSelection::default() };
+    let selection = SlsSelection {
+        environment: environment.into(),
+        sls: sls.into(),
+        ..SlsSelection::default()
+    };
     let high = match High::gather(renderer, &[selection]) {
         Ok(high) => high,
         Err(errors) => {
@@ -155,10 +167,12 @@ fn validate_single_sls(
     findings: &mut Findings,
 ) -> io::Result<()> {
     match renderer.render_sls(environment, sls, &Value::UNDEFINED) {
-        Ok(Some(document)) => validate_document(input, renderer, environment, document, None, findings)?,
-        Err(error) if error.needs_bridge() => findings
-            .unvalidated_files
-            .extend(input.files.read_sls(environment, sls)?.map(|(path, _)| (environment.into(), path))),
+        Ok(Some(document)) => {
+            validate_document(input, renderer, environment, document, None, findings)?
+        }
+        Err(error) if error.needs_bridge() => findings.unvalidated_files.extend(
+            input.files.read_sls(environment, sls)?.map(|(path, _)| (environment.into(), path)),
+        ),
         Ok(None) | Err(_) => {}
     }
     Ok(())

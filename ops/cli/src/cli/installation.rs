@@ -7,7 +7,7 @@
 use super::CliError;
 use super::import::{check_master, load_master};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use saltern_config::sources::{RefMapping, Refs, Remote, SourcesConfig};
+use saltern_config::sources::{RefMapping, Refs, Remote, SourcesConfig, upload_pack_option};
 use saltern_salt_config::{
     Class, Conversion, Finding, ImportError, ReadError, Role, SaltConfig, SecretValue,
 };
@@ -186,7 +186,14 @@ impl RemoteCopy<'_> {
     async fn list(&self) -> Result<Refs, String> {
         std::fs::create_dir_all(&self.dir).map_err(|error| error.to_string())?;
         self.git(&["init", "--quiet"]).await?;
-        let arguments = ["ls-remote", "--heads", "--tags", self.upload_pack(), "--", &self.remote.url];
+        let arguments = [
+            "ls-remote",
+            "--heads",
+            "--tags",
+            upload_pack_option(&self.remote.url),
+            "--",
+            &self.remote.url,
+        ];
         Ok(Refs::parse(&self.git(&arguments).await?))
     }
 
@@ -212,7 +219,13 @@ impl RemoteCopy<'_> {
             };
 
             if fetched.insert(commit.to_string()) {
-                let options = ["fetch", "--quiet", "--depth=1", "--no-tags", self.upload_pack()];
+                let options = [
+                    "fetch",
+                    "--quiet",
+                    "--depth=1",
+                    "--no-tags",
+                    upload_pack_option(&self.remote.url),
+                ];
                 self.git(&[&options[..], &["--", &self.remote.url, &reference]].concat()).await?;
             }
 
@@ -229,15 +242,6 @@ impl RemoteCopy<'_> {
             checkouts.insert(environment.to_string(), dir);
         }
         Ok(checkouts)
-    }
-
-    /// Returns the option with which git also reads a local repository of another user.
-    fn upload_pack(&self) -> &'static str {
-        if self.remote.url.starts_with('/') || self.remote.url.starts_with("file://") {
-            "--upload-pack=git -c 'safe.directory=*' upload-pack"
-        } else {
-            "--upload-pack=git-upload-pack"
-        }
     }
 
     /// Runs git in the repository, and returns its output. Fails with git's first line of errors.

@@ -1,31 +1,31 @@
 //! Maps the branches and tags of a git remote to Salt environments, following the remote's gitfs
 //! options.
 
-use saltern_config::sources::{RefType, Remote};
+use crate::sources::{RefType, Remote};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::target::Glob;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The branches and tags of a remote: a map from full ref name (`refs/heads/main`) to commit.
-pub(super) struct Refs(BTreeMap<String, ObjectId>);
+pub struct Refs(BTreeMap<String, ObjectId>);
 
 /// The rule for serving one environment from one remote: which ref to use, and which directory of
 /// it.
 #[derive(Clone)]
-pub(super) struct RefMapping {
+pub struct RefMapping {
     /// The name under which the remote's files are published. It includes the configured ref, root
     /// and mountpoint, so it changes whenever the same commit would produce different files.
-    pub(super) name: String,
+    pub name: String,
     /// The directory of the repository that is served. Empty for the whole repository.
-    pub(super) root: String,
+    pub root: String,
     /// The path below `salt://` at which the files appear.
-    pub(super) mountpoint: String,
+    pub mountpoint: String,
     /// The possible names of the branch or tag. The first that exists is used.
-    pub(super) candidates: Vec<String>,
+    pub candidates: Vec<String>,
     /// The branch or tag that is used if none of the candidates exists.
-    pub(super) fallback: Option<String>,
+    pub fallback: Option<String>,
     /// Whether the remote's own options name the ref. If so, a missing ref is an error.
-    pub(super) is_explicit: bool,
+    pub is_explicit: bool,
 }
 
 impl Refs {
@@ -33,7 +33,7 @@ impl Refs {
     ///
     /// An annotated tag is listed twice: first the tag object, then its commit. The commit replaces
     /// the tag object.
-    pub(super) fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let pairs = text.lines().filter_map(|line| line.split_once('\t'));
         Self(
             pairs
@@ -46,7 +46,7 @@ impl Refs {
 
     /// Returns the environments that `remote` brings into being: `base`, those named in its
     /// `saltenv` option, and one for each remaining ref with a valid name.
-    pub(super) fn environments(&self, remote: &Remote) -> BTreeSet<Environment> {
+    pub fn environments(&self, remote: &Remote) -> BTreeSet<Environment> {
         let options = &remote.options;
         let configured = options.saltenv.keys().cloned().chain([Environment::base()]);
         let mut environments: BTreeSet<_> = configured.collect();
@@ -61,7 +61,7 @@ impl Refs {
 
     /// Returns a message for each ref that would be an environment, if another ref did not serve
     /// the environment of its name.
-    pub(super) fn collisions(&self, remote: &Remote) -> Vec<String> {
+    pub fn collisions(&self, remote: &Remote) -> Vec<String> {
         let options = &remote.options;
         if options.disable_saltenv_mapping == Some(true) || options.all_saltenvs.is_some() {
             return Vec::new();
@@ -86,7 +86,7 @@ impl Refs {
     }
 
     /// Returns the refs that would be environments if their names were valid.
-    pub(super) fn invalid_names(&self, remote: &Remote) -> BTreeSet<String> {
+    pub fn invalid_names(&self, remote: &Remote) -> BTreeSet<String> {
         let mut names = self.unassigned(remote);
         names.retain(|(_, name)| {
             remote.options.disable_saltenv_mapping != Some(true)
@@ -97,7 +97,7 @@ impl Refs {
     }
 
     /// Returns the full name and the commit of the ref that `mapping` selects, if it exists.
-    pub(super) fn find(&self, mapping: &RefMapping) -> Option<(String, ObjectId)> {
+    pub fn find(&self, mapping: &RefMapping) -> Option<(String, ObjectId)> {
         self.find_among(&mapping.candidates)
             .or_else(|| self.find_among(mapping.fallback.as_slice()))
     }
@@ -162,7 +162,7 @@ fn own_candidates(remote: &Remote, environment: &Environment) -> (Vec<String>, b
 impl RefMapping {
     /// Returns the mapping of `remote` for `environment`, or `None` if the remote's options
     /// (whitelist, blacklist, `disable_saltenv_mapping`) exclude the environment.
-    pub(super) fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
+    pub fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
         let options = &remote.options;
         let is_named = *environment == Environment::base()
             || options.saltenv.contains_key(environment)
@@ -206,7 +206,7 @@ impl RefMapping {
     }
 
     /// Returns whether `remote` also serves environments that other sources have created.
-    pub(super) fn serves_any(remote: &Remote) -> bool {
+    pub fn serves_any(remote: &Remote) -> bool {
         remote.options.all_saltenvs.is_some() || remote.options.fallback.is_some()
     }
 }
@@ -214,7 +214,7 @@ impl RefMapping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_config::sources::{RemoteEntry, RemoteOptions};
+    use crate::sources::{RemoteEntry, RemoteOptions};
     use serde_json::{Value, json};
 
     const URL: &str = "https://git.test/salt";
