@@ -253,13 +253,20 @@ pub async fn show(
         None
     };
 
+    let has_live_output = job.state == JobState::Open
+        && api.consensus.tables().job(&job.jid)?.is_some_and(|record| record.job.follow);
+    let body = html! {
+        (show_body(&viewer, &view, changes.as_ref(), &parameters, now))
+        @if has_live_output { (live_output(job.jid)) }
+    };
+
     let title = format!("Job {}", job.jid);
     let page = Page {
         title: &title,
         tab: Tab::Jobs,
         freshness: Some(freshness),
         stream: (job.state == JobState::Open).then(|| job_events(job.jid)),
-        body: show_body(&viewer, &view, changes.as_ref(), &parameters, now),
+        body,
     };
 
     Ok(page.respond(&api, &viewer))
@@ -310,6 +317,15 @@ pub(super) fn show_body(
         } @else {
             (live_section("job-returns", returns(view, &parameters.after)))
         }
+    }
+}
+
+/// Renders the empty box that the browser's script fills with the live output of job `jid`.
+fn live_output(jid: JobId) -> Markup {
+    html! {
+        h2 class="script-only" { "Live output" }
+        pre id="output" class="script-only" role="region" aria-label="Live output" tabindex="0"
+            data-stream=(job_events(jid).segment("output")) {}
     }
 }
 

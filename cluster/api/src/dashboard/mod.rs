@@ -127,6 +127,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     let streams = Router::new()
         .route("/ui/stream/events", get(event::events))
         .route("/ui/stream/jobs/{jid}", get(job::events))
+        .route("/ui/stream/jobs/{jid}/output", get(crate::routes::output::stream))
         .route_layer(from_fn_with_state(Arc::clone(api), session::end_with_session));
 
     let signed_in = pages

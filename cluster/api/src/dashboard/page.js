@@ -4,7 +4,7 @@
 // replaces each element marked `data-live` with its new version, so all HTML is rendered on the
 // master. Events can be missed, so it also refreshes at a fixed interval.
 //
-// The events page is the exception: there, the script adds a table row for each event. It only
+// The events page and a job's live output are exceptions, which the script fills itself. It only
 // ever inserts text. The pages' policy (`require-trusted-types-for`) forbids inserting markup.
 "use strict";
 
@@ -19,6 +19,8 @@
   const ROWS_MAX = 200;
   // The most characters that are shown of an event's data.
   const DATA_CHARS_MAX = 2000;
+  // The most characters that are kept of a job's live output.
+  const OUTPUT_CHARS_MAX = 200000;
   // Control characters, direction marks and zero-width characters. See `Document` in html.rs.
   const HIDDEN_CHARACTERS =
     /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/g;
@@ -225,6 +227,59 @@
       if (!isPaused) drawEvents();
     });
   }
+
+  // ---- A job's live output ----
+
+  // Fills `box` with the job's output, in the format of `saltern run --follow`.
+  const followOutput = (box) => {
+    const markers = { stdout: "|", stderr: "!", state: "*" };
+    // The offset up to which each minion's output is shown. A new stream starts from the beginning.
+    const offsets = new Map();
+    let text = "";
+    let drawTimer = null;
+
+    const draw = () => {
+      drawTimer = null;
+      const isAtEnd = box.scrollTop + box.clientHeight >= box.scrollHeight - 4;
+      box.textContent = text;
+      if (isAtEnd) box.scrollTop = box.scrollHeight;
+    };
+
+    const append = (minion, marker, lines) => {
+      for (const line of lines) text += revealHidden(minion + " " + marker + " " + line) + "\n";
+      if (text.length > OUTPUT_CHARS_MAX) {
+        text = text.slice(text.indexOf("\n", text.length - OUTPUT_CHARS_MAX / 2) + 1);
+      }
+      if (drawTimer === null) drawTimer = window.setTimeout(draw, 200);
+    };
+
+    // Records that `minion` has reached `end`, and returns how many bytes of that are new.
+    const advance = (minion, end) => {
+      const shown = offsets.get(minion) || 0;
+      offsets.set(minion, Math.max(shown, end));
+      return end - shown;
+    };
+
+    const output = new EventSource(box.dataset.stream);
+    const listen = (type, handle) =>
+      output.addEventListener(type, (message) => handle(JSON.parse(message.data)));
+
+    listen("output", ({ minion, offset, source, text: lines }) => {
+      if (advance(minion, offset + new TextEncoder().encode(lines).length) <= 0) return;
+      append(minion, markers[source], lines.replace(/\r?\n$/, "").split(/\r\n|\r|\n/));
+    });
+    listen("dropped", ({ minion, offset, bytes }) => {
+      const missing = advance(minion, offset + bytes);
+      if (missing > 0) append(minion, "~", [missing + " bytes of output dropped"]);
+    });
+    listen("end", ({ minion, complete }) => {
+      if (!complete) append(minion, "~", ["the rest of the output is not available"]);
+    });
+    listen("done", () => output.close());
+  };
+
+  const outputBox = document.getElementById("output");
+  if (outputBox) followOutput(outputBox);
 
   // ---- The event stream ----
 

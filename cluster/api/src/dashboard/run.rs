@@ -244,16 +244,18 @@ pub async fn submit(
 ) -> Result<Response, HttpError> {
     let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
     let kind = parse_target_kind(form.field("kind"))?;
+    let function = form.field("function").trim();
     let job = SubmitJobRequest {
         target: Target::new(kind, form.field("target").to_owned()),
-        function: form.field("function").trim().to_owned(),
+        function: function.to_owned(),
         arguments: Vec::new(),
         keywords: Map::new(),
         raw_arguments: split_arguments(form.field("arguments"), form.field("split")),
         ttl_ms: None,
         batch: None,
         subset: None,
-        follow: false,
+        // The user goes to the job's page, which shows the live output.
+        follow: !saltern_wire::live::sources_of(function).is_empty(),
     };
 
     let answer = job::submit(state, operator, request, HeaderMap::new(), JsonBody(job)).await?;

@@ -48,7 +48,7 @@ pub mod mine;
 pub mod minion;
 pub mod moves;
 mod openapi;
-mod output;
+pub mod output;
 pub mod pillar;
 pub mod snapshot;
 mod table;

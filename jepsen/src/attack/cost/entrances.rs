@@ -160,6 +160,7 @@ mod tests {
         "POST /ui/keys/decide",
         "GET /ui/stream/events",
         "GET /ui/stream/jobs/{jid}",
+        "GET /ui/stream/jobs/{jid}/output",
         "POST /ui/logout",
         "POST /ui/login",
         "GET /ui/login",
