@@ -4,4 +4,5 @@ mod batch;
 mod batch_fleet;
 mod batch_slot;
 mod delivery;
+mod follow;
 mod offline_minions;

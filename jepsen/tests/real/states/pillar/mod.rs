@@ -65,7 +65,7 @@ impl PillarLab {
 
     /// Returns a shell script that creates the operator token `name` with the `permissions` flags,
     /// and runs `saltern <line>` with it. The script always exits with 0.
-    fn as_operator(&self, name: &str, permissions: &str, line: &str) -> String {
+    pub fn as_operator(&self, name: &str, permissions: &str, line: &str) -> String {
         let cluster = &self.test_cluster.cluster;
         format!(
             "saltern token create {name} --role operator {permissions} > $LAB/token; chmod 600 $LAB/token
