@@ -35,7 +35,8 @@ impl Background {
     /// `$LAB/<name>.out`. Its stderr goes to `$LAB/<name>.err`. Either may be a named pipe.
     fn start(lab: &PillarLab, name: &str, masters: &[usize], arguments: &str) -> Result<Self> {
         let fleet = &lab.test_cluster.cluster.fleet;
-        let address = |index: &usize| format!("unix://{}", fleet.masters[*index].socket().display());
+        let address =
+            |index: &usize| format!("unix://{}", fleet.masters[*index].socket().display());
         let servers: Vec<String> = masters.iter().map(address).collect();
 
         let line = format!("exec saltern {arguments} 1<>$LAB/{name}.out 2<>$LAB/{name}.err");
@@ -93,7 +94,10 @@ async fn log_index(lab: &PillarLab, master: usize) -> Result<u64> {
 /// Gives minion-1 the secret `Walrus3Nickel8Garnet`, which it masks from then on.
 fn give_secret(lab: &PillarLab) -> Result<()> {
     lab.run("printf Walrus3Nickel8Garnet | saltern secret set word --minion minion-1")?;
-    lab.push("salt", &[("word.sls", "$LAB/word: {file.managed: [contents: {{ secret('word') }}]}")])?;
+    lab.push(
+        "salt",
+        &[("word.sls", "$LAB/word: {file.managed: [contents: {{ secret('word') }}]}")],
+    )?;
     lab.retry("saltern run minion-1 state.apply word").map(drop)
 }
 
@@ -273,7 +277,8 @@ async fn a_gigabyte_of_output_takes_bounded_memory() -> Result<()> {
     for master in &fleet.masters {
         processes.push((master.name.as_str(), master.process.as_ref().context("it runs")?.id()));
     }
-    let before: Vec<u64> = processes.iter().map(|(_, pid)| peak_kib(*pid)).collect::<Result<_>>()?;
+    let before: Vec<u64> =
+        processes.iter().map(|(_, pid)| peak_kib(*pid)).collect::<Result<_>>()?;
 
     lab.write("flood", "")?;
     lab.retry("grep -qx 'minion-1 | last' $LAB/flood.err")?;
