@@ -90,16 +90,19 @@ pub fn select(
     let selected = merge_tops(environments, strategy, only, documents_of)
         .and_then(|merged| match_targets(renderer, merged));
 
-    // The operator may not know that a branch takes part in every highstate.
-    selected.map_err(|mut error| {
-        let outermost = error.via.last().unwrap_or(&error.location);
-        if reads_several && outermost.environment.as_ref().is_some_and(|name| name.as_str() != BASE)
-        {
-            error.message += "; a highstate reads the top file of every environment, so fix this \
-                              one, pass saltenv=base, or set `state_top_saltenv: base`";
-        }
-        error
-    })
+    let remedy = "a highstate reads the top file of every environment, so fix this one, pass \
+                  saltenv=base, or set `state_top_saltenv: base`";
+    selected.map_err(|error| if reads_several { explain_foreign_top(error, remedy) } else { error })
+}
+
+/// Appends `remedy` to an `error` in the top file of an environment other than `base`. The operator
+/// may not know that a branch takes part in every run.
+fn explain_foreign_top(mut error: Error, remedy: &str) -> Error {
+    let outermost = error.via.last().unwrap_or(&error.location);
+    if outermost.environment.as_ref().is_some_and(|name| name.as_str() != BASE) {
+        error.message = format!("{}; {remedy}", error.message);
+    }
+    error
 }
 
 /// Returns the environments whose top files a highstate without `saltenv` reads, in order.
@@ -173,7 +176,10 @@ pub(crate) fn select_pillar(
         let saltenv = renderer.option("saltenv");
         environments.retain(|name| name == saltenv.as_str().unwrap_or(BASE));
     }
-    let mut merged = merge_tops(environments, Strategy::Merge, None, checked_documents)?;
+    let remedy = "the pillar is merged from the top file of every environment, so fix this one, \
+                  or set `pillarenv: base`";
+    let mut merged = merge_tops(environments, Strategy::Merge, None, checked_documents)
+        .map_err(|error| if only.is_none() { explain_foreign_top(error, remedy) } else { error })?;
 
     if let Some(only) = only {
         merged.retain(|name, _| name == only);

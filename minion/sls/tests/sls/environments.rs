@@ -96,6 +96,11 @@ fn a_broken_top_file_of_a_branch_is_named_with_the_remedy() {
                   saltenv=base, or set `state_top_saltenv: base`";
     assert!(error.ends_with(remedy), "{error}");
     assert_eq!(selected(&files, json!({"state_top_saltenv": "base"})), "base:a");
+
+    let pillar = saltern_sls::pillar::render(&renderer_with(&files, json!({})), None);
+    let remedy = "; the pillar is merged from the top file of every environment, so fix this one, \
+                  or set `pillarenv: base`";
+    assert!(pillar.is_err_and(|error| error.to_string().ends_with(remedy)));
 }
 
 #[test]
