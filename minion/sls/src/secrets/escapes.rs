@@ -8,6 +8,9 @@
 use crate::data::join_overlapping;
 use std::ops::Range;
 
+/// The length of the longest escape sequence, which is a JSON surrogate pair.
+const ESCAPE_BYTES_MAX: usize = 12;
+
 /// A notation for escape sequences.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum EscapeNotation {
@@ -57,6 +60,13 @@ impl EscapeNotation {
         }
 
         has_escape.then_some(bytes)
+    }
+
+    /// Returns the offset of the first escape sequence that is so near the end of `text` that it
+    /// may be incomplete.
+    pub(super) fn unfinished_escape_start(self, text: &[u8]) -> Option<usize> {
+        let mut tail = text.len().saturating_sub(ESCAPE_BYTES_MAX)..text.len();
+        tail.find(|offset| text[*offset] == self.escape_byte())
     }
 
     /// Maps `ranges` in the result of [`EscapeNotation::unescape`] back to the ranges of the

@@ -253,12 +253,16 @@ trait Finder {
     /// The length of the shortest match, in bytes.
     const BYTES_MIN: usize;
 
+    /// Whether the text continues later, so that it may end in the middle of an escape sequence.
+    const IS_TEXT_UNFINISHED: bool;
+
     /// Returns the byte ranges of the matches in `text`.
     fn find_in(&self, text: &[u8]) -> Vec<Range<usize>>;
 }
 
 impl Finder for AhoCorasick {
     const BYTES_MIN: usize = SECRET_CHARS_MIN;
+    const IS_TEXT_UNFINISHED: bool = false;
 
     fn find_in(&self, text: &[u8]) -> Vec<Range<usize>> {
         self.find_overlapping_iter(text).map(|hit| hit.range()).collect()
@@ -285,8 +289,19 @@ fn search<F: Finder>(finder: &F, text: &[u8], layers: usize) -> Vec<Range<usize>
 
     if let Some(inner_layers) = layers.checked_sub(1) {
         for notation in EscapeNotation::ALL {
-            let Some(unescaped) = notation.unescape(text) else { continue };
-            found.extend(notation.source_ranges(text, search(finder, &unescaped, inner_layers)));
+            let search_unescaped = |text: &[u8]| {
+                let Some(unescaped) = notation.unescape(text) else { return Vec::new() };
+                notation.source_ranges(text, search(finder, &unescaped, inner_layers))
+            };
+            found.extend(search_unescaped(text));
+
+            // Half of an escape sequence decodes to something else, so also search without it.
+            if F::IS_TEXT_UNFINISHED
+                && let Some(end) = notation.unfinished_escape_start(text)
+            {
+                let hits = search_unescaped(&text[..end]);
+                found.extend(hits.into_iter().map(|hit| hit.start..hit.end + text.len() - end));
+            }
         }
     }
 

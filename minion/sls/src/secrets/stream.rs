@@ -11,6 +11,7 @@
 //! back. If a command breaks the line before that and then pauses, those few bytes are released.
 //! The rest of the secret is still masked.
 
+use super::escapes::EscapeNotation;
 use super::{Finder, MASK, Secrets, is_filler_or_lossy, search_all, search_patterns};
 use aho_corasick::AhoCorasick;
 use std::collections::BTreeSet;
@@ -19,9 +20,6 @@ use std::sync::Arc;
 
 /// The length from which the beginning of a secret holds back a line, in bytes.
 const PREFIX_BYTES_MIN: usize = 4;
-
-/// The length of the longest escape sequence, which is a JSON surrogate pair.
-const ESCAPE_BYTES_MAX: usize = 12;
 
 /// The most digits that can follow the last complete character in Base64 or hex.
 const LEFTOVER_DIGITS_MAX: usize = 8;
@@ -215,12 +213,12 @@ impl PrefixFinder {
 
 impl Finder for PrefixFinder {
     const BYTES_MIN: usize = PREFIX_BYTES_MIN;
+    const IS_TEXT_UNFINISHED: bool = true;
 
     fn find_in(&self, text: &[u8]) -> Vec<Range<usize>> {
-        // The text may end in the middle of an escape sequence.
-        let tail = text.len().saturating_sub(ESCAPE_BYTES_MAX)..text.len();
-        let escapes = tail.filter(|offset| matches!(text[*offset], b'\\' | b'%' | b'&'));
-        let ends: Vec<usize> = escapes.chain([text.len()]).collect();
+        // The text may end in the middle of the secret's first escape sequence.
+        let escapes = EscapeNotation::ALL.map(|notation| notation.unfinished_escape_start(text));
+        let ends: Vec<usize> = escapes.into_iter().flatten().chain([text.len()]).collect();
 
         let is_unfinished = |start: &usize| {
             let mut ends = ends.iter().filter(|end| **end >= start + PREFIX_BYTES_MIN);
@@ -419,6 +417,21 @@ mod tests {
         assert_eq!(shown("waiting\nWalrus3Nickel\n"), format!("waiting\n{MASK}\n"));
         assert_eq!(shown("a Walrus\n"), "");
         assert_eq!(shown("swims\n"), "a Walrus\nswims\n");
+    }
+
+    #[test]
+    fn an_overlong_line_is_not_cut_inside_a_long_encoded_secret() {
+        let secret = "Walrus3Nickel8Garnet-Falcon5Basalt2Cobalt-Heron7Quartz9Violin";
+        let secrets = secrets_of(secret);
+        for encoded in encodings(secret) {
+            for padding in 3795..3801 {
+                let text = format!("{} {encoded}\n", ".".repeat(padding));
+                assert_eq!(
+                    mask_in_writes(&secrets, &text, &[4000, 101, 1000]),
+                    secrets.mask(&text)
+                );
+            }
+        }
     }
 
     #[test]
