@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::sample::select;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
+use saltern_wire::testing::fault::{POINTS, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::io::Write;
@@ -514,4 +515,59 @@ fn grains_keep_the_domain_after_the_host_is_renamed() {
 
     let expected = json!({"nodename": "new", "fqdn": "web.example.org"});
     assert_eq!(returns[0], [expected.clone(), expected]);
+}
+
+/// A script that kills a run at each of the fault points in its arguments, for each requisite
+/// and for both orders of the states. The service has its configuration in its environment.
+const KILL_AT_EACH_POINT: &str = r#"
+set -eu
+printf '[Service]\nType=exec\nEnvironmentFile=/etc/app\nExecStart=/bin/sleep infinity
+[Unit]\nStartLimitIntervalSec=0\n[Install]\nWantedBy=multi-user.target\n' \
+  >/etc/systemd/system/app.service
+echo VERSION=0 >/etc/app
+mkdir -p /srv/salt
+version=0
+apply() { /opt/ours/saltern-minion call --local --retcode-passthrough state.apply a >/tmp/out; }
+edit() { version=$((version + 1)); echo VERSION=$version >/srv/salt/conf; }
+check() {
+  grep -qzx VERSION=$version "/proc/$(systemctl show -P MainPID app)/environ" ||
+    { echo "the service has an old file after $*"; cat /srv/salt/a.sls /tmp/out; exit 1; }
+}
+
+conf='conf: {file.managed: [name: /etc/app, source: "salt://conf"]}'
+for reaction in \
+  'app: {service.running: [enable: true, listen: [conf]]}' \
+  'app: {cmd.run: [name: systemctl restart app, onchanges: [conf]]}' \
+  'app: {service.running: [enable: true, watch: [conf]]}'
+do
+  for order in cat tac; do
+    printf '%s\n' "$conf" "$reaction" | $order >/srv/salt/a.sls
+    for point; do
+      edit
+      if (export SALTERN_FAULTS=$point=abort; apply); then echo "$point did not fire"; exit 1; fi
+      apply
+      check "$point"
+    done
+  done
+done
+
+systemctl disable app
+edit
+apply
+check "it was enabled"
+"#;
+
+#[test]
+fn a_systemd_service_uses_the_new_file_after_a_killed_run() {
+    let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
+    let mount = format!("{}:/opt/ours", program.parent().expect("a directory").display());
+    let points = POINTS.iter().filter(|point| point.program == Program::StateRun);
+
+    let output = Command::new(salt_reference_path("machine"))
+        .args(["-m", mount.as_str(), "sh", "-c", KILL_AT_EACH_POINT, "sh"])
+        .args(points.map(|point| point.name))
+        .output()
+        .expect("runs");
+
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

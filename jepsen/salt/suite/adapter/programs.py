@@ -100,6 +100,8 @@ def minion_settings(opts, data_dir):
     """Translates the options of a test's minion into the settings of Saltern's minion."""
     settings = {key: opts[key] for key in MINION_KEYS if opts.get(key)}
     options = {key: value for key, value in opts.items() if "." in key or key in SALT_OPTIONS}
+    # Salt's tests share a minion, and expect no run to make up for a reaction of an earlier one.
+    settings["state_remember_reactions"] = False
     minion_id = opts.get("id") or "minion"
     return {"id": minion_id, "data_dir": str(data_dir), "salt_options": options, **settings}
 

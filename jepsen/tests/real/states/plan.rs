@@ -49,6 +49,16 @@ const CLEANED: &str = "\
   file.managed: [contents: site]
 ";
 
+/// An SLS file whose reaction fails while the file `broken` exists.
+const OWING: &str = "\
+/owing.conf: file.managed
+restart:
+  cmd.run:
+    - name: test ! -e broken && echo restarted >> restarts
+    - cwd: {{ opts.state_root }}
+    - onchanges: [file: /owing.conf]
+";
+
 /// The message for a state that is refused because the host changed after planning.
 const HOST_CHANGED: &str = "Refused: the host has changed since the plan was made; make a new plan";
 
@@ -76,6 +86,8 @@ async fn a_plan_does_what_it_showed_and_offline_minions_catch_up() -> anyhow::Re
     scenario.an_offline_minion_gets_the_newest_deployment()?;
     scenario.unplanned_side_effects_are_refused()?;
     scenario.a_removed_file_is_restored_by_its_state()?;
+    scenario.an_owed_reaction_is_shown_applied_and_dismissed()?;
+    scenario.leftovers_are_shown_and_dismissed()?;
     scenario.permissions_apply_to_the_planned_call()?;
     scenario.mistakes_get_helpful_errors(&plan)
 }
@@ -92,6 +104,7 @@ impl PlanScenario {
             ("shop.sls", SHOP),
             ("surprise.sls", SURPRISE),
             ("cleaned.sls", CLEANED),
+            ("owing.sls", OWING),
             ("colour", colour),
         ] {
             std::fs::write(self.test_cluster.dir.path().join("salt").join(name), text)?;
@@ -326,6 +339,57 @@ impl PlanScenario {
             self.run(&format!("saltern apply {plan} && grep site minion-1/conf.d/site"))?;
         }
         Ok(())
+    }
+
+    /// Checks that a failed reaction counts as drift until a plan applies it or an operator
+    /// dismisses it.
+    fn an_owed_reaction_is_shown_applied_and_dismissed(&self) -> anyhow::Result<()> {
+        self.run("touch minion-{1,2}/broken")?;
+        self.check_output("saltern run 'minion-[12]' state.apply owing", 1, &[])?;
+        self.run("rm minion-{1,2}/broken")?;
+
+        let shown = ["owed: cmd.run", "on minion-1, minion-2", "2 with changes"];
+        self.check_output("saltern drift 'minion-[12]' owing", 1, &shown)?;
+        self.check_web_page("drift", "owed since an earlier run changed")?;
+
+        self.check_output("saltern dismiss minion-2 --owed restart", 0, &["/owing.conf"])?;
+        let plan = self.plan("'minion-[12]' owing", 0, &["1 with changes, 1 unchanged"])?;
+        self.run(&format!("saltern apply {plan}"))?;
+
+        self.check_output("saltern drift 'minion-[12]' owing", 0, &["2 unchanged"])?;
+        self.run("test $(cat minion-1/restarts) = restarted -a ! -e minion-2/restarts").map(drop)
+    }
+
+    /// Deletes the SLS of the previous step, and checks that its file is reported as a leftover.
+    fn leftovers_are_shown_and_dismissed(&self) -> anyhow::Result<()> {
+        self.run("rm salt/owing.sls")?;
+        self.push("five")?;
+
+        let entry = "leftover: file /owing.conf (was in owing)\n  on minion-1, minion-2\n";
+        let shown = [entry, "Leftovers on 2 minions."];
+        self.check_output("saltern drift 'minion-[12]' --leftovers", 1, &shown)?;
+        let json = "saltern plan minion-2 --leftovers -o json | tr -d ' \\n'";
+        self.check_output(json, 0, &[r#""kind":"file","name":"/owing.conf""#])?;
+        self.check_web_page("drift", "file /owing.conf")?;
+
+        self.run("saltern dismiss 'minion-[12]' --leftover '/owing.*'")?;
+        let plan = self.run("saltern plan 'minion-[12]' --leftovers")?;
+        ensure!(!plan.contains("/owing.conf"), "{plan}");
+        self.run("test -e minion-1/owing.conf").map(drop)
+    }
+
+    /// Checks that the page of the web UI at `path` shows `text`.
+    fn check_web_page(&self, path: &str, text: &str) -> anyhow::Result<()> {
+        let mut browser = Browser::start()?;
+        let base = self.address(self.survivor());
+        browser.open(&format!("{base}/ui/"))?;
+        browser.tab_to("#token")?;
+        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
+        browser.press("Enter")?;
+        browser.wait_for("Signed in as")?;
+
+        browser.open(&format!("{base}/ui/{path}"))?;
+        browser.wait_for(text)
     }
 
     /// Checks that a limited token may apply a plan (a stored dry run) only on its own targets, and

@@ -295,7 +295,9 @@ impl Promise {
     /// outcome of the first.
     fn record(&self, data_dir: &Path) -> Result<(), FunctionError> {
         let outcome = self.outcome.get_or_init(|| {
-            fault_point!("state.record.before", cause => return Err(cause));
+            fault_point!("state.record.before", cause => {
+                return Err(record_error(data_dir, &io::Error::other(cause)));
+            });
             update(data_dir, |entries| {
                 for entry in &self.entries {
                     if add(entries, entry) {
@@ -329,7 +331,9 @@ impl Entry {
     /// of the changes.
     fn find_reactor(&self, run: &Run, labels: &[StateLabel]) -> Option<usize> {
         if let Some(exact) = labels.iter().position(|label| label.key == self.reactor.key) {
-            return Some(exact);
+            // A call such as `state.single service.enabled` must not pass for the restart.
+            let is_same = labels[exact].function == self.reactor.function;
+            return (is_same || !run.sources_of(exact).is_empty()).then_some(exact);
         }
 
         let StateLabel { resource, module, id, .. } = &self.reactor;

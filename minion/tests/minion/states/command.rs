@@ -54,17 +54,18 @@ impl StateSandbox {
 
     /// Starts `saltern-minion call` with the arguments in `line`, which are split as a shell would.
     fn start(&self, line: &str) -> Child {
+        self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("started")
+    }
+
+    /// Returns the command that [`StateSandbox::start`] runs.
+    pub(super) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-minion"));
         command
             .args(["call", "-o", "json", "--retcode-passthrough", "-c"])
             .arg(self.path("minion.yaml"));
 
+        command.args(shlex::split(line).expect("words"));
         command
-            .args(shlex::split(line).expect("words"))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("started")
     }
 
     /// Starts applying `gated.sls`, and waits until the run has created the file `waits`.

@@ -3,9 +3,11 @@
 mod cases;
 mod command;
 mod grains;
+mod leftovers;
 mod limits;
 mod masking;
 mod options;
+mod owed;
 mod parallel;
 mod settings;
 mod shared_functions;
