@@ -90,10 +90,13 @@ fn an_sls_outside_the_top_file_keeps_its_files_until_it_drops_them() {
 
 #[test]
 fn packages_and_services_are_leftovers_while_the_host_has_them() {
-    let sandbox = host("tools: {pkg.installed: [pkgs: [curl, git: '1', zip]]}\napp: service.running");
+    let sandbox =
+        host("tools: {pkg.installed: [pkgs: [curl, git: '1', zip]]}\napp: service.running");
     let packages = |names: &[&str]| {
         let entry = |name| {
-            format!("Package: {name}\nStatus: install ok installed\nArchitecture: all\nVersion: 1\n\n")
+            format!(
+                "Package: {name}\nStatus: install ok installed\nArchitecture: all\nVersion: 1\n\n"
+            )
         };
         sandbox.write("root/var/lib/dpkg/status", &names.iter().map(entry).collect::<String>());
     };

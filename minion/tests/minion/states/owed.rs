@@ -73,7 +73,9 @@ fn reacting(requisite: &str) -> String {
 
 /// Returns a state that restarts the service with `function`, and has these `arguments`.
 fn restart(function: &str, arguments: &str) -> String {
-    format!("restart: {{{function}: [{{name: TMP/root/usr/bin/service app restart}}, {arguments}]}}\n")
+    format!(
+        "restart: {{{function}: [{{name: TMP/root/usr/bin/service app restart}}, {arguments}]}}\n"
+    )
 }
 
 /// Returns the IDs of the states that owe a reaction.
@@ -215,7 +217,8 @@ use: {cmd.run: [{name: touch TMP/used}, {onchanges: [get]}]}";
 
 #[test]
 fn nothing_is_owed_without_a_change_or_after_a_condition_declined() {
-    let sls = "rejected: {file.managed: [{name: TMP/rejected}, {contents: a}, {check_cmd: 'false'}]}
+    let sls =
+        "rejected: {file.managed: [{name: TMP/rejected}, {contents: a}, {check_cmd: 'false'}]}
 idle: {cmd.run: [{name: 'true'}, {stateful: true}]}
 a: {cmd.run: [{name: 'false a'}, {onchanges: [rejected, idle]}]}
 changed: test.succeed_with_changes
