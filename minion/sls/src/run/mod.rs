@@ -83,6 +83,8 @@ pub struct StateCall {
     /// The states that have to react if this call changes something. The list is empty unless the
     /// run [remembers reactions](Run::remember_reactions).
     pub reactors: Vec<(Arc<State>, ReactionKind)>,
+    /// Whether this call performs a reaction that an earlier run owes.
+    pub is_owed: bool,
 }
 
 /// The result of performing a [`Call`].

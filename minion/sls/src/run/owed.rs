@@ -117,6 +117,16 @@ impl Run {
         kinds.iter().copied().filter(is_due).collect()
     }
 
+    /// Returns whether a call in `step` performs an owed reaction. `is_mod_watch` is whether it
+    /// calls the state's `mod_watch` instead of its function.
+    pub(super) fn is_owed_call(&self, step: &Step, is_mod_watch: bool) -> bool {
+        let (reactor, kinds) = self.duties_of(step);
+        kinds.iter().any(|kind| {
+            (*kind != ReactionKind::Onchanges) == is_mod_watch
+                && self.due_from_earlier_runs(reactor, *kind).next().is_some()
+        })
+    }
+
     /// Returns the line for the comment of `step` that names the earlier changes to which it
     /// reacts, or `None` if it owes nothing.
     pub(super) fn owed_comment(&self, step: &Step) -> Option<String> {

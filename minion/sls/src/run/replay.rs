@@ -254,7 +254,9 @@ impl<'a> StepReplay<'a> {
                 let test = self.is_dry_run();
                 let changed = changed.map(Vec::from);
                 let reactors = self.run.reactors_at(self.step.state);
-                let call = StateCall { state, arguments, test, changed, required, reactors };
+                let is_owed = self.run.is_owed_call(self.step, changed.is_some());
+                let call =
+                    StateCall { state, arguments, test, changed, required, reactors, is_owed };
                 Err(Halt::NeedsCall(Call::State(call).into()))
             }
         }

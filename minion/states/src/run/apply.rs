@@ -312,6 +312,11 @@ impl Engine {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let reloads_grains = !call.test && call.state.flag("reload_grains") == Some(true);
 
+        let owing = (call.is_owed && !call.test).then(|| Arc::clone(&call.state));
+        if let Some(state) = &owing {
+            self.begin_owed_attempt(state)?;
+        }
+
         // The reactions to a change are recorded before it is made.
         let reactors = if call.test { &[] } else { call.reactors.as_slice() };
         let promise = self.promise(&call.state, reactors);
@@ -321,7 +326,11 @@ impl Engine {
             } else {
                 self.call_built_in(call)
             }
-        })?;
+        });
+        if let Some(state) = &owing {
+            self.end_owed_attempt(state);
+        }
+        let report = report?;
         self.review_promise(&promise, &report);
 
         if reloads_grains {

@@ -38,12 +38,13 @@ struct FreezeWatch {
 }
 
 impl Engine {
-    /// Checks that the call of `state.<verb>` may start. Dry runs and `show_*` functions always
+    /// Checks that the call of `state.<verb>` may start. Calls that cannot change the host always
     /// may.
     ///
     /// Fails with the reason if the minion is frozen, or if it cannot find that out.
     pub(super) fn check_freeze(&self, verb: &str) -> Result<(), String> {
         if verb.starts_with("show_")
+            || verb == "dismiss_leftovers"
             || self.run_context.option("test") == true
             || self.run_context.is_mocked.get()
         {

@@ -46,6 +46,10 @@ const REACTORS_MAX: usize = 1000;
 /// parallel states, so a full list always has a change that will not be withdrawn.
 const CHANGES_MAX: usize = 100;
 
+/// The number of interrupted attempts after which an owed reaction is not started again. A reaction
+/// such as `reboot -f` ends its own run, and would otherwise do so after every boot.
+const INTERRUPTIONS_MAX: u32 = 3;
+
 /// The maximum number of characters that are stored of an ID or a name.
 const LABEL_CHARS_MAX: usize = 200;
 
@@ -55,6 +59,9 @@ struct Entry {
     reactor: StateLabel,
     /// The time of the first change, in RFC 3339 format.
     since: String,
+    /// The number of consecutive attempts of later runs that began and never ended.
+    #[serde(default)]
+    interruptions: u32,
     changes: Vec<Change>,
 }
 
@@ -155,6 +162,7 @@ impl Engine {
                 entries.push(Entry {
                     reactor: self.label(reactor),
                     since: self.wall_time(),
+                    interruptions: 0,
                     changes: vec![Change { kind: *kind, source: source.key, source_id: source.id }],
                 });
             }
@@ -202,6 +210,44 @@ impl Engine {
             for withdrawn in &needless {
                 let key = withdrawn.reactor.key;
                 remove(entries, key, |change| withdrawn.changes.contains(change));
+            }
+        });
+    }
+
+    /// Counts an attempt at the owed reaction of `state` as interrupted, until
+    /// [`Engine::end_owed_attempt`] says otherwise.
+    ///
+    /// Fails if too many attempts were interrupted.
+    pub(super) fn begin_owed_attempt(&self, state: &State) -> Result<(), FunctionError> {
+        let key = self.label(state).key;
+        let mut is_exhausted = false;
+        self.update_or_warn(|entries| {
+            for entry in entries.iter_mut().filter(|entry| entry.reactor.key == key) {
+                is_exhausted = entry.interruptions >= INTERRUPTIONS_MAX;
+                entry.interruptions += u32::from(!is_exhausted);
+            }
+        });
+
+        if is_exhausted {
+            return Err(failed(format!(
+                "the last {INTERRUPTIONS_MAX} runs were interrupted during this owed reaction, so \
+                 it was not started again; perform it by hand if necessary, and then call \
+                 state.dismiss_owed"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Records that the attempt at the owed reaction of `state` has ended, unless it was stopped.
+    pub(super) fn end_owed_attempt(&self, state: &State) {
+        if self.host.is_stopped() {
+            return;
+        }
+
+        let key = self.label(state).key;
+        self.update_or_warn(|entries| {
+            for entry in entries.iter_mut().filter(|entry| entry.reactor.key == key) {
+                entry.interruptions = 0;
             }
         });
     }
@@ -482,6 +528,7 @@ mod tests {
                 sls: text(),
             },
             since: text(),
+            interruptions: 0,
             changes: vec![Change { kind: ReactionKind::Watch, source, source_id: text() }],
         }
     }

@@ -216,6 +216,21 @@ use: {cmd.run: [{name: touch TMP/used}, {onchanges: [get]}]}";
 }
 
 #[test]
+fn a_reaction_that_ends_its_own_run_is_not_repeated_forever() {
+    let sls = "TMP/conf: file.managed
+crash: {cmd.run: [{name: 'echo >>TMP/log; kill -9 $PPID'}, {onchanges: [TMP/conf]}]}";
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
+
+    for _ in 0..4 {
+        let output = sandbox.command("state.apply a").output().expect("started");
+        assert_eq!(output.status.code(), None);
+    }
+
+    sandbox.assert_fails("state.apply a", 2, &["runs were interrupted during this owed reaction"]);
+    assert_eq!(sandbox.read("log").lines().count(), 4);
+}
+
+#[test]
 fn nothing_is_owed_without_a_change_or_after_a_condition_declined() {
     let sls =
         "rejected: {file.managed: [{name: TMP/rejected}, {contents: a}, {check_cmd: 'false'}]}
