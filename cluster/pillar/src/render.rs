@@ -227,7 +227,7 @@ impl Rendering {
 
         // Render, note which files were read (for validating the cache entry), and encode the data.
         let result = self.render(None).and_then(|merged| {
-            let environments = merged.files.keys().cloned().collect();
+            let environments = Vec::from_iter(merged.environments);
             self.record_files_read(merged.files)?;
             let controls = self.encode_controls(&merged.data);
             let encoded = self.encode(merged.data, environments)?;
@@ -429,6 +429,8 @@ pub(crate) struct PillarBuilder<'a> {
     pub origins: Vec<PillarOrigin>,
     /// The paths that templates have read or looked for, by environment.
     files: BTreeMap<String, BTreeSet<String>>,
+    /// The environments in which templates have found a file.
+    environments: BTreeSet<String>,
     /// The packed pillar of all environments. If `pillarenv` narrows the pillar, external sources
     /// see this instead of `data`, so that `pillarenv` cannot change the paths that they derive
     /// from pillar keys.
@@ -450,6 +452,7 @@ impl<'a> PillarBuilder<'a> {
             data: Map::new().into(),
             origins: Vec::new(),
             files: BTreeMap::new(),
+            environments: BTreeSet::new(),
         }
     }
 
@@ -514,7 +517,7 @@ impl<'a> PillarBuilder<'a> {
 
         // A `pillarenv` that the top file of `base` must list is refused only if no pass lists it.
         let environment = self.environment.clone();
-        let is_listed = environment.as_ref().is_some_and(|name| self.files.contains_key(name));
+        let is_listed = environment.as_ref().is_some_and(|name| self.environments.contains(name));
         if is_listed || !is_last {
             subject.options.insert(UNLISTED_PILLARENV_IS_EMPTY.into(), true.into());
         }
@@ -538,6 +541,9 @@ impl<'a> PillarBuilder<'a> {
             self.origins.push(origin);
         }
         for (environment, paths) in tree.files {
+            if paths.iter().any(|path| matches!(host.find(pass, &environment, path), Ok(Some(_)))) {
+                self.environments.insert(environment.clone());
+            }
             self.files.entry(environment).or_default().extend(paths);
         }
         self.data =

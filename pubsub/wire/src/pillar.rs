@@ -183,7 +183,7 @@ pub struct Pillar {
     pub derived: Vec<String>,
     /// The SLS names that `master_tops` adds to the minion's highstate, by environment.
     pub tops: BTreeMap<String, Vec<String>>,
-    /// The environments in which the pillar's templates read or looked for files.
+    /// The environments whose files the pillar was rendered from.
     #[serde(default)]
     pub environments: Vec<String>,
 }

@@ -1,6 +1,7 @@
 //! Tests of publishing, on one master with repositories in memory.
 
 mod checks;
+mod isolation;
 mod overlay;
 mod permissions;
 

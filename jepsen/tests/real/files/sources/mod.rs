@@ -39,7 +39,12 @@ impl TranscriptRunner {
     ///
     /// Fails if the cluster does not come up.
     pub async fn start() -> anyhow::Result<Self> {
-        let test_cluster = RealCluster::start(3, 0).await?;
+        Self::with_minions(0).await
+    }
+
+    /// Starts three masters and `count` minions, and prepares the shell.
+    async fn with_minions(count: usize) -> anyhow::Result<Self> {
+        let test_cluster = RealCluster::start(3, count).await?;
         let fleet = &test_cluster.cluster.fleet;
         let mut prelude = String::new();
         for (n, master) in (1..).zip(&fleet.masters) {
@@ -161,4 +166,14 @@ async fn one_token_cannot_use_up_all_environments_or_all_space() -> anyhow::Resu
     runner.run_transcript("shares-environments.txt")?;
     runner.restart().await?;
     runner.run_transcript("shares-space.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn branches_are_environments_and_runs_say_when_theirs_is_stale() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::with_minions(1).await?;
+    runner.run_transcript("branches-configure.txt")?;
+    runner.restart().await?;
+    runner.run_transcript("branches.txt")?;
+    runner.test_cluster.kill_master(0)?;
+    runner.run_transcript("branches-unwatched.txt")
 }

@@ -29,6 +29,11 @@ push() { again git push "$(url "$1" "$2")" "${@:3}"; }
 # put PATH LINE…
 put() { mkdir -p "$(dirname "$1")" && printf '%s\n' "${@:2}" >"$1"; }
 commit() { git add -A && git commit -qm "$1"; }
+# submodule PATH URL COMMIT: stages a submodule that is not checked out.
+submodule() {
+    mkdir -p "$1" && git update-index --add --cacheinfo "160000,$3,$1" &&
+        git config -f .gitmodules "submodule.$1.path" "$1" && git config -f .gitmodules "submodule.$1.url" "$2"
+}
 # Pushes what was changed, and then takes it back.
 try() { commit trial && (trap 'git reset -q --hard HEAD~ && git clean -qffd' EXIT; push ci 1 main); }
 # everywhere CONTENT WORDS…
