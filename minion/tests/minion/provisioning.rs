@@ -137,6 +137,24 @@ fn salt_call_says_which_run_it_waits_for() {
     );
 }
 
+#[test]
+fn salt_call_says_that_it_waits_for_a_master() {
+    let guest = Guest::new();
+    let fingerprint = "a".repeat(64);
+    guest
+        .write("etc/minion", &format!("id: a\nmaster: 127.0.0.1:1\nca_fingerprint: {fingerprint}"));
+
+    let line = format!(
+        "{} run --config-dir etc & minion=$!; \
+         timeout 100 sh -c 'until test -S data/agent.sock; do sleep 0.1; done'; \
+         salt-call -c etc pillar.items 2>said & call=$!; \
+         timeout 100 sh -c 'until grep -q waiting said; do sleep 0.1; done'; \
+         kill -KILL $call $minion; wait; cat said",
+        env!("CARGO_BIN_EXE_saltern-minion")
+    );
+    guest.check(&line, 0, &["waiting up to 60 s for a master to respond"]);
+}
+
 /// These tools write to `/etc/salt` and `/srv`, so the tests need their own mounts.
 mod mounted {
     use super::*;

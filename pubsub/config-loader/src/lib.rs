@@ -43,7 +43,7 @@ pub fn load<S: Schema>(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<S, ConfigLoadError> {
     let from_files = file::read_files(main_file)?;
-    let from_environment = text::read_environment(environment)?;
+    let from_environment = read_environment(environment)?;
     Ok(S::merge(from_files, from_environment))
 }
 

@@ -1,9 +1,13 @@
-//! `check-config` of both daemons, and a minion that cloud-init has configured.
+//! `check-config` of both daemons, and a minion that cloud-init has configured and that is
+//! restarted during a job.
 
 use crate::support::shell::Shell;
-use anyhow::ensure;
 use saltern_jepsen::real::RealCluster;
 use std::process::Stdio;
+use tokio::process::{Child, Command};
+
+const START_MINION: &str =
+    "exec saltern-minion run --config-dir $LAB/cloud --data-dir $LAB/cloud-data";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn configurations_are_checked_beside_the_daemons_and_may_be_salts() -> anyhow::Result<()> {
@@ -13,7 +17,8 @@ async fn configurations_are_checked_beside_the_daemons_and_may_be_salts() -> any
 
     a_master_lists_all_its_problems(&shell, &program)?;
     a_minion_lists_all_its_problems(&shell)?;
-    a_minion_starts_from_the_files_of_cloud_init(&shell)
+    let minion = a_minion_starts_from_the_files_of_cloud_init(&shell)?;
+    a_command_waits_through_a_restart(&shell, minion).await
 }
 
 fn a_master_lists_all_its_problems(shell: &Shell, program: &str) -> anyhow::Result<()> {
@@ -66,19 +71,36 @@ fn a_minion_lists_all_its_problems(shell: &Shell) -> anyhow::Result<()> {
 }
 
 /// cloud-init writes `minion` and `grains` beside the package's `minion.yaml`.
-fn a_minion_starts_from_the_files_of_cloud_init(shell: &Shell) -> anyhow::Result<()> {
+fn a_minion_starts_from_the_files_of_cloud_init(shell: &Shell) -> anyhow::Result<Child> {
     shell.run(
         "mkdir $LAB/cloud && cd $LAB/cloud && echo '# defaults' > minion.yaml && \
-         grep -E '^(master|ca_fingerprint):' $LAB/minion-1/minion.yaml > minion && \
+         grep -E '^(master:|  - |ca_fingerprint:)' $LAB/minion-1/minion.yaml > minion && \
          echo 'id: cloud-1' >> minion && printf -- '---\\nrole: web\\n...\\n' > grains",
     )?;
 
-    let start = "exec saltern-minion run --config-dir $LAB/cloud --data-dir $LAB/cloud-data";
-    let mut command = tokio::process::Command::from(shell.command(start));
-    let mut minion = command.stderr(Stdio::null()).kill_on_drop(true).spawn()?;
-
+    let minion = spawn(shell, START_MINION)?;
     shell.retry("saltern key accept cloud-1")?;
     shell.retry("salt -G role:web grains.get id | grep cloud-1")?;
-    ensure!(minion.try_wait()?.is_none(), "the minion has exited");
+    Ok(minion)
+}
+
+async fn a_command_waits_through_a_restart(shell: &Shell, mut minion: Child) -> anyhow::Result<()> {
+    let job = "touch $LAB/began; until test -e $LAB/gate; do sleep 0.1; done";
+    let line = format!("salt cloud-1 cmd.run \"{job}\" timeout=300 2>$LAB/said");
+    let mut command = spawn(shell, &line)?;
+    shell.retry("test -e $LAB/began")?;
+
+    minion.kill().await?;
+    shell.retry("grep 'cloud-1: disconnected while running the job' $LAB/said")?;
+    let _minion = spawn(shell, START_MINION)?;
+    shell.run("touch $LAB/gate")?;
+
+    anyhow::ensure!(command.wait().await?.success(), "{}", shell.run("cat $LAB/said")?);
     Ok(())
+}
+
+/// Starts `line` in the background. It is killed when the result is dropped.
+fn spawn(shell: &Shell, line: &str) -> std::io::Result<Child> {
+    let mut command = Command::from(shell.command(line));
+    command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true).spawn()
 }
