@@ -175,6 +175,27 @@ fn remotes_that_salt_ignores_are_not_served() {
 }
 
 #[test]
+fn the_report_explains_what_the_files_do_not_say() {
+    let gitfs = "fileserver_backend: [gitfs]\ngitfs_remotes: [/a]\nfile_roots: {base: [/b]}";
+    for (text, key, expected) in [
+        (gitfs, "file_roots", "Salt ignores it, because `fileserver_backend` lacks `roots`"),
+        (gitfs, "gitfs_ref_types", "Salt also serves tags and commits as environments"),
+        (gitfs, "gitfs_base", "Salt takes `base` from the branch `master`"),
+        ("gitfs_root: a", "gitfs_root", "because `fileserver_backend` lacks `gitfs`"),
+        ("ext_pillar: [mysql: {}]", "salt_bridge", "or `master_tops` are not built in"),
+        ("ext_pillar: [cmd_json: a, git: [/a]]", "ext_pillar:git", "merged before all other"),
+        ("vault: {auth: {method: approle}}", "vault", "only a token can authenticate to Vault"),
+        ("vault: {url: a, auth: {token: b}}", "vault", "with the secret vault-token"),
+        ("keep_jobs: 0", "keep_jobs", "jobs are not kept for ever"),
+    ] {
+        let findings = convert_files(Role::Master, &[("master", text)]).findings;
+
+        let finding = findings.iter().find(|finding| finding.key == key).expect(key);
+        assert!(finding.consequence.contains(expected), "{finding}");
+    }
+}
+
+#[test]
 fn globs_in_roots_are_expanded_and_links_keep_working() {
     let dir = directory(&[
         ("master", "file_roots: {base: [TMP/roots/*]}"),
@@ -183,9 +204,11 @@ fn globs_in_roots_are_expanded_and_links_keep_working() {
     ]);
     std::os::unix::fs::symlink("../../formula", dir.path().join("roots/a/nginx")).unwrap();
 
-    let keys = convert(&read(dir.path(), Role::Master).unwrap(), &check).keys;
+    let Conversion { keys, findings, .. } =
+        convert(&read(dir.path(), Role::Master).unwrap(), &check);
 
     assert_eq!(keys["file_roots"], json!({"base": [dir.path().join("roots/a")]}));
     let formula = dir.path().join("formula").canonicalize().unwrap();
     assert_eq!(keys["file_link_targets"], json!([formula]));
+    assert!(format!("{findings:?}").contains("point to these paths; add the target of any new"));
 }

@@ -37,7 +37,7 @@ pub type Roots = BTreeMap<String, Vec<PathBuf>>;
 pub struct PillarSource {
     /// The directories from which this part reads its files.
     pub roots: Roots,
-    /// Whether only the selected pillar environment is rendered, or `base` if none is selected.
+    /// Whether only one environment is rendered: `pillarenv`, else `saltenv`, else `base`.
     pub is_dynamic: bool,
 }
 

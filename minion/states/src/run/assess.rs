@@ -107,7 +107,7 @@ pub fn assess(
         pillar_sources.push((pillar.clone(), pillar_environment));
     }
     for part in parts {
-        let only = pillar_environment.or(part.is_dynamic.then_some(BASE));
+        let only = pillar_environment.or(part.is_dynamic.then_some(environment.unwrap_or(BASE)));
         if only.is_none_or(|name| part.roots.contains_key(name)) {
             let roots: EnvironmentRoots = part.roots.clone().into_iter().collect();
             let targets = &run_context.settings.pillar_link_targets;

@@ -416,9 +416,10 @@ pub static ROWS: &[Row] = &[
     row(
         MINION,
         Unsupported,
-        "local use_master_when_local",
+        "use_master_when_local",
         "a minion uses either its masters or its own files, as `file_client` says",
     ),
+    row(MINION, NotNeeded, "local", "a minion without masters sends no events anyway"),
     row(MASTER, Same, "fileserver_backend file_ignore_glob", "the same files are served"),
     row(
         MASTER,

@@ -175,7 +175,7 @@ impl Converter<'_> {
     fn convert_key(&mut self, key: &str, value: &Value) {
         let role = self.salt.role;
         let row = salt::classify(role, key);
-        if row.is_none() && self.convert_own_key(key, value) {
+        if role == Role::Minion && row.is_none() && self.convert_own_key(key, value) {
             return;
         }
 
@@ -222,8 +222,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Keeps `key` if it is one of Saltern's own, such as `ca_fingerprint`. Provisioning tools can
-    /// write such keys only into Salt's files.
+    /// Keeps a minion's `key` if it is one of Saltern's own, such as `ca_fingerprint`.
+    /// Provisioning tools can write such keys only into Salt's files.
     ///
     /// Returns whether the key is one of them. A name such as `region` may also be the operator's
     /// own key, so it stays readable for templates.
@@ -243,7 +243,7 @@ impl Converter<'_> {
         }
 
         self.set(key, key, value.clone());
-        if self.salt.role == Role::Minion && key != "enrolment_token" {
+        if key != "enrolment_token" {
             self.set_in("salt_options", key, key, value.clone());
         }
         true

@@ -34,9 +34,9 @@ const HARMLESS_ON_MASTERS: &str = "
     id user enable_gpu_grains file_client local state_max_parallel master_roots
     hash_type fileserver_events fileserver_list_cache_time";
 
-/// The keys with which a minion only manages its caches and processes.
+/// The keys with which a minion only manages its caches, processes and events.
 const HARMLESS_ON_MINIONS: &str =
-    "extension_modules grains_cache grains_cache_expiration multiprocessing";
+    "extension_modules grains_cache grains_cache_expiration local multiprocessing";
 
 #[test]
 fn the_recorded_keys_are_those_of_stock_salt() {

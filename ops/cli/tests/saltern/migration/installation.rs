@@ -60,6 +60,8 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
     sandbox.write("\n-- etc/master.d/a.conf\ntimeout: 9\npeer: {'.*': [test.ping]}");
     let expected = ["Refused\n  TMP/etc/master.d/a.conf:2: `peer`: minions", "Do not switch yet"];
     sandbox.assert_shell(ASSESS, 1, &expected);
+    sandbox.write("\n-- etc/master.d/a.conf\next_pillar: [cmd_json: inventory]");
+    sandbox.assert_shell(ASSESS, 1, &["external sources other than git is not part of the"]);
     let expected = ["TMP/etc/master:7: `ext_pillar`: the files of file://TMP/two are missing: git"];
     sandbox.assert_shell(&format!("rm -rf two etc/master.d; {ASSESS}"), 1, &expected);
 }

@@ -43,6 +43,7 @@ const SOURCE_DIRS: &[&str] = &[
     "minion/states/src",
     "pubsub/src",
     "pubsub/config-loader/src",
+    "pubsub/salt-config/src",
     "pubsub/wire/src",
 ];
 
