@@ -1,7 +1,7 @@
 //! Reads the configuration of a Salt master or minion, and converts it to Saltern's.
 //!
 //! ```text
-//!   /etc/salt ── read ──▶ SaltConfig ── convert ──▶ Conversion ── Import ──▶ files and a report
+//!   /etc/salt ── read ──▶ SaltConfig ── convert ──▶ Conversion ── Import ──▶ files
 //! ```
 //!
 //! [`read()`] follows Salt's rules for includes, merging and YAML. [`convert()`] follows the table
