@@ -37,8 +37,8 @@ pub const HASH_KEY: &str = "__hash__";
 /// The key that holds a state's [`ChangeCause`] in the return of `state.plan`.
 pub const CAUSE_KEY: &str = "__cause__";
 
-/// The key under which one result of `state.plan` lists the minion's leftovers, if the call asks for
-/// them and there are any.
+/// The key under which one result of `state.plan` lists the minion's leftovers, if the call asks
+/// for them and there are any.
 pub const LEFTOVERS_KEY: &str = "__leftovers__";
 
 /// The key that marks a state in the return of `state.apply_plan` that was not applied because the
