@@ -24,8 +24,8 @@ pub(crate) enum Pass {
 }
 
 impl Pass {
-    /// Returns the indexes of those of `parts`, the layers of `environment`, in which this pass looks
-    /// for a file. The first that has the file wins. `is_top` says whether it is the top file.
+    /// Returns the indexes of those of `parts`, the layers of `environment`, in which this pass
+    /// looks for a file. The first that has it wins. `is_top` says whether it is the top file.
     pub(crate) fn search_order(
         &self,
         config: &PillarConfig,

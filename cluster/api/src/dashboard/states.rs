@@ -140,6 +140,8 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
         .filter(|check| !check.states.is_empty() || !check.leftovers.is_empty())
         .collect();
     let oldest_check = checks.iter().map(|check| check.checked).min();
+    let stale: BTreeSet<String> =
+        checks.iter().flat_map(|check| &check.stale).map(ToString::to_string).collect();
 
     html! {
         p {
@@ -157,6 +159,9 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
             @if let Some(oldest_check) = oldest_check {
                 (fact("Oldest check", timestamp_with_age(oldest_check, now)))
             }
+        }
+        @for problem in stale.iter().take(NESTED_ITEMS_MAX) {
+            p { (badge(Tone::Warn, "checked against stale files")) " " (problem) }
         }
         (render_first(ENTRIES_MAX, with_findings.iter(), |drift| drift_section(drift, now)))
     }

@@ -16,9 +16,10 @@ use saltern_wire::api::changes::{
     Drift, GroupedChange, GroupedLeftover, JobChanges, Leftover, StateStatus, StateSummary,
 };
 use saltern_wire::catalog;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
-use saltern_wire::job::ReturnRecord;
+use saltern_wire::job::{Job, ReturnRecord};
 use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, LEFTOVERS_KEY, PLAN, PlanId, REFUSED_KEY};
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
@@ -197,8 +198,7 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
                 // Visit the plan's targets for which no newer plan with these arguments has a
                 // result.
                 for number in &*unplanned & &job.targets {
-                    let Some(drift) = drift_of(tables, job.jid, Ordinal(number), &later_jobs)?
-                    else {
+                    let Some(drift) = drift_of(tables, job, Ordinal(number), &later_jobs)? else {
                         continue;
                     };
 
@@ -232,16 +232,17 @@ fn is_mock_run(call: &Invocation) -> bool {
     mock.is_some_and(|mock| !mock.is_null() && *mock != false)
 }
 
-/// Returns the drift (the states that need changes) that the dry run `jid` found on one minion, or
+/// Returns the drift (the states that need changes) that the dry run `job` found on one minion, or
 /// `None` if the minion returned no state results for it.
 ///
 /// A state is left out if one of `later_jobs` has fixed it or reports its drift again.
 fn drift_of(
     tables: &Tables,
-    jid: JobId,
+    job: &Job,
     ordinal: Ordinal,
     later_jobs: &[JobId],
 ) -> Result<Option<Drift>, StoreError> {
+    let jid = job.jid;
     let Some(record) = tables.return_of(&jid, ordinal)? else { return Ok(None) };
     let Some(mut states) = parse_state_results(&record.outcome.value) else { return Ok(None) };
     states.retain(StateSummary::is_drift);
@@ -267,7 +268,28 @@ fn drift_of(
     }
 
     let leftovers = parse_leftovers(&record.outcome.value);
-    Ok(Some(Drift { minion: record.minion, jid, checked: record.recorded, states, leftovers }))
+    let stale = job.revisions.as_ref().map(|pinned| used_stale(pinned, &record.outcome.value));
+    let stale = stale.unwrap_or_default();
+    Ok(Some(Drift {
+        minion: record.minion,
+        jid,
+        checked: record.recorded,
+        states,
+        leftovers,
+        stale,
+    }))
+}
+
+/// Returns the stale environments of a job's `revisions` that the state results `value` report as
+/// used. Only the names are taken from the return, so a minion cannot invent a problem.
+fn used_stale(revisions: &Revisions, value: &Value) -> Vec<Staleness> {
+    let mut entries = value.as_object().into_iter().flat_map(|states| states.values());
+    let Some(reported) = entries.find_map(|entry| entry.get(STALE_KEY)) else { return Vec::new() };
+    let reported: Vec<Staleness> = serde_json::from_value(reported.clone()).unwrap_or_default();
+
+    Staleness::of_used(&revisions.stale, |tree, name| {
+        reported.iter().any(|stale| stale.tree == tree && stale.environments.contains(name))
+    })
 }
 
 /// Parses the leftovers in the state results `value` of a plan. Malformed items are skipped.
@@ -307,7 +329,11 @@ impl ChangesBuilder {
             return;
         };
 
-        self.add_used_stale(&outcome.value);
+        for Staleness { tree, environments, .. } in
+            used_stale(&self.changes.revisions, &outcome.value)
+        {
+            self.used_stale.extend(environments.into_iter().map(|name| (tree, name)));
+        }
 
         // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
@@ -353,21 +379,6 @@ impl ChangesBuilder {
             *last_position = position.max(*last_position);
             self.bytes += minion.as_str().len();
             change.minions.push(minion.clone());
-        }
-    }
-
-    /// Notes which of the job's stale environments the state results `value` report as used. Only
-    /// the names are taken from the return, so a minion cannot invent a problem.
-    fn add_used_stale(&mut self, value: &Value) {
-        let mut entries = value.as_object().into_iter().flat_map(|states| states.values());
-        let Some(reported) = entries.find_map(|entry| entry.get(STALE_KEY)) else { return };
-        let reported: Vec<Staleness> = serde_json::from_value(reported.clone()).unwrap_or_default();
-
-        let used = Staleness::of_used(&self.changes.revisions.stale, |tree, name| {
-            reported.iter().any(|stale| stale.tree == tree && stale.environments.contains(name))
-        });
-        for Staleness { tree, environments, .. } in used {
-            self.used_stale.extend(environments.into_iter().map(|name| (tree, name)));
         }
     }
 

@@ -307,8 +307,8 @@ impl Mirror {
         Ok((Origin { url, commit }, tree))
     }
 
-    /// Fetches the newest commit of `reference`, a full ref name or a commit id, from `url` into the
-    /// mirror. Returns the commit's id.
+    /// Fetches the newest commit of `reference`, a full ref name or a commit id, from `url` into
+    /// the mirror. Returns the commit's id.
     async fn fetch_commit(
         &mut self,
         sources: &Sources,

@@ -60,6 +60,9 @@ pub struct Drift {
     /// The leftovers that the plan found, if it was made with `leftovers=True`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<Leftover>,
+    /// The stale environments that the plan used.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<Staleness>,
 }
 
 /// A file, package or service that an earlier run managed, that is still on the host, and that the
