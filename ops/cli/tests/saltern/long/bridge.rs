@@ -399,6 +399,13 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
 
     check_plan_with_bridged_states(&check);
 
+    // A freeze also stops the state runs that stock Salt would start inside another function.
+    let nested = "run slsutil.renderer \
+                  string=\"a: {{ salt['state.single']('test.nop', 'x') | length }}\"";
+    check(&format!("{nested} && saltern freeze minion-1 --reason repair"), 0, &["is frozen by"]);
+    check(nested, 1, &["no state was applied, because this minion is frozen by"]);
+    check("saltern unfreeze minion-1", 0, &[]);
+
     // In shadow mode a minion only compares its dry runs with stock Salt's, so commands are
     // refused. Only minion-2 differs from its stock Salt.
     restart_minions_in_shadow_mode(&sandbox, &mut cluster)?;
