@@ -185,8 +185,8 @@ impl SettingsArgs {
     }
 }
 
-/// Builds the configuration from the `configured` files, the environment and `flags`. Fails with one
-/// line for each problem.
+/// Builds the configuration from the `configured` files, the environment and `flags`. Fails with
+/// one line for each problem.
 fn build_config(configured: Configured, flags: MinionKeys) -> Result<Config, MinionCliError> {
     match configured.build(variables(), flags, &grains::hostname()) {
         (Some(config), problems) if problems.is_empty() => Ok(config),

@@ -199,11 +199,6 @@ impl Converter<'_> {
             return self.report(key, Class::NotNeeded, "it has Salt's default value");
         }
 
-        // kitchen-salt writes both keys.
-        if key == "local" && self.salt.get("file_client") == "local" {
-            return self.report(key, Class::NotNeeded, "`file_client: local` has the same effect");
-        }
-
         match handling {
             Handling::NotNeeded => self.report(key, Class::NotNeeded, consequence),
             Handling::Unsupported => self.report(key, Class::Unsupported, consequence),
