@@ -328,7 +328,8 @@ fn reboot_deadline(
 ) -> Option<LogicalTime> {
     let (job, timeout_ms) = whereabouts.reboot?;
     let departed = match whereabouts.presence {
-        Presentness::Disconnected => whereabouts.since?,
+        // The time of the log can lag behind that of a departure.
+        Presentness::Disconnected => whereabouts.since?.min(now),
         Presentness::Connected | Presentness::Unknown => now,
     };
 
