@@ -124,7 +124,7 @@ impl RelayQueue {
 
 /// Returns the time for which `call` may wait for a master.
 fn timeout_for(call: &Call) -> Duration {
-    if matches!(call, Call::Freeze { confirmed: false }) {
+    if matches!(call, Call::Freeze { at_start: false }) {
         return FREEZE_POLL_TIMEOUT;
     }
     if matches!(call, Call::MineGet { .. }) { MINE_GET_TIMEOUT } else { MASTER_CALL_TIMEOUT }

@@ -79,7 +79,7 @@ fn apply(answers: Vec<MasterResult>) -> ([bool; 2], i32, Value) {
 }
 
 #[test]
-fn a_run_starts_only_if_the_masters_confirm_that_the_minion_is_not_frozen() {
+fn a_run_starts_only_if_a_master_says_that_the_minion_is_not_frozen() {
     for (first_answer, expected) in [
         (answer(true), "this minion is frozen by ann until further notice (repair); when that"),
         (Err("timed out".into()), "the minion cannot check whether it is frozen: timed out"),

@@ -226,9 +226,9 @@ pub enum Call {
     Startup(u64, crate::plan::StartupStates),
     /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`].
     Freeze {
-        /// Whether a majority must confirm that the response is current. Without that, the call is
-        /// answered at once, and the minion waits only briefly for a master.
-        confirmed: bool,
+        /// Whether a run is about to start. If so, a master that may be out of date first tries to
+        /// catch up. If not, the minion waits only briefly for a master.
+        at_start: bool,
     },
 }
 

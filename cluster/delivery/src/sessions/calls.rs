@@ -160,7 +160,7 @@ pub(crate) async fn execute_call(
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),
         )),
-        Call::Freeze { confirmed } => super::states::freezes(shared, caller, confirmed).await,
+        Call::Freeze { at_start } => Ok(super::states::freezes(shared, caller, at_start).await),
         // The minion fetches a plan, the stored result of a dry run.
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
         // The minion has started, and asks for its `startup_states` to be run.

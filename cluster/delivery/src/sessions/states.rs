@@ -31,6 +31,10 @@ pub(super) const COST: u32 = 500;
 /// masters.
 pub(super) const FREEZE_COST: u32 = 16;
 
+/// The time for which a master that may be out of date tries to catch up, before it says whether a
+/// minion is frozen. It covers an election at one site.
+const FREEZE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The length of one state's hash in a plan, in bytes.
 const HASH_BYTES: usize = 64;
 /// The maximum number of state hashes in one reply.
@@ -65,24 +69,24 @@ impl Sessions {
     }
 }
 
-/// Returns the oldest few freezes that cover the calling minion. If `confirmed` is set, they
-/// include every freeze that was committed before the call.
+/// Returns the oldest few freezes that cover the calling minion. `at_start` is whether a run
+/// is about to start.
 ///
-/// Fails with `NoQuorum` if no majority confirms that in time.
+/// The answer comes from this master's tables, so that a committed job needs no quorum to run. It
+/// includes every freeze that is older than a job which this master has delivered (ADR 71).
 pub(super) async fn freezes(
     shared: &SessionsState,
     caller: &Caller<'_>,
-    confirmed: bool,
-) -> Result<(CallResponse, LogIndex), CallError> {
-    if confirmed {
-        let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
-        shared.replica.confirm(time_left).await.map_err(|_| CallError::NoQuorum)?;
+    at_start: bool,
+) -> (CallResponse, LogIndex) {
+    if at_start && !shared.replica.quorum().fresh {
+        let _ = shared.replica.confirm(FREEZE_CATCH_UP_TIMEOUT).await;
     }
 
     let revision = shared.replica.revision();
     let mut freezes = shared.replica.tables().freezes_of(caller.ordinal);
     freezes.truncate(NAMED_MAX);
-    Ok((CallResponse::Freezes(freezes), revision))
+    (CallResponse::Freezes(freezes), revision)
 }
 
 /// Returns the hashes of the states that the calling minion reported in the dry run that made the

@@ -248,6 +248,11 @@ impl Run {
         self.outcomes.push(outcome);
     }
 
+    /// Returns whether the pending call is the first one of its state.
+    pub fn is_between_states(&self) -> bool {
+        self.outcomes.is_empty()
+    }
+
     /// Returns the state that the pending call belongs to, or `None` if the run is over.
     pub fn current(&self) -> Option<&Arc<State>> {
         self.low.steps.get(self.step).map(|step| &self.low.states[step.state])

@@ -113,7 +113,7 @@ impl Masters for SocketMasters {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let is_repeatable = request.is_repeatable();
         // A run in progress must not wait for a stopped agent just to ask about a freeze.
-        let is_optional = matches!(request, Request::Master(Call::Freeze { confirmed: false }));
+        let is_optional = matches!(request, Request::Master(Call::Freeze { at_start: false }));
         let retry_timeout = if is_optional { Duration::ZERO } else { self.retry_timeout };
         let request = encode(&request);
         let mut sent = self.write(&request);

@@ -110,10 +110,12 @@ impl Engine {
                 last_progress = progress;
             }
 
-            // After a freeze, every remaining state fails without running.
+            // After a freeze, every remaining state fails without running. A state that has begun
+            // may make all of its calls, so that its result is true.
             if !test
                 && !mock
-                && let Some(refusal) = self.freeze_during_run(run.finished().len())
+                && run.is_between_states()
+                && let Some(refusal) = self.freeze_during_run()
             {
                 run.handle(Outcome::Failed(refusal));
                 continue;

@@ -3,9 +3,9 @@
 //! The minion stores nothing about a freeze. It asks a master whenever states are about to run, so
 //! neither the age of a job nor the minion's clock matters.
 //!
-//! **Invariants.** A real run starts only after a majority of the masters has confirmed that the
-//! minion is not frozen. A run that has started stops at a freeze that it learns of, but never for
-//! lack of a master. A refused run is not repeated when the freeze ends.
+//! **Invariants.** A real run starts only after a master has said that the minion is not frozen.
+//! That master needs no quorum. A run that has started stops at a freeze that it learns of, but
+//! never for lack of a master. A refused run is not repeated when the freeze ends.
 
 use super::engine::{Engine, RunContext};
 use saltern_modules::FunctionOutput;
@@ -31,8 +31,6 @@ const OUTAGE_PAUSE: Duration = Duration::from_secs(60);
 struct FreezeWatch {
     /// The monotonic time of the next question, or `None` before the first one.
     due: Cell<Option<Duration>>,
-    /// The number of states that had ended at the previous call of the run.
-    finished: Cell<Option<usize>>,
     /// The refusal for all remaining states, once the run has learnt of a freeze.
     refusal: RefCell<Option<String>>,
 }
@@ -57,19 +55,16 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the refusal for the next call of a real run in which `finished` states have ended,
-    /// or `None` unless the minion was frozen after the run had started.
-    ///
-    /// A state that has begun may make all of its calls, so that its result is true.
-    pub(super) fn freeze_during_run(&self, finished: usize) -> Option<String> {
+    /// Returns the refusal for the next state of a real run, or `None` unless the minion was frozen
+    /// after the run had started.
+    pub(super) fn freeze_during_run(&self) -> Option<String> {
         let watch = self.host.run_data::<FreezeWatch>();
         let clock = &self.host.context.clock;
         let is_due = watch.due.get().is_none_or(|due| clock.monotonic() >= due);
-        let is_new_state = watch.finished.replace(Some(finished)) != Some(finished);
-        if is_due && is_new_state && watch.refusal.borrow().is_none() {
+        if is_due && watch.refusal.borrow().is_none() {
             // A run that continues after a reboot has not asked yet, and must wait for a session.
-            let confirmed = watch.due.get().is_none();
-            let freezes = self.run_context.freezes(confirmed);
+            let at_start = watch.due.get().is_none();
+            let freezes = self.run_context.freezes(at_start);
             let pause = if freezes.is_ok() { POLL_INTERVAL } else { OUTAGE_PAUSE };
             watch.due.set(Some(clock.monotonic() + pause));
 
@@ -88,8 +83,8 @@ impl Engine {
 
         let states = dry_run.value.as_object_mut();
         let Some(first) = states.and_then(|states| states.values_mut().next()) else { return };
-        let confirmed = false;
-        for freeze in self.run_context.freezes(confirmed).unwrap_or_default() {
+        let at_start = false;
+        for freeze in self.run_context.freezes(at_start).unwrap_or_default() {
             let mut warnings = first["warnings"].as_array().cloned().unwrap_or_default();
             warnings.push(Value::from(format!("This minion is {freeze}")));
             first["warnings"] = warnings.into();
@@ -98,14 +93,13 @@ impl Engine {
 }
 
 impl RunContext {
-    /// Fails with the reason unless a majority of the masters confirms that the minion is not
-    /// frozen.
+    /// Fails with the reason unless a master says that the minion is not frozen.
     pub(super) fn require_unfrozen(&self) -> Result<(), String> {
-        let confirmed = true;
-        let freezes = self.freezes(confirmed).map_err(|cause| {
+        let at_start = true;
+        let freezes = self.freezes(at_start).map_err(|cause| {
             format!(
                 "Refused: no state was applied, because the minion cannot check whether it is \
-                 frozen: {cause}; run the states again once the masters have a quorum"
+                 frozen: {cause}; run the states again once it can reach a master"
             )
         })?;
         self.refusal("no state was applied", &freezes).map_or(Ok(()), Err)
@@ -114,13 +108,13 @@ impl RunContext {
     /// Asks a master for the freezes of this minion. A local call that uses no masters has none.
     ///
     /// Fails if no master responds.
-    fn freezes(&self, confirmed: bool) -> Result<Vec<Freeze>, String> {
+    fn freezes(&self, at_start: bool) -> Result<Vec<Freeze>, String> {
         let uses_masters = self.remote.is_some() || self.templates.context.job.is_some();
         let Some(masters) = self.templates.masters.as_ref().filter(|_| uses_masters) else {
             return Ok(Vec::new());
         };
 
-        let CallResponse::Freezes(freezes) = masters.send_and_wait(Call::Freeze { confirmed })?
+        let CallResponse::Freezes(freezes) = masters.send_and_wait(Call::Freeze { at_start })?
         else {
             return Err("the master sent an unexpected response; this is a bug".into());
         };
