@@ -204,7 +204,7 @@ impl Candidate {
 
 /// Returns up to `HIDDEN_FILES_MAX` files of `sources` that an earlier source replaces with other
 /// content. SLS files come first.
-fn hidden_files(
+pub(crate) fn hidden_files(
     repository: &Arc<dyn Repository>,
     sources: &[Source],
 ) -> Result<Vec<HiddenFile>, RepositoryError> {

@@ -4,6 +4,7 @@
 //! sources still contain the bad change, so the rollback also holds the environment: it takes no
 //! change from any source until an operator resumes it.
 
+use crate::check::hidden_files;
 use crate::publish::{Pusher, Sources, concurrent_change_error, invalid, no_environment};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
@@ -68,6 +69,13 @@ impl Sources {
         // Like any new revision, it must be on a majority of the masters before it is committed.
         let _writing = self.files.block_collection(tree).await;
         self.files.require(tree, restored.commit).await?;
+
+        // The list of hidden files is only informative, and must not keep a rollback from working.
+        let sources = restored.sources.clone();
+        let hidden =
+            self.walk(tree, Some(&pusher.actor), move |repository| hidden_files(repository, &sources));
+        let hidden = hidden.await.unwrap_or_default();
+
         let advance = Advance {
             tree,
             environment: environment.clone(),
@@ -76,11 +84,16 @@ impl Sources {
             sources: restored.sources.clone(),
             subject: format!("rolled back from {}", current.commit.short()),
             forced: false,
-            hidden: Vec::new(),
+            hidden,
             restores: Some(restored.version),
         };
         self.files.advance(Some(pusher.actor.clone()), advance, Some(request_id)).await?;
         Ok(self.result_for(tree, environment))
+    }
+
+    /// Returns whether a rollback holds the environment.
+    pub(crate) fn is_held(&self, tree: TreeKind, environment: &Environment) -> bool {
+        self.consensus().tables().environment(tree, environment).is_some_and(|record| record.held)
     }
 
     /// Fails if a rollback holds the environment. The state machine would refuse the change too,

@@ -89,10 +89,14 @@ impl RootsWatcher {
 
     /// Scans the directories and publishes them, unless the current revision already has their
     /// content. Returns the errors of the directories that are not up to date, and records these
-    /// directories as stale.
+    /// directories as stale. Does nothing while a rollback holds the environment.
     ///
     /// Fails if another master watches the environment, or if the cluster cannot commit the change.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<Vec<ApiError>, ApiError> {
+        if sources.is_held(self.tree, &self.environment) {
+            return Ok(Vec::new());
+        }
+
         let current_sources = sources.sources_of_kind(self.tree, &self.environment, KIND);
         self.require_sole_watcher(sources, &current_sources)?;
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 impl Sources {
     /// Makes `failures` the stale sources of `kind` in an environment, unless they already are.
-    /// Does nothing if the environment does not exist.
+    /// Does nothing if the environment does not exist or is held.
     ///
     /// Fails if the change cannot be committed.
     pub(crate) async fn record_stale(
@@ -23,9 +23,8 @@ impl Sources {
         kind: SourceKind,
         failures: &[SourceFailure],
     ) -> Result<(), ApiError> {
-        let Some(record) = self.consensus().tables().environment(tree, environment) else {
-            return Ok(());
-        };
+        let record = self.consensus().tables().environment(tree, environment);
+        let Some(record) = record.filter(|record| !record.held) else { return Ok(()) };
 
         // Shorten the texts as the state machine does, or they would never compare equal.
         let mut reasons = BTreeMap::new();

@@ -53,7 +53,12 @@ pub(super) fn apply(
                 Some(version) => require_restorable(&row, version, advance)?,
                 None => require_not_held(&row)?,
             }
+
+            // A held environment follows no source, so none of them is stale.
             row.held = advance.restores.is_some();
+            if row.held {
+                row.stale.clear();
+            }
 
             // A new environment counts against its creator's share, unless the creator is an admin.
             if advance.previous.is_none() {
@@ -441,7 +446,7 @@ fn check_holders(
 }
 
 /// Replaces the stale sources of `kind` in an environment with those in `reasons`. Does nothing if
-/// the environment does not exist.
+/// the environment does not exist or is held.
 fn set_stale(
     tx: &mut Transaction<'_>,
     tree: TreeKind,
@@ -449,8 +454,8 @@ fn set_stale(
     kind: SourceKind,
     reasons: &BTreeMap<String, String>,
 ) {
-    let row = tx.index.environments.get(&(tree, name.clone())).filter(|row| !row.removed);
-    let Some(mut row) = row.cloned() else { return };
+    let row = tx.index.environments.get(&(tree, name.clone()));
+    let Some(mut row) = row.filter(|row| !row.removed && !row.held).cloned() else { return };
 
     let before: Vec<_> = row.stale.extract_if(.., |stale| stale.kind == kind).collect();
     for (source, reason) in reasons.iter().take(SOURCES_MAX) {
@@ -471,6 +476,8 @@ fn drop_lost_revisions(tx: &mut Transaction<'_>, lost: &[(TreeKind, ObjectId)]) 
         let before = row.revisions.len();
         row.revisions.retain(|revision| !lost.contains(&(tree, revision.commit)));
         if row.revisions.len() < before {
+            // A hold must not keep the environment at the revision that was rolled back.
+            row.held &= row.current().is_some_and(|current| current.restores.is_some());
             store_and_announce(tx, row);
         }
     }

@@ -111,6 +111,7 @@ impl Remotes {
         for environment in &wanted {
             published.entry(environment.clone()).or_default();
         }
+        published.retain(|environment, _| !sources.is_held(tree, environment));
 
         // Build and publish one change per environment. `base` must not wait for any branch.
         let mut published = Vec::from_iter(published);

@@ -15,6 +15,7 @@ use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{FileRevision, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::rollback::hold_notice;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
@@ -252,12 +253,29 @@ pub(crate) async fn fetch_environments(
 }
 
 /// Makes a master reread the sources of its state and pillar files, such as directories and Git
-/// remotes, and prints each problem as an error. Returns whether there were no problems.
+/// remotes, and prints each problem as an error. Returns whether there were no problems. A rollback
+/// that keeps such a source from being read is a problem.
 ///
 /// Fails if a request fails or output cannot be written.
 pub(crate) async fn update_sources(session: &mut Session) -> Result<bool, CliError> {
     // This request makes the client select a master that responds, which then gets the upload.
-    fetch_environments(session).await?;
+    let environments = fetch_environments(session).await?;
+
+    let mut is_held = false;
+    for EnvironmentView { tree, name, current, held, .. } in &environments {
+        if *held && current.sources.iter().any(|source| source.kind.is_configured()) {
+            session.screen.error(&sanitize(&hold_notice(*tree, name, current)))?;
+            is_held = true;
+        }
+    }
+    Ok(reread_sources(session).await? && !is_held)
+}
+
+/// Makes the selected master reread the sources of all environments that are not held, and prints
+/// each problem as an error. Returns whether there were no problems.
+///
+/// Fails if the request fails or output cannot be written.
+async fn reread_sources(session: &mut Session) -> Result<bool, CliError> {
     let problems: Vec<String> =
         session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
     for problem in &problems {

@@ -2,7 +2,7 @@
 //! it follow its sources again.
 
 use super::pages::FileDiffOutput;
-use super::{EnvironmentOptions, get_files_resource, read_pages, show_push_result, update_sources};
+use super::{EnvironmentOptions, get_files_resource, read_pages, reread_sources, show_push_result};
 use crate::cli::{CliError, Session};
 use crate::output::Printable;
 use crate::output::style::sanitize;
@@ -90,7 +90,7 @@ pub(super) async fn resume(
 
     let mut sources = before.iter().flat_map(|revision| &revision.sources);
     let has_configured_source = sources.any(|source| source.kind.is_configured());
-    let is_current = !has_configured_source || update_sources(session).await?;
+    let is_current = !has_configured_source || reread_sources(session).await?;
 
     let after: Vec<FileRevision> = get_files_resource("log", &which.query(&[]), session).await?;
     let [old, commit] = [before, after].map(|log| log.first().map(|current| current.commit));
