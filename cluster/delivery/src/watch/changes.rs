@@ -21,6 +21,7 @@ use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, ReturnRecord};
 use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, LEFTOVERS_KEY, PLAN, PlanId, REFUSED_KEY};
+use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
@@ -188,7 +189,8 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
             .map(|stored| &stored.job)
             .filter(|job| catalog::is_in_state_module(&job.function))
         {
-            if job.function == PLAN {
+            // A difference from an earlier revision is not drift.
+            if job.function == PLAN && !job.keywords.contains_key(AT_KEYWORD) {
                 let call_hash =
                     blake3::hash(json!([job.arguments, job.keywords]).to_string().as_bytes());
                 let unplanned = unplanned_by_call
