@@ -72,8 +72,8 @@ impl Sources {
 
         // The list of hidden files is only informative, and must not keep a rollback from working.
         let sources = restored.sources.clone();
-        let hidden =
-            self.walk(tree, Some(&pusher.actor), move |repository| hidden_files(repository, &sources));
+        let hidden = self
+            .walk(tree, Some(&pusher.actor), move |repository| hidden_files(repository, &sources));
         let hidden = hidden.await.unwrap_or_default();
 
         let advance = Advance {

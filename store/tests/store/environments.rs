@@ -258,6 +258,18 @@ fn a_rollback_holds_its_environment_until_it_is_resumed() {
     let forged = Advance { commit: commit(9), ..rollback(&replica, 2) };
     assert_refused(propose(&mut replica, forged), "can no longer be restored");
 
+    // The sources of a held environment are not followed, and so cannot be stale.
+    let set_stale = || {
+        Command::Files(FilesCommand::SetStale {
+            tree: TREE,
+            environment: Environment::base(),
+            kind: SourceKind::Remote,
+            reasons: [("states.git".to_owned(), "no route".to_owned())].into(),
+        })
+    };
+    replica.run(set_stale()).unwrap();
+    assert_eq!(replica.tables.revisions().stale.len(), 1);
+
     // Neither a push nor a removal gets through, but a further rollback does.
     let command = advance_command(&replica, 1, rollback(&replica, 2));
     assert_eq!(replica.tables.describe(&command).0, "files.rollback");
@@ -269,8 +281,22 @@ fn a_rollback_holds_its_environment_until_it_is_resumed() {
     assert_refused(replica.run(Command::Files(removal)), "is held at revision");
     let further = rollback(&replica, 1);
     propose(&mut replica, further).unwrap();
+    replica.run(set_stale()).unwrap();
+    assert!(replica.tables.revisions().stale.is_empty());
 
     replica.run(resume()).unwrap();
     assert_eq!(current(&replica).unwrap().commit, commit(1));
     push(&mut replica, [4]);
+}
+
+#[test]
+fn a_hold_ends_if_the_restored_revision_is_lost() {
+    let mut replica = bootstrapped(&TestStorage::memory());
+    push(&mut replica, [1, 2]);
+    let back = rollback(&replica, 1);
+    propose(&mut replica, back).unwrap();
+
+    replica.run(Command::Files(FilesCommand::Forget { lost: vec![(TREE, commit(1))] })).unwrap();
+
+    push(&mut replica, [3]);
 }

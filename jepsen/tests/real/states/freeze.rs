@@ -30,10 +30,12 @@ async fn a_frozen_minion_applies_no_states_until_it_is_unfrozen() -> anyhow::Res
     scenario.tokens_need_permission()?;
     scenario.the_web_ui_freezes_and_unfreezes()?;
 
-    scenario.test_cluster.kill_master(scenario.test_cluster.leader(0).await?)?;
+    let leader = scenario.test_cluster.leader(0).await?;
+    scenario.test_cluster.kill_master(leader)?;
     scenario.every_kind_of_run_is_refused(&plan, &queued)?;
     scenario.a_freeze_ends_without_running_anything(&plan)?;
-    scenario.a_plan_at_an_earlier_revision_can_be_applied()
+    scenario.a_plan_at_an_earlier_revision_can_be_applied()?;
+    scenario.a_committed_job_runs_without_a_quorum((leader + 1) % 3)
 }
 
 impl FreezeScenario {
@@ -181,6 +183,20 @@ impl FreezeScenario {
         self.check(&positional, 64, &["has too many positional arguments; pass at= and"])?;
         let local = format!("{SALT_CALL} state.plan at={id} || true");
         self.check(&local, 0, &["argument at works only in a job"]).map(drop)
+    }
+
+    /// Queues a job behind a run in progress, and kills the master `second` before the job starts.
+    fn a_committed_job_runs_without_a_quorum(&mut self, second: usize) -> anyhow::Result<()> {
+        self.push("three")?;
+        let wait = "touch $LAB/busy; until test -e $LAB/go; do sleep 0.1; done";
+        self.shell.start_job(&format!("minion-1 state.single cmd.run \"{wait}\""))?;
+        self.shell.retry("test -e $LAB/busy")?;
+        let jid = self.shell.start_job("minion-1 state.apply queue=True")?;
+        self.shell.retry(&format!("saltern job show {jid} -o json | grep ': *\"accepted\"'"))?;
+
+        self.test_cluster.kill_master(second)?;
+        self.run("touch go")?;
+        self.shell.retry("grep -x three $LAB/minion-1.out").map(drop)
     }
 
     /// Publishes a state tree that writes `content`, which is also the revision's subject.
