@@ -383,6 +383,8 @@ async fn a_state_run_does_not_wait_for_its_own_lock() {
     let sls = "{% set inner = salt['state.single']('test.nop', 'inner') %}\nouter: test.nop";
     let job = cluster.job("state.template_str", vec![json!(sls)]);
     master.offer(&job, &master.identity);
-    cluster.outcome(job.jid).await;
+
+    let outcome = cluster.outcome(job.jid).await;
+    assert_eq!(outcome.kind, saltern_wire::job::OutcomeKind::Finished, "{outcome:?}");
     minion.stop().await;
 }

@@ -3,6 +3,7 @@
 
 mod commands;
 pub mod failover;
+mod kept;
 pub mod reboot;
 
 use crate::support::shell::Shell;

@@ -10,6 +10,7 @@
 use super::digest::{Digest, DigestKey};
 use super::inputs::Inputs;
 use super::leftovers::ManagedResources;
+use super::overtaken::SlsUse;
 use super::{StateObservation, would_change};
 use saltern_modules::Host;
 use saltern_sls::compile::State;
@@ -49,6 +50,9 @@ pub(super) struct AppliedRecord {
     /// The resources that become leftovers when the state tree no longer mentions them.
     #[serde(default)]
     pub(super) managed: ManagedResources,
+    /// The job that last applied each SLS, by the digest of the SLS's name.
+    #[serde(default)]
+    pub(super) sls_uses: BTreeMap<Digest, SlsUse>,
 }
 
 /// The record of one managed resource, such as a file, package or service. Several states may

@@ -17,6 +17,7 @@ mod digest;
 mod guard;
 mod inputs;
 mod leftovers;
+mod overtaken;
 mod removals;
 
 pub(super) use digest::Digest;
@@ -103,7 +104,10 @@ impl Engine {
             }
             "apply_plan" => self.apply_plan(args, low, lock),
             "deploy" => self.deploy(args, low, lock),
-            _ => Ok(self.apply_and_record(low, lock, None)),
+            _ => {
+                self.refuse_if_overtaken(&low)?;
+                Ok(self.apply_and_record(low, lock, None))
+            }
         }
     }
 
@@ -299,6 +303,8 @@ impl Engine {
         lock: Option<&RunLock>,
         guard: Option<Guard>,
     ) -> FunctionOutput {
+        self.record_sls_uses(&low);
+
         let test = self.run_context.option("test") == true;
         let mut observer = Observer::new(self, guard);
         let (returned, run) = self.apply(low, lock, test, &mut observer);

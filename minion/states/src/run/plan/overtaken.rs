@@ -1,0 +1,94 @@
+//! Keeps a job that was kept for an offline minion from undoing the work of a newer job.
+//!
+//! Kept jobs run in their order, but a new job, such as that of `startup_states`, can reach the
+//! minion before them. The minion therefore records which job last applied each SLS, and at which
+//! revisions.
+//!
+//! **Invariant.** A kept job never applies an SLS that a newer job has applied at other revisions.
+
+use super::applied::AppliedRecord;
+use super::{Digest, REFUSED};
+use crate::run::engine::Engine;
+use saltern_sls::compile::Low;
+use saltern_wire::JobId;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// The number of recorded SLS above which those outside the latest run are forgotten.
+const SLS_MAX: usize = 20_000;
+
+/// One job's use of one SLS.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct SlsUse {
+    jid: JobId,
+    /// The digest of the revisions of the SLS's environment and of the pillar.
+    revisions: Digest,
+}
+
+impl Engine {
+    /// Fails with the reason if this is a real run of a kept job, and a newer job has applied one
+    /// of the SLS in `low` at other revisions.
+    pub(super) fn refuse_if_overtaken(&self, low: &Low) -> Result<(), String> {
+        if self.run_context.location.runs_after.is_none() {
+            return Ok(());
+        }
+
+        let applied = AppliedRecord::load(&self.data_dir);
+        for (sls, own) in self.sls_uses(low) {
+            if let Some(last) = applied.sls_uses.get(&self.digest_key().digest_bytes(&sls))
+                && last.jid > own.jid
+                && last.revisions != own.revisions
+            {
+                return Err(format!(
+                    "{REFUSED}no state was applied, because the newer job {} has already applied \
+                     SLS '{sls}' at another revision; submit this job again if it is still needed",
+                    last.jid
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that this job applies the SLS in `low`. Must be called before the first state, since
+    /// a run that is killed may have changed the host too.
+    pub(super) fn record_sls_uses(&self, low: &Low) {
+        let uses = self.sls_uses(low);
+        if uses.is_empty() {
+            return;
+        }
+
+        AppliedRecord::update(&self.data_dir, |applied| {
+            if applied.sls_uses.len() > SLS_MAX {
+                applied.sls_uses.clear();
+            }
+            for (sls, own) in uses {
+                applied.sls_uses.insert(self.digest_key().digest_bytes(sls), own);
+            }
+        });
+    }
+
+    /// Returns this job's use of each SLS in `low`, by name. Returns nothing unless the call is a
+    /// job that really applies the masters' files.
+    fn sls_uses(&self, low: &Low) -> BTreeMap<String, SlsUse> {
+        let mut uses = BTreeMap::new();
+        let context = &self.run_context;
+        let (Some(jid), Some(pinned)) = (self.host.context.job, &context.location.revisions) else {
+            return uses;
+        };
+        if context.option("test") == true || context.is_mocked.get() {
+            return uses;
+        }
+
+        for state in low.states() {
+            if !state.sls.is_empty()
+                && !uses.contains_key(&state.sls)
+                && let Some(files) = self.revision_of(state)
+            {
+                let revisions = self.digest_key().digest_value(&json!([files, pinned.pillar]));
+                uses.insert(state.sls.clone(), SlsUse { jid, revisions });
+            }
+        }
+        uses
+    }
+}
