@@ -167,6 +167,21 @@ ext_pillar:
 }
 
 #[test]
+fn the_key_local_keeps_salt_call_away_from_the_masters() {
+    for (text, class, file_client) in [
+        ("local: true", Class::Converted, json!("local")),
+        ("local: true\nfile_client: local", Class::NotNeeded, json!("local")),
+        ("local: false", Class::NotNeeded, Value::Null),
+        ("local: true\nmaster: m1", Class::Unsupported, Value::Null),
+    ] {
+        let conversion = convert_files(Role::Minion, &[("minion", text)]);
+
+        assert_eq!(class_of(&conversion, "local"), Some(class), "{text}");
+        assert_eq!(conversion.keys.get("file_client").cloned().unwrap_or_default(), file_client);
+    }
+}
+
+#[test]
 fn remotes_that_salt_ignores_are_not_served() {
     let conversion = convert_files(Role::Master, &[("master", "gitfs_remotes: [/srv/a.git]")]);
 

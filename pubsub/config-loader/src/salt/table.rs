@@ -419,7 +419,7 @@ pub static ROWS: &[Row] = &[
         "use_master_when_local",
         "a minion uses either its masters or its own files, as `file_client` says",
     ),
-    row(MINION, NotNeeded, "local", "a minion without masters sends no events anyway"),
+    row(MINION, Rewritten, "local", "use `file_client: local` instead"),
     row(MASTER, Same, "fileserver_backend file_ignore_glob", "the same files are served"),
     row(
         MASTER,

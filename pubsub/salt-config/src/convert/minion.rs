@@ -30,6 +30,20 @@ impl Converter<'_> {
                 self.report(key, Class::NotNeeded, "minions fail over automatically");
             }
 
+            // Salt's `salt-call` takes this key for its option `--local`.
+            "local" if !is_true(&value) || *self.salt.get("file_client") == "local" => {
+                self.report(key, Class::NotNeeded, "`file_client` says where states come from");
+            }
+            "local" if self.salt.get("master").is_null() && self.salt.get("file_client").is_null() => {
+                self.report(key, Class::Converted, "it becomes `file_client: local`");
+                self.set(key, "file_client", "local".into());
+            }
+            "local" => {
+                let consequence = "`salt-call` would use the masters; pass `--local` to it \
+                                   instead, or set `file_client: local`";
+                self.report(key, Class::Unsupported, consequence);
+            }
+
             "environment" if is_true(self.salt.get("saltenv")) => {
                 self.report(key, Class::NotNeeded, "`saltenv` overrides it");
             }
