@@ -283,7 +283,7 @@ fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
 
 /// Sends the log to standard error. `level` is a log level or a `tracing` filter, and `format` is
 /// `text` or `json`. Fails if either is invalid.
-fn start_logging(level: &str, format: &str, allows_colors: bool) -> Result<(), MinionCliError> {
+fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
 
     let filter = log_filter(level)?;
@@ -293,7 +293,7 @@ fn start_logging(level: &str, format: &str, allows_colors: bool) -> Result<(), M
     if log_is_json(format)? {
         subscriber.json().flatten_event(true).with_span_list(false).init();
     } else {
-        subscriber.with_ansi(allows_colors && std::io::stderr().is_terminal()).init();
+        subscriber.with_ansi(std::io::stderr().is_terminal()).init();
     }
 
     Ok(())
@@ -367,7 +367,7 @@ fn check_id(id: &MinionId, config: &Config) -> Result<(), MinionCliError> {
 
 /// Runs the minion until it is stopped, holding the lock on its data directory.
 fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
-    start_logging(&config.log_level, &config.log_format, true)?;
+    start_logging(&config.log_level, &config.log_format)?;
     if config.masters.is_empty() {
         return Err(MinionCliError::config(crate::agent::StartError::NoMaster));
     }

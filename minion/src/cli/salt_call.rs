@@ -4,20 +4,26 @@
 //! outputters.
 
 use super::call::{self, Trees};
-use super::{EXIT_USAGE, MinionCliError, build_config, start_logging};
+use super::{EXIT_USAGE, MinionCliError, build_config, log_filter};
 use crate::config::keys::MinionKeys;
 use crate::config::source::Configured;
 use crate::grains::SALT_VERSION;
 use clap::Parser;
 use clap::error::ErrorKind;
-use saltern_pubsub::stdio;
+use saltern_pubsub::clock::SystemClock;
+use saltern_pubsub::stdio::{self, StderrLog};
+use saltern_salt_cli::log::LogFile;
 use saltern_salt_cli::salt_call::{Arguments, REFUSED, bridge_hint};
 use saltern_salt_cli::{form, options, style};
 use saltern_wire::{Map, Value};
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, fmt};
 
 /// Salt's default pillar tree, which Packer names even if it has uploaded none.
 const PILLAR_ROOT_DEFAULT: &str = "/srv/pillar";
@@ -25,7 +31,7 @@ const PILLAR_ROOT_DEFAULT: &str = "/srv/pillar";
 /// Parses and runs the command line of `salt-call`, and returns the exit code.
 pub(super) fn main(words: &[OsString]) -> ExitCode {
     let result = match Arguments::try_parse_from(words) {
-        Ok(arguments) => run(&arguments, words),
+        Ok(arguments) => run_with_log(&arguments, words),
         // Provisioning tools compare the second word with the Salt version that they need.
         Err(error) if error.kind() == ErrorKind::DisplayVersion => {
             let version = env!("CARGO_PKG_VERSION");
@@ -46,12 +52,36 @@ pub(super) fn main(words: &[OsString]) -> ExitCode {
     result.unwrap_or_else(|failure| failure.report("ERROR"))
 }
 
-/// Runs the call in `arguments`, which were parsed from `words`, and prints its result.
-fn run(arguments: &Arguments, words: &[OsString]) -> Result<ExitCode, MinionCliError> {
-    let (function, function_arguments) = arguments.call().map_err(usage)?;
-    let level = log_level(arguments.common.log_level.as_deref().unwrap_or("warning"))?;
-    start_logging(level, "text", !arguments.common.no_color)?;
+/// Sends the log to standard error and to the `--log-file`, and then does what [`run`] does.
+fn run_with_log(arguments: &Arguments, words: &[OsString]) -> Result<ExitCode, MinionCliError> {
+    let level = arguments.common.console_level().map_err(usage)?;
+    let log_file = arguments.common.open_log_file().map_err(usage)?;
 
+    let to_file = match &log_file {
+        Some(LogFile { file, level }) => {
+            let file = Arc::new(file.try_clone().map_err(MinionCliError::other)?);
+            let layer = fmt::layer().with_target(false).with_ansi(false).with_writer(file);
+            Some(layer.with_filter(log_filter(level)?))
+        }
+        None => None,
+    };
+    let has_colors = !arguments.common.no_color && std::io::stderr().is_terminal();
+    let to_console = fmt::layer().with_target(false).with_ansi(has_colors).with_writer(StderrLog);
+    let to_console = to_console.with_filter(log_filter(level)?);
+    tracing_subscriber::registry().with(to_file).with(to_console).init();
+    stdio::log_panics_as_errors();
+
+    let result = run(arguments, words, level);
+    if let (Err(error), Some(log_file)) = (&result, log_file) {
+        log_file.record_error(&SystemClock::new(), &error.message);
+    }
+    result
+}
+
+/// Runs the call in `arguments`, which were parsed from `words`, and prints its result. `level`
+/// replaces the configured log level.
+fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCode, MinionCliError> {
+    let (function, function_arguments) = arguments.call().map_err(usage)?;
     let trees = Trees {
         local: arguments.local,
         file_root: roots("--file-root", &arguments.file_root)?,
@@ -158,20 +188,6 @@ fn roots(flag: &str, dirs: &[PathBuf]) -> Result<Vec<PathBuf>, MinionCliError> {
         })
     };
     dirs.iter().map(absolute).collect()
-}
-
-/// Converts a Salt log level into a `tracing` filter. Fails if Salt has no such level.
-fn log_level(level: &str) -> Result<&'static str, MinionCliError> {
-    match level {
-        "quiet" => Ok("off"),
-        "error" | "critical" | "fatal" => Ok("error"),
-        "warning" | "warn" => Ok("warn"),
-        "info" | "profile" => Ok("info"),
-        "debug" | "trace" | "garbage" | "all" => Ok("debug"),
-        _ => Err(usage(format!(
-            "invalid --log-level {level:?}; use quiet, error, warning, info or debug"
-        ))),
-    }
 }
 
 fn usage(message: impl Into<String>) -> MinionCliError {

@@ -74,9 +74,9 @@ fn kitchen_salt_names_its_own_configuration_directory() {
     guest.write_trees("kitchen/srv");
     guest.write(
         "kitchen/etc/salt/minion",
-        "local: true\nstate_top: top.sls\nfile_client: local\n\
-         file_roots:\n base:\n   - ROOT/kitchen/srv/salt\n\
-         pillar_roots:\n base:\n   - ROOT/kitchen/srv/pillar\n",
+        "local: true\nstate_top: top.sls\nroot_dir: ROOT/kitchen\n\
+         file_roots:\n base:\n   - ROOT/kitchen//srv/salt\n   - ROOT/kitchen/absent/salt\n\
+         pillar_roots:\n base:\n   - ROOT/kitchen//srv/pillar\n   - ROOT/kitchen/absent/pillar\n",
     );
     guest.write("kitchen/etc/salt/grains", "---\nrole: web\n");
 
@@ -114,10 +114,25 @@ fn salt_call_refuses_options_that_it_cannot_obey() {
         ("-c etc -l loud", 64, "invalid --log-level \"loud\"; use quiet, error"),
         ("-c etc --file-root=nowhere", 64, "; name a directory"),
         ("-c etc --out-file=nowhere/out", 64, "cannot open the --out-file"),
+        ("-c etc --log-file=nowhere/log", 64, "cannot open the --log-file nowhere/log"),
+        ("-c etc --log-file=udp://loghost", 64, "syslog is not supported; name a file"),
+        ("-c etc --log-file-level=info", 64, "there is no default log file for --log-file-level"),
         ("--skip-grains", 64, "salt-call does not support --skip-grains in Saltern"),
     ] {
         guest.check(&format!("salt-call {options} test.ping"), code, &[message]);
     }
+}
+
+#[test]
+fn the_log_file_has_its_own_level_and_is_appended_to() {
+    let guest = Guest::new();
+    guest.write("etc/minion", "id: a\nfile_client: local");
+
+    let call = "salt-call -c etc state.single test.nop logged --log-file=log --log-file-level=info";
+    guest.check(&format!("{call} >/dev/null 2>said && test ! -s said"), 0, &[]);
+    guest.check("salt-call -c nowhere test.ping --log-file=log", 78, &[]);
+
+    guest.check("cat log", 0, &["INFO", "logged", "ERROR the configuration directory nowhere"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@
 pub mod form;
 pub mod highstate;
 pub mod json;
+pub mod log;
 pub mod ndjson;
 pub mod nested;
 pub mod options;

@@ -97,14 +97,14 @@ pub struct CommonOptions {
     /// Use colours even if the output is not a terminal
     #[arg(long, visible_alias = "force-colour", help_heading = "Output Options")]
     pub force_color: bool,
-    /// The log level. At info, salt-call prints each state as it starts. The other programs ignore
-    /// this option
+    /// The log level. At info, salt-call prints each state as it starts. The other programs log
+    /// only errors
     #[arg(short, long, value_name = "LEVEL", help_heading = "Logging Options")]
     pub log_level: Option<String>,
-    /// Accepted for compatibility with scripts, and ignored
+    /// Append the log to this file too
     #[arg(long, value_name = "FILE", help_heading = "Logging Options")]
     pub log_file: Option<String>,
-    /// Accepted for compatibility with scripts, and ignored
+    /// The log level of the --log-file [default: that of --log-level]
     #[arg(long, value_name = "LEVEL", help_heading = "Logging Options")]
     pub log_file_level: Option<String>,
 }

@@ -31,6 +31,7 @@ use crate::cli::migration::minion_program;
 use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, GlobalOptions, Session};
 use crate::output::{ColorWhen, Format, Screen};
 use clap::{CommandFactory, FromArgMatches, Parser};
+use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::stdio;
 use saltern_salt_cli::{options, salt_call};
 use saltern_wire::io::Entropy;
@@ -241,8 +242,17 @@ async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
 ) -> Result<u8, CliError> {
     let arguments =
         A::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
-    let mut session = session_from_environment(arguments.as_ref(), entropy)?;
-    program(arguments, &mut session).await
+    let common: &CommonOptions = arguments.as_ref();
+    let log_file = common.open_log_file().map_err(CliError::Usage)?;
+
+    let result = match session_from_environment(common, entropy) {
+        Ok(mut session) => program(arguments, &mut session).await,
+        Err(error) => Err(error),
+    };
+    if let (Err(error), Some(log_file)) = (&result, log_file) {
+        log_file.record_error(&SystemClock::new(), &error.to_string());
+    }
+    result
 }
 
 /// Prints a command-line error, or the help or version text, and returns the exit code. For an

@@ -514,6 +514,8 @@ async fn salt_commands_explain_invalid_arguments() {
         ("salt-call -d test.ping x", 64, "only get documentation for one method at one time"),
         ("salt-run -d jobs.act", 0, "jobs.active:\n    list the jobs"),
         ("salt * test.ping -c /etc/other", 64, "has no master.yaml; Saltern does not read Salt's"),
+        ("salt * test.ping --log-file=/", 64, "cannot open the --log-file /"),
+        ("salt-run no.such --log-file=/dev/stderr", 64, "Z ERROR 'no.such' is not available"),
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
         ("salt * test.ping --batch-wait=-1 -b 1", 64, "invalid --batch-wait -1"),
         ("salt -C web*\u{20}and test.ping", 64, "position"),

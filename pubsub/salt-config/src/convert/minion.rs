@@ -34,7 +34,9 @@ impl Converter<'_> {
             "local" if !is_true(&value) || *self.salt.get("file_client") == "local" => {
                 self.report(key, Class::NotNeeded, "`file_client` says where states come from");
             }
-            "local" if self.salt.get("master").is_null() && self.salt.get("file_client").is_null() => {
+            "local"
+                if self.salt.get("master").is_null() && self.salt.get("file_client").is_null() =>
+            {
                 self.report(key, Class::Converted, "it becomes `file_client: local`");
                 self.set(key, "file_client", "local".into());
             }
