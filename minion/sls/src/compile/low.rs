@@ -83,6 +83,11 @@ impl State {
         format!("{}.{}", self.module, self.function)
     }
 
+    /// Returns whether this state is an entry of a `names` list, whose states share their ID.
+    pub fn is_one_of_names(&self) -> bool {
+        self.name_order > 0
+    }
+
     /// Returns the items of the argument `name`. A single value counts as a list of one, and a
     /// missing argument as an empty list.
     pub fn list(&self, name: &str) -> Vec<Value> {

@@ -4,7 +4,8 @@
 //! reactions a change would make due, and from each [`FinishedState`](super::FinishedState) which
 //! of them are done. It passes the others to the next run.
 //!
-//! An owed reaction counts as a change of its source. It therefore waits while that source fails.
+//! An owed reaction counts as a change of its source. It therefore waits while that source fails,
+//! or has to wait with a reaction of its own.
 
 use super::Run;
 use crate::compile::{Reaction, ReactionKind, State, Step};
@@ -76,11 +77,19 @@ impl Run {
         kind: ReactionKind,
     ) -> impl Iterator<Item = &OwedReaction> {
         self.owed.iter().flatten().filter(move |owed| {
-            let source = owed.source.and_then(|source| self.result_of(source));
             owed.reactor == reactor
                 && owed.kind == kind
-                && !source.is_some_and(|source| source.report.is_failure())
+                && !owed.source.is_some_and(|source| self.holds_back_reactions(source))
         })
+    }
+
+    /// Returns whether the owed reactions to the state at position `source` have to wait. They do
+    /// if that state has failed, or if it owes a reaction itself and could not attempt it.
+    fn holds_back_reactions(&self, source: usize) -> bool {
+        let Some(finished) = self.result_of(source) else { return false };
+        let is_own = |owed: &OwedReaction| owed.reactor == source;
+        finished.report.is_failure()
+            || (!finished.ran && !finished.was_owed && self.owed.iter().flatten().any(is_own))
     }
 
     /// Returns the positions of the states that owe a reaction to `listen` and can perform it now.

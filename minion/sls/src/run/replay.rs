@@ -87,12 +87,16 @@ impl<'a> StepReplay<'a> {
 
         // A reaction stays due if it has failed, or if a failure has kept it from running.
         let is_blocked = !ran && self.run.has_failed_dependency(self.step);
-        if report.result == Some(true) && !is_blocked && !self.is_dry_run() {
+        if !report.is_failure() && !is_blocked && !self.is_dry_run() {
             self.settled = self.run.due_kinds(self.step);
         }
         if !is_blocked && let Some(line) = self.run.owed_comment(self.step) {
             self.was_owed = true;
             report.comment = format!("{}\n{line}", report.comment).trim_start().into();
+            if report.is_failure() {
+                report.comment +=
+                    "\nIt stays owed until it succeeds or you call state.dismiss_owed";
+            }
         }
 
         // In a dry run, flag a successful result that could be different in a real run.

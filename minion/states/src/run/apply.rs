@@ -62,7 +62,7 @@ impl Engine {
         let mut last_progress = String::new();
         let mut saved = 0;
         let mut shown = run.finished().len();
-        let mut cleared = 0;
+        let mut cleared = run.finished().len();
         let mut aggregate = Aggregate::default();
         let mut parallel = ParallelStates::default();
         loop {

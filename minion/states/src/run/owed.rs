@@ -87,12 +87,17 @@ struct StateLabel {
     /// The state's name, or `None` if it is a command line or the state sets `no_log`.
     name: Option<String>,
     sls: String,
+    /// Whether the state is an entry of a `names` list, so that its ID does not identify it.
+    #[serde(default)]
+    is_one_of_names: bool,
 }
 
 /// The reactions that one call of a state function may make due.
 pub(super) struct Promise {
     /// One entry for each reaction, with one change.
     entries: Vec<Entry>,
+    /// Whether the source reports its output as changes, even if it fails.
+    is_command: bool,
     /// The outcome of recording the entries, once that has been tried.
     outcome: OnceCell<Result<(), String>>,
     /// The entries that the record did not have before.
@@ -168,7 +173,11 @@ impl Engine {
             }
         }
 
-        Rc::new(Promise { entries, outcome: OnceCell::new(), added: RefCell::default() })
+        // `check_cmd` can still turn the failure of a command into a success.
+        let is_command = matches!(source.module.as_str(), "cmd" | "module")
+            && source.list("check_cmd").is_empty();
+        let added = RefCell::default();
+        Rc::new(Promise { entries, is_command, outcome: OnceCell::new(), added })
     }
 
     /// Runs `work`, and records `promises` before it first changes the host. If they cannot be
@@ -188,17 +197,17 @@ impl Engine {
         result
     }
 
-    /// Withdraws the reactions of `promise` that the source's `report` does not call for. A stopped
-    /// state may have changed more than it reports, so its reactions stay.
+    /// Withdraws the reactions of `promise` that the source's `report` does not call for. A state
+    /// that was stopped may have changed more than it reports, so its reactions stay.
     pub(super) fn review_promise(&self, promise: &Promise, report: &StateResult) {
-        if self.host.is_stopped() {
+        if self.host.is_stopped() && report.is_failure() {
             return;
         }
 
-        // As in Salt, `skip_req` hides a change from `watch` and `onchanges`, but not from
-        // `listen`.
+        // As in Salt, only `listen` reacts to a failed command or to a change with `skip_req`.
+        let is_hidden = report.skip_req || (promise.is_command && report.is_failure());
         let is_needless = |change: &Change| {
-            !report.has_changes() || (report.skip_req && change.kind != ReactionKind::Listen)
+            !report.has_changes() || (is_hidden && change.kind != ReactionKind::Listen)
         };
         let mut needless = promise.added.take();
         needless.retain(|entry| entry.changes.iter().all(is_needless));
@@ -231,8 +240,7 @@ impl Engine {
         if is_exhausted {
             return Err(failed(format!(
                 "the last {INTERRUPTIONS_MAX} runs were interrupted during this owed reaction, so \
-                 it was not started again; perform it by hand if necessary, and then call \
-                 state.dismiss_owed"
+                 it was not started again; perform it by hand if necessary"
             )));
         }
         Ok(())
@@ -255,12 +263,25 @@ impl Engine {
     /// Clears the reactions that the `finished` states of a real run have performed.
     pub(super) fn clear_owed_reactions(&self, finished: &[FinishedState]) {
         for finished in finished.iter().filter(|finished| !finished.settled.is_empty()) {
+            // Stopping a run kills the command of a condition, which then seems to skip its state.
+            if self.host.is_stopped() && !finished.report.has_changes() {
+                continue;
+            }
+
             fault_point!("state.clear.before");
             let key = self.label(&finished.state).key;
             self.update_or_warn(|entries| {
                 remove(entries, key, |change| finished.settled.contains(&change.kind));
             });
             fault_point!("state.clear.after");
+        }
+    }
+
+    /// Clears all reactions that `state` owes, whatever its result will be.
+    pub(super) fn forget_owed_reactions(&self, state: &State) {
+        if self.remembers_reactions() {
+            let key = self.label(state).key;
+            self.update_or_warn(|entries| remove(entries, key, |_| true));
         }
     }
 
@@ -278,9 +299,12 @@ impl Engine {
     pub(super) fn dismiss_owed(&self, args: &Args) -> FunctionResult {
         let globs = args.texts("states")?;
         let is_dismissed = |entry: &mut Entry| {
-            let StateLabel { id, name, .. } = &entry.reactor;
-            let mut texts = name.iter().chain([id]);
-            texts.any(|text| globs.iter().any(|glob| glob == text || fnmatch(glob, text)))
+            let StateLabel { resource, module, id, name, .. } = &entry.reactor;
+            globs.iter().any(|glob| {
+                // A plan shows a command line, of which the record has only the digest.
+                self.resource_digest(module, glob) == *resource
+                    || name.iter().chain([id]).any(|text| glob == text || fnmatch(glob, text))
+            })
         };
 
         // A run in progress has already read the record, and would perform the reaction anyway.
@@ -311,13 +335,19 @@ impl Engine {
 
         StateLabel {
             key: self.digest_key().digest_value(&json!([state.module, id, state.name])),
-            resource: self.digest_key().digest_value(&json!([state.module, state.name])),
+            resource: self.resource_digest(&state.module, &state.name),
             module: state.module.clone(),
             function: declared("fun"),
             id: masked(&id),
             name: (!hides_name).then(|| masked(&state.name)),
             sls: state.sls.clone(),
+            is_one_of_names: state.is_one_of_names(),
         }
+    }
+
+    /// Returns the [`StateLabel::resource`] of the states with this `module` and `name`.
+    fn resource_digest(&self, module: &str, name: &str) -> Digest {
+        self.digest_key().digest_value(&json!([module, name]))
     }
 
     /// Returns the current time in RFC 3339 format, in whole seconds.
@@ -377,16 +407,18 @@ impl Entry {
     /// of the changes.
     fn find_reactor(&self, run: &Run, labels: &[StateLabel]) -> Option<usize> {
         if let Some(exact) = labels.iter().position(|label| label.key == self.reactor.key) {
-            // A call such as `state.single service.enabled` must not pass for the restart.
-            let is_same = labels[exact].function == self.reactor.function;
+            // A call of `state.single` has other arguments, and must not pass for the restart.
+            let StateLabel { function, sls, .. } = &labels[exact];
+            let is_same = *function == self.reactor.function && *sls == self.reactor.sls;
             return (is_same || !run.sources_of(exact).is_empty()).then_some(exact);
         }
 
-        let StateLabel { resource, module, id, .. } = &self.reactor;
+        let StateLabel { resource, module, id, is_one_of_names, .. } = &self.reactor;
         let has_same_id = |label: &StateLabel| label.module == *module && label.id == *id;
 
         // The states of a `names` list share their ID, so it does not identify one of them.
-        let is_id_unique = labels.iter().filter(|label| has_same_id(label)).count() == 1;
+        let is_id_unique =
+            !is_one_of_names && labels.iter().filter(|label| has_same_id(label)).count() == 1;
         let is_recorded = |source: &StateLabel| {
             let mut changes = self.changes.iter();
             changes.any(|change| change.source == source.key || change.source_id == source.id)
@@ -437,8 +469,7 @@ fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
             let id = entries.remove(0).reactor.id;
             tracing::warn!(
                 id,
-                "too many reactions are owed, so the oldest is forgotten; see \
-                                state.list_owed"
+                "too many reactions are owed, so the oldest is forgotten; see state.list_owed"
             );
         }
         entries.push(new.clone());
@@ -526,6 +557,7 @@ mod tests {
                 id: text(),
                 name: None,
                 sls: text(),
+                is_one_of_names: false,
             },
             since: text(),
             interruptions: 0,

@@ -26,6 +26,14 @@ const CONF: &str = "conf: {file.managed: [{name: /conf}, {source: 'salt://conf'}
 /// The state that runs the service, without its closing brackets.
 const APP: &str = "app: {service.running: [{name: app}";
 
+/// Installs `script` as the program `name` of the sandbox's host.
+fn install(sandbox: &StateSandbox, name: &str, script: &str) {
+    let path = format!("root/usr/bin/{name}");
+    sandbox.write(&path, script);
+    std::fs::set_permissions(sandbox.path(&path), PermissionsExt::from_mode(0o755))
+        .expect("executable");
+}
+
 /// Creates a host with the service `app` and the state file `a.sls`, and applies that file with the
 /// configuration `old`. The log of the service's starts is then empty.
 fn host_with(sls: &str) -> StateSandbox {
@@ -42,10 +50,7 @@ fn host_with(sls: &str) -> StateSandbox {
         ("runlevel", "#!/bin/sh\n"),
         ("update-rc.d", "#!/bin/sh\ntouch TMP/root/etc/rc2.d/S01app\n"),
     ] {
-        let path = format!("root/usr/bin/{name}");
-        sandbox.write(&path, script);
-        std::fs::set_permissions(sandbox.path(&path), PermissionsExt::from_mode(0o755))
-            .expect("executable");
+        install(&sandbox, name, script);
     }
 
     sandbox.call("state.apply a");
@@ -151,6 +156,7 @@ fn a_failed_reaction_is_shown_and_then_performed_once() {
         sandbox.call("state.apply a mock=True");
         sandbox.call("state.sls_id conf a");
         sandbox.call("state.single service.enabled app");
+        sandbox.call("state.single service.running app");
         assert_eq!(sandbox.read("data/states.owed"), record, "{sls}");
 
         sandbox.call("state.apply a");
@@ -202,7 +208,7 @@ fn a_reaction_is_recognised_after_its_state_was_edited() {
 
 #[test]
 fn a_reaction_waits_while_its_source_fails() {
-    let sls = "get: {cmd.run: [{name: 'false'}, {creates: TMP/got}]}
+    let sls = "get: {test.fail_with_changes: [{creates: TMP/got}]}
 use: {cmd.run: [{name: touch TMP/used}, {onchanges: [get]}]}";
     let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
 
@@ -213,6 +219,78 @@ use: {cmd.run: [{name: touch TMP/used}, {onchanges: [get]}]}";
     sandbox.write("got", "");
     sandbox.call("state.apply a");
     assert!(sandbox.path("used").exists());
+}
+
+#[test]
+fn a_reaction_waits_while_its_source_cannot_react_itself() {
+    let sls = "conf: {file.managed: [{name: TMP/conf}, {source: 'salt://conf'}]}
+check: {cmd.run: [{name: 'test -e TMP/valid || kill -9 $PPID'}, {onchanges: [conf]}]}
+use: {cmd.run: [{name: touch TMP/used}, {onchanges: [check]}]}";
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls), ("salt/conf", "new")]);
+    sandbox.command("state.apply a").output().expect("started");
+    assert_eq!(owed(&sandbox), json!(["check", "use"]));
+
+    std::fs::remove_file(sandbox.path("salt/conf")).expect("removed");
+    sandbox.assert_fails("state.apply a", 2, &[]);
+    assert!(!sandbox.path("used").exists());
+
+    sandbox.write("salt/conf", "new");
+    sandbox.write("valid", "");
+    sandbox.call("state.apply a");
+    assert!(sandbox.path("used").exists());
+}
+
+#[test]
+fn a_condition_that_was_cut_off_does_not_decline_a_reaction() {
+    let sls = "changed: test.succeed_with_changes
+use: {cmd.run: [{name: 'true'}, {onchanges: [changed]}, {onlyif: 'kill -INT $PPID; sleep 60'}]}";
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
+
+    sandbox.command("state.apply a").output().expect("started");
+
+    assert_eq!(owed(&sandbox), json!(["use"]));
+}
+
+#[test]
+fn a_reaction_does_not_pass_to_another_entry_of_a_names_list() {
+    let sls = "TMP/conf: file.managed
+steps: {cmd.run: [{names: ['false', 'echo >>TMP/log']}, {onchanges: [TMP/conf]}]}";
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
+    sandbox.assert_fails("state.apply a", 2, &[]);
+    sandbox.assert_fails("state.apply a", 2, &["It stays owed until it succeeds"]);
+
+    sandbox.write("salt/a.sls", &sls.replace("'false', ", ""));
+    sandbox.call("state.apply a");
+
+    assert_eq!(sandbox.read("log").lines().count(), 1);
+}
+
+#[test]
+fn an_aggregated_installation_owes_only_the_reactions_to_new_packages() {
+    let sls = "curl: pkg.installed\nbash: pkg.installed\ngit: pkg.installed
+for bash: {cmd.run: [{name: echo bash >>TMP/log}, {onchanges: [bash]}]}
+for git: {cmd.run: [{name: echo git >>TMP/log}, {onchanges: [git]}]}";
+    let settings = "state_root: TMP/root\ngrains: {os_family: Debian}\nstate_aggregate: true";
+    let sandbox = StateSandbox::new(&[("minion.d/a.yaml", settings), ("salt/a.sls", sls)]);
+    let list = r"xargs printf '%s\t1\tinstall\tinstalled\t\n' <TMP/installed";
+    install(&sandbox, "dpkg-query", &format!("#!/bin/sh\n{list}\n"));
+    let add = r#"echo "$*" | grep -o 'curl git' >>TMP/installed"#;
+    install(&sandbox, "apt-get", &format!("#!/bin/sh\n{add}\nexit 0\n"));
+
+    // A run that dies during the transaction cannot tell which of its states have changed.
+    for (fault, reactions) in
+        [("state.change.after=abort", "bash\ngit\n"), ("state.change.after=abort@2", "git\n")]
+    {
+        sandbox.write("installed", "bash\n");
+        sandbox.write("log", "");
+        let output = sandbox.command("state.apply a").env("SALTERN_FAULTS", fault).output();
+        assert_eq!(output.expect("started").status.code(), None, "{fault}");
+
+        sandbox.call("state.apply a");
+
+        assert_eq!(sandbox.read("installed"), "bash\ncurl git\n", "{fault}");
+        assert_eq!(sandbox.read("log"), reactions, "{fault}");
+    }
 }
 
 #[test]
@@ -235,10 +313,13 @@ fn nothing_is_owed_without_a_change_or_after_a_condition_declined() {
     let sls =
         "rejected: {file.managed: [{name: TMP/rejected}, {contents: a}, {check_cmd: 'false'}]}
 idle: {cmd.run: [{name: 'true'}, {stateful: true}]}
-a: {cmd.run: [{name: 'false a'}, {onchanges: [rejected, idle]}]}
+failed: {cmd.run: [{name: 'false'}]}
+a: {cmd.run: [{name: 'false a'}, {onchanges: [rejected, idle, failed]}]}
 changed: test.succeed_with_changes
-b: {cmd.run: [{name: 'false b'}, {onchanges: [changed]}, {onlyif: 'false'}]}";
-    let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
+b: {cmd.run: [{name: 'false b'}, {onchanges: [changed]}, {onlyif: 'false'}]}
+c: {module.run: [{test.ping: []}, {onchanges: [changed]}]}";
+    let settings = "salt_options: {global_state_conditions: {module: [other]}}";
+    let sandbox = StateSandbox::new(&[("minion.d/a.yaml", settings), ("salt/a.sls", sls)]);
 
     sandbox.assert_fails("state.apply a", 2, &["onlyif condition is false"]);
 
@@ -293,6 +374,17 @@ fn a_dismissed_reaction_is_not_performed() {
 
     assert_eq!(dismissed["dismissed"][0]["changes"], json!([{"id": "conf", "requisite": "watch"}]));
     assert_eq!(sandbox.read("loaded"), "old");
+}
+
+#[test]
+fn a_command_can_be_dismissed_by_the_line_that_a_plan_shows() {
+    let sls = "TMP/conf: file.managed\nuse: {cmd.run: [{name: exit 3}, {onchanges: [TMP/conf]}]}";
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
+    sandbox.assert_fails("state.apply a", 2, &[]);
+
+    sandbox.call("state.dismiss_owed 'exit 3'");
+
+    sandbox.call("state.apply a");
 }
 
 #[test]

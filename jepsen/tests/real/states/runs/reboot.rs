@@ -270,13 +270,24 @@ fn a_host_that_is_back_too_late_applies_nothing(host: &mut RebootLab) -> anyhow:
     let minion = host.lab.test_cluster.cluster.fleet.minions[0].process.as_ref();
     let pid = minion.context("the minion is not running")?.id();
     host.set_shutdown(&format!("kill -KILL {pid} $PPID; sleep 1; touch $ROOT/down"))?;
-    let command = host.start_sls("reboot: {system.reboot: [timeout: 1]}\nlater: test.nop", "")?;
+    let sls = "\
+/kernel: file.managed
+reboot: {system.reboot: [timeout: 1, onchanges: [file: /kernel]]}
+later: test.nop
+after: {test.nop: [onchanges: [system: reboot]]}";
+    let command = host.start_sls(sls, "")?;
     host.wait_for_shutdown()?;
     host.boot()?;
 
     let states = finish(command)?;
-    assert_eq!(states.results(), [("reboot", false), ("later", false)]);
+    let expected = [("/kernel", true), ("reboot", false), ("later", false), ("after", false)];
+    assert_eq!(states.results(), expected);
     states.assert_comment("later", "Not run, because the host took more than 1 s to reboot");
+
+    // The reboot is not repeated, but the reaction to it is owed.
+    let states = finish(host.start_sls(sls, "")?)?;
+    states.assert_comment("reboot", "none of the onchanges reqs changed");
+    states.assert_comment("after", "owed since an earlier run changed 'reboot'");
     Ok(())
 }
 

@@ -174,12 +174,18 @@ impl Engine {
     ) -> Option<FunctionError> {
         let timeout = self.host.run_data::<RebootRequest>().0.take()?;
         let jid = self.host.context.job?;
-        let attempt =
-            self.save_run(jid, timeout, run, observer, started_at).and_then(|()| self.shut_down());
+        let state = run.current()?;
+
+        // The reboot is the state's change, so the reactions to it are recorded first.
+        let promise = self.promise(state, &run.reactors_of(state));
+        let attempt = self.with_promises(std::slice::from_ref(&promise), || {
+            self.save_run(jid, timeout, run, observer, started_at).and_then(|()| self.shut_down())
+        });
         let failure = match attempt.and_then(|()| self.host.sleep(timeout)) {
             Ok(()) => failed(no_reboot_comment(timeout)),
             Err(cause) => failed(format!("Cannot reboot the host: {cause}")),
         };
+        self.review_promise(&promise, &StateResult::failure(failure.to_string()));
 
         // A signal has stopped the run if the host is going down. The supervisor then decides
         // whether the record stays.
@@ -215,6 +221,11 @@ impl Engine {
         let environments = low.states().filter_map(|state| state.chunk.get("__env__"));
         for environment in BTreeSet::from_iter(environments.map(python_str)) {
             self.run_context.load_python(&environment)?;
+        }
+
+        // The state fails if the host is back too late, but it no longer owes the reboot.
+        if let Some(state) = run.current().filter(|_| pending.has_happened()) {
+            self.forget_owed_reactions(state);
         }
 
         let report = self.result_of_reboot(pending, is_killed);

@@ -43,6 +43,34 @@ read: {module.run: [own.variable: [A]]}";
     sandbox.assert_shell("salt-call state.apply a", 0, &["own.variable: inherited"]);
 }
 
+#[test]
+fn a_bridged_reaction_to_a_bridged_change_is_owed_until_it_succeeds() {
+    let files = "
+-- salt/_states/own.py
+import os
+def present(name):
+    changes = {} if os.path.exists(name) else {'new': name}
+    open(name, 'a').close()
+    return {'name': name, 'result': True, 'changes': changes, 'comment': ''}
+def running(name):
+    return {'name': name, 'result': True, 'changes': {}, 'comment': ''}
+def mod_watch(name, **kwargs):
+    with open(name, 'a') as log:
+        log.write('x')
+    return {'name': name, 'result': os.path.exists('TMP/fixed'), 'changes': {}, 'comment': ''}
+-- salt/a.sls
+TMP/conf: own.present
+TMP/watched: {own.running: [watch: [TMP/conf]]}
+TMP/listened: {own.running: [listen: [TMP/conf]]}";
+    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+    sandbox.assert_shell("! salt-call --retcode-passthrough state.apply a", 0, &[]);
+
+    sandbox.assert_shell("touch fixed; salt-call state.apply a", 0, &["This reaction was owed"]);
+    sandbox.assert_shell("salt-call state.apply a; test ! -e data/states.owed", 0, &[]);
+
+    assert_eq!(sandbox.assert_shell("cat watched listened", 0, &[]), "xxxx");
+}
+
 /// Applies a state tree with custom Python code, first with stock Salt and then with Saltern, and
 /// compares the results. Saltern runs that code through the Salt bridge, which hands it to an
 /// installed Salt.
