@@ -110,6 +110,7 @@ async fn output_is_shown_while_a_job_runs() -> Result<()> {
     let clients_master = (minions_master + 1) % 3;
     lines_cross_masters_without_the_log(&lab, clients_master).await?;
     a_split_secret_is_masked(&lab, clients_master).await?;
+    a_killed_command_shows_no_half_of_a_secret(&lab, clients_master).await?;
     a_state_run_shows_only_what_its_return_has(&lab)?;
     only_readers_of_the_minion_may_follow(&lab)?;
     no_line_is_lost_or_repeated_in_a_failover(&mut lab, clients_master).await
@@ -151,19 +152,35 @@ async fn lines_cross_masters_without_the_log(lab: &PillarLab, via: usize) -> Res
 async fn a_split_secret_is_masked(lab: &PillarLab, via: usize) -> Result<()> {
     give_secret(lab)?;
 
-    // The first half arrives together with a line, so it has been read once that line is shown.
+    // Each first part arrives together with a line, so it has been read once that line is shown.
     let script = "printf 'ready\\nword: Walrus3Nic'; gate half; echo kel8Garnet
+                  printf 'again\\nfolded: W\\n'; gate letter; echo alrus3Nickel8Garnet
                   base64 -w 12 word; echo .; echo end";
     let arguments = followed_script(lab, "secret", script)?;
     let mut client = Background::start(lab, "secret", &[via], &arguments)?;
     wait_for(lab, "secret", "minion-1 | ready\n").await?;
     lab.write("half", "")?;
+    wait_for(lab, "secret", "minion-1 | again\n").await?;
+    lab.write("letter", "")?;
     client.succeeds().await?;
 
     let shown = wait_for(lab, "secret", &format!("minion-1 | word: {MASK}\n")).await?;
+    ensure!(shown.contains(&format!("minion-1 | folded: {MASK}\n")), "{shown}");
     ensure!(!shown.contains("Walrus") && !shown.contains("V2FscnVz"), "{shown}");
     let recorded = lab.test_cluster.cluster.fleet.minions[0].data().join("output");
     lab.run(&format!("! grep -rq Walrus {}", recorded.display())).map(drop)
+}
+
+async fn a_killed_command_shows_no_half_of_a_secret(lab: &PillarLab, via: usize) -> Result<()> {
+    let arguments = followed_script(lab, "killed", "printf 'ready\\nWalrus3Nic'; gate never")?;
+    let _client = Background::start(lab, "killed", &[via], &arguments)?;
+    wait_for(lab, "killed", "minion-1 | ready\n").await?;
+
+    let jid = lab.run("saltern job active -o json | grep -o '[0-9]\\{20\\}' | sort | tail -1")?;
+    lab.run(&format!("saltern job kill {jid}"))?;
+    let shown = wait_for(lab, "killed", "minion-1 ~ 10 bytes of output dropped\n").await?;
+    ensure!(!shown.contains("Walrus"), "{shown}");
+    Ok(())
 }
 
 fn a_state_run_shows_only_what_its_return_has(lab: &PillarLab) -> Result<()> {

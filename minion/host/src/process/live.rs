@@ -124,7 +124,10 @@ impl CurrentLiveTarget {
     }
 }
 
-/// The writing end of one stream of a command. Dropping it ends the stream.
+/// The writing end of one stream of a command.
+///
+/// A stream that is dropped without [`LiveStream::close`] was cut off, possibly in the middle of a
+/// secret. It stays open for the reader, which therefore never shows its unfinished end.
 pub(super) struct LiveStream {
     queue: LiveQueue,
     number: u64,
@@ -141,6 +144,11 @@ impl LiveStream {
         self.append(bytes, false);
     }
 
+    /// Ends the stream, after the command has closed it.
+    pub(super) fn close(mut self) {
+        self.append(&[], true);
+    }
+
     /// Appends `bytes` to the stream's entry, and marks the entry as the last one if `closes`.
     fn append(&mut self, bytes: &[u8], closes: bool) {
         let state = &mut *self.queue.lock();
@@ -152,10 +160,7 @@ impl LiveStream {
 
         let position = match state.entries.iter().rposition(is_own) {
             Some(position) => position,
-            None if closes && !self.was_queued => {
-                state.dropped += self.dropped;
-                return;
-            }
+            None if closes && !self.was_queued => return,
             None if !closes && state.is_full() => {
                 self.dropped += bytes.len() as u64;
                 return;
@@ -184,7 +189,7 @@ impl LiveStream {
 
 impl Drop for LiveStream {
     fn drop(&mut self) {
-        self.append(&[], true);
+        self.queue.lock().dropped += self.dropped;
     }
 }
 
@@ -199,7 +204,9 @@ mod tests {
 
         let megabyte = vec![b'x'; 1 << 20];
         for _ in 0..50 {
-            target.open(OutputSource::Stdout).expect("stdout is copied").feed(&megabyte);
+            let mut stream = target.open(OutputSource::Stdout).expect("stdout is copied");
+            stream.feed(&megabyte);
+            stream.close();
         }
 
         let (entries, mut lost) = target.queue.take();

@@ -228,16 +228,15 @@ async fn drain(
     mut live: Option<LiveStream>,
 ) {
     let mut buffer = vec![0; 16 * 1024];
-    loop {
-        match reader.read(&mut buffer).await {
-            Ok(0) | Err(_) => return,
-            Ok(len) => {
-                output.feed(&buffer[..len]);
-                if let Some(live) = &mut live {
-                    live.feed(&buffer[..len]);
-                }
-            }
+    while let Ok(len @ 1..) = reader.read(&mut buffer).await {
+        output.feed(&buffer[..len]);
+        if let Some(live) = &mut live {
+            live.feed(&buffer[..len]);
         }
+    }
+
+    if let Some(live) = live {
+        live.close();
     }
 }
 

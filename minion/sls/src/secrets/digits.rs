@@ -94,7 +94,7 @@ impl DigitEncoding {
     ) -> Vec<Range<usize>> {
         let bits = self.bits();
         let mut found = Vec::new();
-        for skipped in 0..self.group_length() {
+        for skipped in 0..self.group_length().min(values.len()) {
             let bytes = self.decode(&values[skipped..]);
             let mut offset = 0;
             for chunk in bytes.utf8_chunks() {

@@ -27,7 +27,7 @@ use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
-use stream::PrefixFinder;
+use stream::PrefixFinders;
 
 pub use saltern_wire::pillar::MASK;
 pub use stream::{Piece, StreamMasker};
@@ -61,8 +61,8 @@ struct SecretsState {
     /// The automaton that finds the hidden strings. It is built on demand, and discarded when a new
     /// string is added.
     finder: Option<AhoCorasick>,
-    /// The finder for hidden strings that a stream has begun. It lives as long as `finder`.
-    prefix_finder: Option<Arc<PrefixFinder>>,
+    /// The finders for hidden strings that a stream has begun. They live as long as `finder`.
+    prefix_finders: Option<Arc<PrefixFinders>>,
 }
 
 impl Secrets {
@@ -88,7 +88,7 @@ impl Secrets {
             state.sequence += 1;
             if state.hidden.insert(text, state.sequence).is_none() {
                 state.finder = None;
-                state.prefix_finder = None;
+                state.prefix_finders = None;
             }
         }
     }

@@ -7,19 +7,21 @@
 //! A gap in the stream may cut a secret in two, and a part of a secret is not recognised. The text
 //! on both sides of a gap is therefore dropped too.
 //!
-//! **Caveat.** A beginning counts from [`PREFIX_BYTES_MIN`] bytes, or most lines would be held
-//! back. If a command breaks the line before that and then pauses, those few bytes are released.
-//! The rest of the secret is still masked.
+//! A beginning counts from its first character, so an ordinary line is sometimes held back too,
+//! until the command prints more.
 
 use super::escapes::EscapeNotation;
-use super::{Finder, MASK, Secrets, is_filler_or_lossy, search_all, search_patterns};
+use super::{
+    ARMOUR_PREFIX, Finder, MASK, Secrets, is_filler, is_filler_or_lossy, search_all,
+    search_patterns,
+};
 use aho_corasick::AhoCorasick;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The length from which the beginning of a secret holds back a line, in bytes.
-const PREFIX_BYTES_MIN: usize = 4;
+/// The length from which the beginning of a secret counts as long, in bytes.
+const LONG_PREFIX_BYTES: usize = 4;
 
 /// The most digits that can follow the last complete character in Base64 or hex.
 const LEFTOVER_DIGITS_MAX: usize = 8;
@@ -27,8 +29,8 @@ const LEFTOVER_DIGITS_MAX: usize = 8;
 /// The length from which an unfinished line is released in pieces, in bytes.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// The number of bytes on either side of a cut that stay in the search. They hold a beginning of a
-/// secret that is too short to be recognised, in any encoding.
+/// The number of bytes on either side of a cut that stay in the search. They hold a short beginning
+/// of a secret, in any encoding.
 const CONTEXT_BYTES: usize = 256;
 
 /// The factor by which encodings are assumed to lengthen a secret. The longest single escape has
@@ -195,15 +197,64 @@ impl StreamMasker {
     }
 }
 
-/// A finder for a secret that begins in a text and does not end there.
-pub(super) struct PrefixFinder {
-    /// The patterns of all secrets, sorted.
+/// The finders for a secret that begins in a text and does not end there.
+///
+/// The search for short beginnings has to decode every word, so it covers only the end of the text.
+pub(super) struct PrefixFinders {
+    long: PrefixFinder<LONG_PREFIX_BYTES>,
+    short: PrefixFinder<1>,
+}
+
+impl PrefixFinders {
+    /// Builds the finders for `secrets`. Returns `None` if that fails, which takes gigabytes.
+    fn new(secrets: &[&str]) -> Option<Self> {
+        let patterns_of = |text: &&str| search_patterns(text).into_iter().map(String::into_bytes);
+        let patterns: BTreeSet<Vec<u8>> = secrets.iter().flat_map(patterns_of).collect();
+
+        // The lines of a key begin with most letters, and would hold back most output. Its BEGIN
+        // line is not secret, and is the long beginning of the other lines.
+        let keys = secrets.iter().filter(|text| text.trim_start().starts_with(ARMOUR_PREFIX));
+        let key_patterns: BTreeSet<Vec<u8>> = keys.flat_map(patterns_of).collect();
+        let others = patterns.difference(&key_patterns);
+        let beginnings = others.map(|pattern| pattern[..LONG_PREFIX_BYTES].to_vec()).collect();
+
+        Some(Self { long: PrefixFinder::new(patterns)?, short: PrefixFinder::new(beginnings)? })
+    }
+}
+
+/// A finder for the beginnings of patterns that have at least `BYTES` bytes and end a text.
+struct PrefixFinder<const BYTES: usize> {
+    /// The patterns, sorted.
     patterns: Vec<Vec<u8>>,
-    /// The automaton that finds the first [`PREFIX_BYTES_MIN`] bytes of each pattern.
+    /// The automaton that finds the first `BYTES` bytes of each pattern.
     heads: AhoCorasick,
 }
 
-impl PrefixFinder {
+impl<const BYTES: usize> PrefixFinder<BYTES> {
+    fn new(patterns: BTreeSet<Vec<u8>>) -> Option<Self> {
+        let heads: BTreeSet<&[u8]> = patterns.iter().map(|pattern| &pattern[..BYTES]).collect();
+        let heads = AhoCorasick::new(heads).ok()?;
+        Some(Self { patterns: patterns.into_iter().collect(), heads })
+    }
+
+    /// Returns the offset of the first beginning in `text`, in any encoding, that at most
+    /// `leftover_max` digits follow. Searches the last `window_bytes` bytes that are not fillers.
+    fn first_start(&self, text: &str, window_bytes: usize, leftover_max: usize) -> Option<usize> {
+        let bytes = text.as_bytes();
+        let mut counted = (0..bytes.len()).filter(|offset| !is_filler(bytes[*offset].into()));
+        let window_start = text.floor_char_boundary(counted.nth_back(window_bytes).unwrap_or(0));
+        let window = &text[window_start..];
+
+        // A run of digits may end anywhere in the text, but only the last one can continue.
+        let is_at_end = |hit: &Range<usize>| {
+            let rest = window.as_bytes()[hit.end..].iter();
+            let mut digits = rest.filter(|byte| !is_filler_or_lossy((**byte).into()));
+            digits.nth(leftover_max).is_none()
+        };
+        let hits = search_all(self, window).into_iter().filter(is_at_end);
+        hits.map(|hit| window_start + hit.start).min()
+    }
+
     /// Returns whether `text` is the beginning of a longer pattern.
     fn is_prefix(&self, text: &[u8]) -> bool {
         let next = self.patterns.partition_point(|pattern| pattern.as_slice() <= text);
@@ -211,8 +262,8 @@ impl PrefixFinder {
     }
 }
 
-impl Finder for PrefixFinder {
-    const BYTES_MIN: usize = PREFIX_BYTES_MIN;
+impl<const BYTES: usize> Finder for PrefixFinder<BYTES> {
+    const BYTES_MIN: usize = BYTES;
     const IS_TEXT_UNFINISHED: bool = true;
 
     fn find_in(&self, text: &[u8]) -> Vec<Range<usize>> {
@@ -221,7 +272,7 @@ impl Finder for PrefixFinder {
         let ends: Vec<usize> = escapes.into_iter().flatten().chain([text.len()]).collect();
 
         let is_unfinished = |start: &usize| {
-            let mut ends = ends.iter().filter(|end| **end >= start + PREFIX_BYTES_MIN);
+            let mut ends = ends.iter().filter(|end| **end >= start + BYTES);
             ends.any(|end| self.is_prefix(&text[*start..*end]))
         };
         let mut starts = self.heads.find_overlapping_iter(text).map(|hit| hit.start());
@@ -235,18 +286,18 @@ impl Secrets {
         if self.is_empty() {
             return None;
         }
-        let Some(finder) = self.prefix_finder() else { return Some(0) };
+        let Some(finders) = self.prefix_finders() else { return Some(0) };
+        let PrefixFinders { long, short } = finders.as_ref();
 
-        // A run of digits may end anywhere in the text, but only the last one can continue.
-        let window_start = text.floor_char_boundary(text.len().saturating_sub(self.span()));
-        let window = &text[window_start..];
-        let is_at_end = |hit: &Range<usize>| {
-            let rest = window.as_bytes()[hit.end..].iter();
-            let mut digits = rest.filter(|byte| !is_filler_or_lossy((**byte).into()));
-            digits.nth(LEFTOVER_DIGITS_MAX).is_none()
-        };
-        let hits = search_all(finder.as_ref(), window).into_iter().filter(is_at_end);
-        hits.map(|hit| window_start + hit.start).min()
+        // Only one digit can follow a complete ASCII character. Any more would be false alarms.
+        let is_ascii = short.patterns.iter().all(|pattern| pattern.is_ascii());
+        let short_leftover_max = if is_ascii { 1 } else { LEFTOVER_DIGITS_MAX };
+
+        let starts = [
+            long.first_start(text, self.span(), LEFTOVER_DIGITS_MAX),
+            short.first_start(text, CONTEXT_BYTES, short_leftover_max),
+        ];
+        starts.into_iter().flatten().min()
     }
 
     /// Returns the length of the longest text that one of the secrets may take when it is encoded,
@@ -256,20 +307,16 @@ impl Secrets {
         longest.saturating_mul(EXPANSION_MAX).min(SPAN_BYTES_MAX)
     }
 
-    /// Returns the finder for unfinished secrets, building it if necessary. Returns `None` if it
-    /// cannot be built, which takes gigabytes of secrets.
-    fn prefix_finder(&self) -> Option<Arc<PrefixFinder>> {
+    /// Returns the finders for unfinished secrets, building them if necessary. Returns `None` if
+    /// they cannot be built.
+    fn prefix_finders(&self) -> Option<Arc<PrefixFinders>> {
         let mut state = self.lock();
-        if state.prefix_finder.is_none() {
-            let patterns = state.hidden.keys().flat_map(|text| search_patterns(text));
-            let patterns: BTreeSet<Vec<u8>> = patterns.map(String::into_bytes).collect();
-            let heads: BTreeSet<&[u8]> =
-                patterns.iter().map(|pattern| &pattern[..PREFIX_BYTES_MIN]).collect();
-            let heads = AhoCorasick::new(heads).ok()?;
-            let patterns = patterns.into_iter().collect();
-            state.prefix_finder = Some(Arc::new(PrefixFinder { patterns, heads }));
+        if state.prefix_finders.is_none() {
+            let secrets: Vec<&str> = state.hidden.keys().map(String::as_str).collect();
+            let finders = PrefixFinders::new(&secrets)?;
+            state.prefix_finders = Some(Arc::new(finders));
         }
-        state.prefix_finder.clone()
+        state.prefix_finders.clone()
     }
 }
 
@@ -417,6 +464,37 @@ mod tests {
         assert_eq!(shown("waiting\nWalrus3Nickel\n"), format!("waiting\n{MASK}\n"));
         assert_eq!(shown("a Walrus\n"), "");
         assert_eq!(shown("swims\n"), "a Walrus\nswims\n");
+    }
+
+    #[test]
+    fn nothing_shows_of_a_secret_whose_line_breaks_after_its_first_character() {
+        let secret = "Walrus3Nickel8Garnet";
+        let secrets = secrets_of(secret);
+        let [plain, _, hex, ..] = encodings(secret);
+        for (encoded, first_character) in [(plain, 1), (STANDARD.encode(secret), 2), (hex, 2)] {
+            for split in first_character..12 {
+                let (before, after) = encoded.split_at(split);
+                let first_write = format!("word: {before}\n{}\n", " ".repeat(1000));
+                let text = format!("{first_write}{after}\n");
+
+                let shown = mask_in_writes(&secrets, &text, &[first_write.len()]);
+                assert!(shown.starts_with(&format!("word: {MASK}")), "{before}: {shown}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_lines_of_a_key_do_not_hold_back_ordinary_lines() {
+        let key = "-----BEGIN KEY-----\nMIIEvQIBADAN\ng0BAQEFAASC\n-----END KEY-----";
+        let secrets = secrets_of(key);
+        secrets.hide(["g0BAQEFAASC".to_owned()]);
+        let mut masker = StreamMasker::default();
+        let mut shown = |text: &str| write(&mut masker, &secrets, text.as_bytes(), &[100]);
+
+        assert_eq!(shown("waiting\n"), "waiting\n");
+        assert_eq!(shown("-----BEGIN KEY-----\nM\n"), "");
+        assert_eq!(shown("IIEvQIBADAN\ng\n"), "");
+        assert_eq!(shown("0BAQEFAASC\n-----END KEY-----\n"), format!("-----{MASK}-----\n"));
     }
 
     #[test]

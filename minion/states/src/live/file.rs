@@ -159,7 +159,8 @@ impl OutputFile {
 
     /// Replaces the file with one that has only the first and the most recent records.
     fn rewrite(&mut self) -> io::Result<File> {
-        DirBuilder::new().recursive(true).mode(0o700).create(self.path.with_file_name(""))?;
+        // The directory usually exists. Any other error recurs when the file is opened.
+        let _ = DirBuilder::new().mode(0o700).create(self.path.with_file_name(""));
         let temporary = self.path.with_extension("new");
         let mut file =
             File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;

@@ -145,7 +145,7 @@ fn record_entry(
 ) -> usize {
     match entry {
         LiveEntry::Note(line) => {
-            file.append(OutputSource::State, &line);
+            file.append(OutputSource::State, &secrets.mask(&line));
             line.len()
         }
         LiveEntry::Output { stream, source, dropped, buffer, is_closed } => {
