@@ -44,6 +44,10 @@ const BUSY_PAUSE: Duration = Duration::from_millis(25);
 /// requests per second, however many minions the job has.
 const PAUSE_PER_MINION: Duration = Duration::from_millis(1);
 
+/// The number of streams that a master polls for at full speed. Any more share that speed, so many
+/// clients cause no more work than these.
+const FULL_SPEED_STREAMS: u64 = 4;
+
 /// The time that is added to the interval between two reads of the job's progress, for each of the
 /// job's minions. Such a read visits every minion.
 const REFRESH_PER_MINION: Duration = Duration::from_micros(200);
@@ -51,6 +55,14 @@ const REFRESH_PER_MINION: Duration = Duration::from_micros(200);
 /// The time for which a stream tries to reach a minion that has returned, before it gives up on the
 /// rest of its output. It is longer than a failover.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
+
+/// The total time that the requests to a minion may take after it has returned. A hostile minion
+/// could otherwise send pages for ever, and keep `saltern run` from printing the returns.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(40);
+
+/// The least time that a request counts for in [`DRAIN_TIME_MAX`]. It allows 200 pages, which is
+/// more than a minion keeps.
+const DRAIN_READ_TIME_MIN: Duration = Duration::from_millis(200);
 
 /// The time for which another master may take to respond, beyond its wait for the minion.
 const MESH_MARGIN: Duration = Duration::from_secs(2);
@@ -127,17 +139,35 @@ struct MinionReader {
     has_ended: bool,
     /// The monotonic time since which no request has succeeded, counted from the job's end.
     unreachable_since: Option<Duration>,
+    /// The time that the requests since the job's end count for.
+    drain_time: Duration,
 }
 
 impl MinionReader {
     fn new(minion: MinionId) -> Self {
-        Self { minion, offset: 0, has_started: false, has_ended: false, unreachable_since: None }
+        Self {
+            minion,
+            offset: 0,
+            has_started: false,
+            has_ended: false,
+            unreachable_since: None,
+            drain_time: Duration::ZERO,
+        }
     }
 
     /// Returns the events for the result of a request. The last one is `End` if the minion need not
     /// be asked again.
     fn handle_read(&mut self, read: FinishedRead, now: Duration) -> Vec<OutputEvent> {
         let minion = self.minion.clone();
+        if read.had_ended {
+            // The upper limit applies if the client has stopped reading during the request.
+            let read_time = now.saturating_sub(read.sent_at);
+            self.drain_time += read_time.clamp(DRAIN_READ_TIME_MIN, READ_TIMEOUT);
+            if self.drain_time > DRAIN_TIME_MAX {
+                return vec![OutputEvent::End { minion, complete: false }];
+            }
+        }
+
         let Some(page) = read.page else {
             let is_lost = read.had_ended
                 && now >= *self.unreachable_since.get_or_insert(now) + UNREACHABLE_MAX;
@@ -175,6 +205,8 @@ struct FinishedRead {
     ordinal: Ordinal,
     /// Whether the job had ended on the minion before the request was sent.
     had_ended: bool,
+    /// The monotonic time at which the request was sent.
+    sent_at: Duration,
     /// The page, or `None` if the minion could not be reached.
     page: Option<OutputPage>,
 }
@@ -238,8 +270,13 @@ impl OutputStream {
     fn refresh(&mut self, now: Duration) -> Option<()> {
         let progress = self.api.consensus.tables().progress(&self.jid).ok();
         let progress = progress.filter(|progress| !progress.is_empty())?;
-        self.next_refresh =
-            now + IDLE_PAUSE + REFRESH_PER_MINION * cast::saturating::<u32>(progress.len());
+        self.next_refresh = now + IDLE_PAUSE + REFRESH_PER_MINION * self.load(progress.len());
+
+        // A minion whose key was deleted has no progress, and no more output.
+        let is_listed = |ordinal: &Ordinal| {
+            progress.binary_search_by_key(ordinal, |(listed, _, _)| *listed).is_ok()
+        };
+        self.minions.retain(|ordinal, _| is_listed(ordinal));
 
         for (ordinal, _, progress) in progress {
             let Some(reader) = self.minions.get_mut(&ordinal) else { continue };
@@ -270,6 +307,13 @@ impl OutputStream {
         Some(())
     }
 
+    /// Returns the factor of a pause that grows with the number of `minions`, and with the number
+    /// of this master's streams.
+    fn load(&self, minions: usize) -> u32 {
+        let shares = self.api.output.streams.load(Ordering::Relaxed).div_ceil(FULL_SPEED_STREAMS);
+        cast::saturating::<u32>(minions).saturating_mul(cast::saturating::<u32>(shares))
+    }
+
     /// Sends the requests that are due. Returns the time of the next one, or `None` if there is
     /// none or if it has to wait for a response.
     fn start_reads(&mut self, now: Duration) -> Option<Duration> {
@@ -284,8 +328,9 @@ impl OutputStream {
             let request = OutputRequest { jid: self.jid, offset: reader.offset };
             let had_ended = reader.has_ended;
             let page = read_page(Arc::clone(&self.api), reader.minion.clone(), ordinal, request);
-            self.reads
-                .push(page.map(move |page| FinishedRead { ordinal, had_ended, page }).boxed());
+            let read =
+                page.map(move |page| FinishedRead { ordinal, had_ended, sent_at: now, page });
+            self.reads.push(read.boxed());
         }
         None
     }
@@ -301,8 +346,8 @@ impl OutputStream {
             self.minions.remove(&ordinal);
         } else {
             let pause = if events.is_empty() { IDLE_PAUSE } else { BUSY_PAUSE };
-            let running = cast::saturating::<u32>(self.due.len() + self.reads.len());
-            self.due.insert((now + pause + PAUSE_PER_MINION * running, ordinal));
+            let load = self.load(self.due.len() + self.reads.len() + 1);
+            self.due.insert((now + pause + PAUSE_PER_MINION * load, ordinal));
         }
 
         for event in events {
@@ -354,7 +399,7 @@ mod tests {
     }
 
     fn read(had_ended: bool, page: Option<OutputPage>) -> FinishedRead {
-        FinishedRead { ordinal: Ordinal(1), had_ended, page }
+        FinishedRead { ordinal: Ordinal(1), had_ended, sent_at: Duration::ZERO, page }
     }
 
     #[test]
@@ -376,6 +421,21 @@ mod tests {
             reader.handle_read(read(true, Some(last)), Duration::ZERO),
             [OutputEvent::End { minion: minion(), complete: true }]
         );
+    }
+
+    #[test]
+    fn a_minion_that_has_returned_cannot_send_pages_for_ever() {
+        for (read_time, expected_pages) in [(Duration::ZERO, 200), (Duration::from_secs(9), 4)] {
+            let mut reader = MinionReader::new(minion());
+            let accepts_page = |offset: &u64| {
+                let source = OutputSource::Stdout;
+                let chunk = OutputChunk { offset: *offset, source, text: "a".into() };
+                let page = OutputPage { chunks: vec![chunk], end: None };
+                reader.handle_read(read(true, Some(page)), read_time)
+                    != [OutputEvent::End { minion: minion(), complete: false }]
+            };
+            assert_eq!((0..1000).take_while(accepts_page).count(), expected_pages);
+        }
     }
 
     #[test]

@@ -120,7 +120,8 @@ async fn stream(
     loop {
         let mut events = open(jid, &mut client).await?;
         while let Ok(event) = events.next().await {
-            let Ok(event) = serde_json::from_str::<OutputEvent>(&event.data) else { break };
+            // A newer master may send other kinds of events.
+            let Ok(event) = serde_json::from_str::<OutputEvent>(&event.data) else { continue };
             if event == OutputEvent::Done {
                 return Ok(());
             }
