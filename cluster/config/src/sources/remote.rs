@@ -97,7 +97,8 @@ pub struct RemoteOptions {
     pub proxy: Option<String>,
     /// Whether the content of submodules is served. The default is `true`.
     pub submodules: Option<bool>,
-    /// Globs of further URLs from which submodules may be fetched.
+    /// Globs of the submodule URLs that may use any transport, and that get the remote's
+    /// credentials on its own server.
     pub submodule_urls: Option<Vec<String>>,
 }
 

@@ -8,7 +8,7 @@ use crate::publish::{Sources, blocking, invalid, repository_error_to_api};
 use crate::spool::SpaceAllowance;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
-use saltern_config::sources::{RefMapping, Refs, Remote, RemoteOptions, upload_pack_option};
+use saltern_config::sources::{RefMapping, Refs, Remote, upload_pack_option};
 use saltern_consensus::pki::{Credentials, secrets};
 use saltern_repository::layer::{self, ImportOptions, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
@@ -32,6 +32,10 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The timeout for fetching one submodule. It is short, because any author of the repository can
 /// name a server, and the other remotes wait meanwhile.
 const SUBMODULE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The number of submodules that may time out in one round, after which no more are fetched.
+/// Otherwise each branch could delay the next update of `base` by another timeout.
+const SUBMODULE_TIMEOUTS_MAX: usize = 3;
 
 /// The maximum number of paths that keep their previous content in place of missing submodules.
 const KEPT_PATHS_MAX: usize = 1000;
@@ -72,6 +76,8 @@ pub(super) struct Mirror {
     /// The errors of the submodules that could not be fetched in this round, by URL and commit.
     /// Branches share submodules, and must not each wait for a dead server.
     failed_submodules: BTreeMap<(String, ObjectId), ApiError>,
+    /// The URLs of the submodules that have timed out in this round.
+    timed_out: BTreeSet<String>,
     /// The refs that the log has named as having invalid names.
     invalid_names: BTreeSet<String>,
 }
@@ -96,16 +102,19 @@ pub(super) struct FetchedLayer {
 struct Peer<'a> {
     /// The transports that git may use, separated by colons.
     protocols: &'a str,
-    /// Whether the server gets the remote's credentials and its TLS options.
+    /// Whether the remote's TLS options apply to the server.
     is_own_server: bool,
+    /// Whether the server gets the remote's password or key.
+    sends_credentials: bool,
 }
 
 impl Peer<'_> {
     /// The remote itself.
     const REMOTE: Peer<'static> =
-        Peer { protocols: "file:git:http:https:ssh", is_own_server: true };
+        Peer { protocols: "file:git:http:https:ssh", is_own_server: true, sends_credentials: true };
     /// No server, for a command that only reads the mirror.
-    const NONE: Peer<'static> = Peer { protocols: "", is_own_server: false };
+    const NONE: Peer<'static> =
+        Peer { protocols: "", is_own_server: false, sends_credentials: false };
 }
 
 /// A git process that leads its own process group. Dropping it kills the whole group, including
@@ -137,6 +146,7 @@ impl Mirror {
             is_tainted: AtomicBool::new(true),
             complete: BTreeSet::new(),
             failed_submodules: BTreeMap::new(),
+            timed_out: BTreeSet::new(),
             invalid_names: BTreeSet::new(),
         }
     }
@@ -144,6 +154,7 @@ impl Mirror {
     /// Lists the branches and tags of the remote with `git ls-remote`. This begins a round.
     pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, ApiError> {
         self.failed_submodules.clear();
+        self.timed_out.clear();
         self.recreate_if_needed().await?;
         let url = &self.remote.url;
         let arguments = ["ls-remote", "--heads", "--tags", upload_pack_option(url), "--", url];
@@ -279,8 +290,10 @@ impl Mirror {
         let blob = format!("--blob={}:.gitmodules", parent.commit);
         let arguments = ["config", "--no-includes", "--null", "--list", &blob];
         let declared = self.run_git(sources, &arguments, Peer::NONE, LIST_TIMEOUT).await;
-        let Access { url, protocol, is_own_server } =
-            Access::of(&self.remote, &parent.url, &declared.unwrap_or_default(), inner_path)?;
+        let declared = declared.unwrap_or_default();
+        let private = self.private_urls(sources);
+        let Access { url, protocol, is_own_server, sends_credentials } =
+            Access::of(&self.remote, &parent.url, &declared, inner_path, &private)?;
 
         if !self.complete.contains(&commit) {
             let key = (url.clone(), commit);
@@ -288,16 +301,22 @@ impl Mirror {
                 return Err(error.clone());
             }
 
-            // After one timeout, the commit's other submodules wait for the next round.
-            if self.is_tainted.load(Ordering::Relaxed) {
-                return Err(invalid(git_error_message("another submodule timed out")));
+            // A timeout taints the mirror, so the commit's other submodules wait for the next round.
+            if self.is_tainted.load(Ordering::Relaxed)
+                || self.timed_out.contains(&url)
+                || self.timed_out.len() >= SUBMODULE_TIMEOUTS_MAX
+            {
+                return Err(invalid(git_error_message("an earlier submodule timed out")));
             }
 
-            let peer = Peer { protocols: protocol, is_own_server };
+            let peer = Peer { protocols: protocol, is_own_server, sends_credentials };
             let id = commit.to_string();
             if let Err(error) = self.fetch_commit(sources, &url, &id, peer, SUBMODULE_TIMEOUT).await
             {
                 self.failed_submodules.insert(key, error.clone());
+                if self.is_tainted.load(Ordering::Relaxed) {
+                    self.timed_out.insert(url);
+                }
                 return Err(error);
             }
         }
@@ -305,6 +324,18 @@ impl Mirror {
         let tree =
             self.walk(sources, move |mirror| Ok(read_commit(&**mirror, commit)?.tree)).await?;
         Ok((Origin { url, commit }, tree))
+    }
+
+    /// Returns the URLs and paths that a submodule of this remote must not publish.
+    fn private_urls(&self, sources: &Sources) -> Vec<String> {
+        if self.tree == TreeKind::Pillar {
+            return Vec::new();
+        }
+
+        let remotes = sources.config.remotes(TreeKind::Pillar).iter();
+        let dirs = sources.config.pillar_roots.values().flatten();
+        let dirs = dirs.map(|dir| dir.display().to_string());
+        remotes.map(|remote| remote.url.clone()).chain(dirs).collect()
     }
 
     /// Fetches the newest commit of `reference`, a full ref name or a commit id, from `url` into
@@ -467,18 +498,13 @@ impl Mirror {
         peer: Peer<'_>,
         command: &mut Command,
     ) -> Result<Vec<NamedTempFile>, ApiError> {
-        // Another server gets no credentials, and its certificate is always verified.
-        let anonymous = RemoteOptions {
-            known_hosts: self.remote.options.known_hosts.clone(),
-            ..RemoteOptions::default()
-        };
-        let options = if peer.is_own_server { &self.remote.options } else { &anonymous };
+        let options = &self.remote.options;
         let secret = |name: &String| {
             secrets::read(sources.consensus().tables(), &self.credentials.ring, name)
                 .map_err(invalid)
         };
 
-        if let Some(name) = &options.password_secret {
+        if let Some(name) = options.password_secret.as_ref().filter(|_| peer.sends_credentials) {
             let pair = format!(
                 "{}:{}",
                 options.user.as_deref().unwrap_or("git"),
@@ -499,11 +525,15 @@ impl Mirror {
             ]);
         }
 
-        command.envs(options.ca_file.as_ref().map(|file| ("GIT_SSL_CAINFO", file)));
-        command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
+        // Another server's certificate is always verified, with the system's CA certificates.
+        if peer.is_own_server {
+            command.envs(options.ca_file.as_ref().map(|file| ("GIT_SSL_CAINFO", file)));
+            command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
+        }
 
         // ssh reads the private key and the known hosts from files.
-        let key = options.privkey_secret.as_ref().map(secret).transpose()?;
+        let key = options.privkey_secret.as_ref().filter(|_| peer.sends_credentials);
+        let key = key.map(secret).transpose()?;
         let mut files = Vec::new();
         for (variable, content) in
             [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())]
@@ -549,6 +579,10 @@ async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>) -> String {
 fn git_error_message(errors: &str) -> String {
     let remedies = [
         (
+            "the URL of the proxy is invalid",
+            "correct the remote's proxy option or the master's https_proxy variable",
+        ),
+        (
             "Host key verification failed",
             "add the output of `ssh-keyscan HOST` to the remote's known_hosts option",
         ),
@@ -559,13 +593,37 @@ fn git_error_message(errors: &str) -> String {
         ),
         (
             "could not read Username",
-            "the remote requires a password: check its user and password_secret options",
+            "the remote requires a password: check its user and password_secret options, and for \
+             a submodule also its submodule_urls",
         ),
     ];
+
+    // Git quotes a malformed proxy URL with its password, and minions get this message.
+    let errors = if errors.contains("proxy URL") || errors.contains("proxy syntax") {
+        "the URL of the proxy is invalid"
+    } else {
+        errors
+    };
 
     let known = remedies.into_iter().find(|(symptom, _)| errors.contains(symptom));
     let first_lines: Vec<_> =
         errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();
     let remedy = known.map_or("check the remote's URL and the network", |(_, remedy)| remedy);
     format!("git failed ({:.300}); {remedy}", first_lines.join(" ").replace(char::is_control, " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_of_a_malformed_proxy_url_is_not_repeated() {
+        let errors = "fatal: Invalid proxy URL 'http://ada:hun/ter2@proxy': only SOCKS proxies";
+
+        assert_eq!(
+            git_error_message(errors),
+            "git failed (the URL of the proxy is invalid); correct the remote's proxy option or \
+             the master's https_proxy variable"
+        );
+    }
 }

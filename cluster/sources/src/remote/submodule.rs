@@ -1,9 +1,9 @@
 //! Decides from where, and with which credentials, the submodules of a git remote are fetched.
 //!
-//! Any author of the repository can write `.gitmodules`, so its URLs are not trusted. A submodule
-//! may be on the remote's own server, where it gets the remote's credentials, or on another HTTPS
-//! server, where it gets none. Every other URL, including each path on the master, must match the
-//! remote's option `submodule_urls`.
+//! Any author of the repository can write `.gitmodules`, so its URLs are not trusted. An HTTPS URL
+//! is fetched without credentials. Every other URL, including each path on the master, must match
+//! the remote's option `submodule_urls`. Only such a URL gets the remote's credentials, and only on
+//! the remote's own server, because they can often read more than the author may publish.
 
 use crate::publish::invalid;
 use saltern_config::sources::Remote;
@@ -36,6 +36,8 @@ pub(super) struct Access {
     pub(super) protocol: &'static str,
     /// Whether the submodule is on the remote's own server.
     pub(super) is_own_server: bool,
+    /// Whether the server gets the remote's password or key.
+    pub(super) sends_credentials: bool,
 }
 
 /// A git URL, split where its path begins.
@@ -49,7 +51,8 @@ struct Url<'a> {
 impl Access {
     /// Decides how to fetch the submodule at `path` of the repository at `parent_url`, which is
     /// `remote` or one of its submodules. `declared` is that repository's `.gitmodules`, as
-    /// `git config --null --list` prints it.
+    /// `git config --null --list` prints it. `private` has the URLs and paths that must not be
+    /// published, even if `submodule_urls` matches them.
     ///
     /// Fails if the submodule has no URL, or one that is invalid or not allowed.
     pub(super) fn of(
@@ -57,6 +60,7 @@ impl Access {
         parent_url: &str,
         declared: &str,
         path: &str,
+        private: &[String],
     ) -> Result<Self, ApiError> {
         let written = declared_url(declared, path).ok_or_else(|| {
             invalid("it has no URL in .gitmodules; add one, or remove the submodule")
@@ -73,17 +77,27 @@ impl Access {
         let parsed = Url::parse(&url).filter(Url::is_plain).ok_or_else(malformed)?;
         let protocol = parsed.protocol;
 
-        let is_own_server = protocol != "file"
-            && Url::parse(&remote.url).is_some_and(|own| own.server == parsed.server);
-        let mut globs = remote.options.submodule_urls.iter().flatten();
-        if is_own_server || protocol == "https" || globs.any(|glob| Glob::new(glob).matches(&url)) {
-            return Ok(Self { url, protocol, is_own_server });
+        let repository = parsed.repository();
+        let mut private = private.iter().filter_map(|other| Url::parse(other));
+        if private.any(|other| other.repository() == repository) {
+            return Err(invalid(
+                "it is a source of the pillar, and every minion can read the state tree; remove \
+                 the submodule",
+            ));
         }
 
-        Err(invalid(format!(
-            "{url} is neither on the remote's server nor an https:// URL; change it in \
-             .gitmodules, or allow it with the remote's option submodule_urls"
-        )))
+        let mut globs = remote.options.submodule_urls.iter().flatten();
+        let is_listed = globs.any(|glob| Glob::new(glob).matches(&url));
+        if !is_listed && protocol != "https" {
+            return Err(invalid(format!(
+                "{url} is not an https:// URL; change it in .gitmodules, or allow it with the \
+                 remote's option submodule_urls"
+            )));
+        }
+
+        let is_own_server = protocol != "file"
+            && Url::parse(&remote.url).is_some_and(|own| own.server == parsed.server);
+        Ok(Self { url, protocol, is_own_server, sends_credentials: is_listed && is_own_server })
     }
 }
 
@@ -108,6 +122,19 @@ impl<'a> Url<'a> {
 
         let (server, path) = url.split_at(path_start);
         Some(Self { protocol, server, path })
+    }
+
+    /// Returns the host and the path, in a form that is equal for the usual spellings of one
+    /// repository. A server may have further aliases, so this only guards against mistakes.
+    fn repository(&self) -> String {
+        let authority = self.server.rsplit("://").next().unwrap_or_default();
+        let address = authority.rsplit('@').next().unwrap_or_default();
+        let host = address.split([':', '/']).next().unwrap_or_default();
+
+        let path = self.path.to_lowercase();
+        let names = path.trim_end_matches('/').trim_end_matches(".git").split('/');
+        let names: Vec<_> = names.filter(|name| !matches!(*name, "" | ".")).collect();
+        format!("{}/{}", host.to_lowercase(), names.join("/"))
     }
 
     /// Returns whether the URL has no credentials, and nothing that git, ssh or a server could read
@@ -183,31 +210,32 @@ mod tests {
 
     const HTTPS: &str = "https://git.test/ops/salt.git";
 
-    /// Decides about a submodule with the URL `written` in a remote at `url`, which also allows
-    /// `/srv/formulas/*`.
+    /// Decides about a submodule with the URL `written` in a remote at `url`, which allows every
+    /// directory named `formulas`. Returns the URL, and whether it gets the credentials.
     fn access(url: &str, written: &str) -> Result<(String, bool), String> {
-        let submodule_urls = Some(vec!["/srv/formulas/*".into()]);
+        let submodule_urls = Some(vec!["*formulas/*".into()]);
         let options = RemoteOptions { submodule_urls, ..RemoteOptions::default() };
         let remote = Remote { url: url.into(), options, top_file: None };
         let declared = format!("submodule.a.b.path\nlib\0submodule.a.b.url\n{written}\0");
+        let private = ["git@git.test:formulas/pillar.git", "/srv/formulas/data"].map(String::from);
 
-        let access = Access::of(&remote, url, &declared, "lib").map_err(|error| error.message)?;
-        Ok((access.url, access.is_own_server))
+        let access = Access::of(&remote, url, &declared, "lib", &private);
+        access.map(|access| (access.url, access.sends_credentials)).map_err(|error| error.message)
     }
 
     #[test]
-    fn only_the_remotes_own_server_gets_its_credentials() {
+    fn only_a_listed_url_on_the_remotes_own_server_gets_its_credentials() {
         let cases = [
-            (HTTPS, "../web.git", "https://git.test/ops/web.git", true),
-            ("git@git.test:ops/salt", "../../a/web", "git@git.test:a/web", true),
-            (HTTPS, "https://git.test/web", "https://git.test/web", true),
-            (HTTPS, "https://git.test:8443/web", "https://git.test:8443/web", false),
-            (HTTPS, "https://git.test.evil/web", "https://git.test.evil/web", false),
+            (HTTPS, "../formulas/web.git", "https://git.test/ops/formulas/web.git", true),
+            ("git@git.test:ops/salt", "../../formulas/web", "git@git.test:formulas/web", true),
+            (HTTPS, "../secrets.git", "https://git.test/ops/secrets.git", false),
+            (HTTPS, "https://git.test:8/formulas/a", "https://git.test:8/formulas/a", false),
+            (HTTPS, "https://git.test.x/formulas/a", "https://git.test.x/formulas/a", false),
             ("/srv/salt", "../formulas/web", "/srv/formulas/web", false),
         ];
 
-        for (url, written, resolved, is_own_server) in cases {
-            assert_eq!(access(url, written), Ok((resolved.into(), is_own_server)));
+        for (url, written, resolved, sends_credentials) in cases {
+            assert_eq!(access(url, written), Ok((resolved.into(), sends_credentials)));
         }
     }
 
@@ -219,15 +247,32 @@ mod tests {
             (HTTPS, "http://git.test/web"),
             (HTTPS, "git://10.0.0.1/web"),
             (HTTPS, "root@db:web"),
+            ("git@git.test:ops/salt", "../secrets"),
             ("/srv/salt", "../pillar"),
         ];
 
         for (url, written) in cases {
             let error = access(url, written).unwrap_err();
 
-            let expected = "is neither on the remote's server nor an https:// URL; change it in \
-                            .gitmodules, or allow it with the remote's option submodule_urls";
+            let expected = "is not an https:// URL; change it in .gitmodules, or allow it with \
+                            the remote's option submodule_urls";
             assert!(error.ends_with(expected), "{written}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_source_of_the_pillar_is_refused_even_if_it_is_listed() {
+        let spellings = [
+            "../../formulas/pillar",
+            "https://GIT.test:443/formulas//./Pillar.git/",
+            "ssh://git@git.test/formulas/pillar.git",
+            "file:///srv/formulas/data/.git",
+        ];
+
+        for written in spellings {
+            let expected = "it is a source of the pillar, and every minion can read the state \
+                            tree; remove the submodule";
+            assert_eq!(access(HTTPS, written).unwrap_err(), expected, "{written}");
         }
     }
 
