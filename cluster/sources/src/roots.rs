@@ -118,7 +118,15 @@ impl RootsWatcher {
                 // Wait until the directories stop changing, then publish them.
                 sources.confirm().await?;
                 let scans = self.wait_until_stable(sources, scans).await?;
-                let outcome = self.publish(sources, &scans, current_sources, is_lost).await?;
+                let has_published = !current_sources.is_empty();
+                let outcome = self.publish(sources, &scans, current_sources, is_lost).await;
+                if has_published && let Err(error) = &outcome {
+                    let key = configuration_key(self.tree);
+                    let environment = &self.environment;
+                    sources.record_unpublished(self.tree, environment, KIND, key, error).await;
+                }
+
+                let outcome = outcome?;
                 self.last = Some(PublishAttempt { scans, at: now, outcome: outcome.clone() });
                 outcome
             }

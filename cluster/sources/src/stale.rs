@@ -5,7 +5,7 @@
 
 use crate::isolate::SourceFailure;
 use crate::publish::Sources;
-use saltern_wire::api::ApiError;
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{SOURCE_NAME_BYTES_MAX, SOURCES_MAX, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::stale::REASON_CHARS_MAX;
@@ -44,6 +44,32 @@ impl Sources {
             self.files.set_stale(tree, environment.clone(), kind, reasons).await?;
         }
         Ok(())
+    }
+
+    /// Records that a change of the sources of `kind`, which the configuration lists under `key`,
+    /// was not published because of the cluster's `error`, such as a full disk.
+    ///
+    /// Does nothing if another attempt may have published the change, or if a rollback holds the
+    /// environment, which runs report separately.
+    pub(crate) async fn record_unpublished(
+        &self,
+        tree: TreeKind,
+        environment: &Environment,
+        kind: SourceKind,
+        key: &str,
+        error: &ApiError,
+    ) {
+        let record = self.consensus().tables().environment(tree, environment);
+        if matches!(error.code, ApiErrorCode::Conflict | ApiErrorCode::Unknown)
+            || record.is_none_or(|record| record.held)
+            || !self.consensus().quorum().fresh
+        {
+            return;
+        }
+
+        // The next attempt repeats a record that was not committed.
+        let failure = SourceFailure { name: key.into(), error: error.clone() };
+        let _ = self.record_stale(tree, environment, kind, &[failure]).await;
     }
 }
 

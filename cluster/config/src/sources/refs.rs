@@ -91,7 +91,7 @@ impl Refs {
         names.retain(|(_, name)| {
             remote.options.disable_saltenv_mapping != Some(true)
                 && is_listed(remote, name)
-                && Environment::new(*name).is_err()
+                && (Environment::new(*name).is_err() || is_commit_id(name))
         });
         names.into_iter().map(|(full_name, _)| full_name.to_owned()).collect()
     }
@@ -103,13 +103,13 @@ impl Refs {
     }
 
     /// Returns the full name and the commit of the first of `names` that exists. Branches take
-    /// precedence over tags. A commit id is its own name, and is assumed to exist.
+    /// precedence over tags. A commit id is its own name, and is assumed to exist. It takes
+    /// precedence over both, so that a branch of that name cannot replace a pinned commit.
     fn find_among(&self, names: &[String]) -> Option<(String, ObjectId)> {
         let full_names = |kind| names.iter().map(move |name| format!("refs/{kind}/{name}"));
-        full_names("heads")
-            .chain(full_names("tags"))
-            .find_map(|name| self.0.get(&name).map(|id| (name, *id)))
-            .or_else(|| names.iter().find_map(|name| Some((name.clone(), name.parse().ok()?))))
+        let mut refs = full_names("heads").chain(full_names("tags"));
+        let pinned = names.iter().find_map(|name| Some((name.clone(), name.parse().ok()?)));
+        pinned.or_else(|| refs.find_map(|name| self.0.get(&name).map(|id| (name, *id))))
     }
 
     /// Returns the full and the short name of each ref that has one of the remote's `ref_types`,
@@ -142,6 +142,12 @@ fn is_listed(remote: &Remote, name: &str) -> bool {
         && !options.saltenv_blacklist.as_ref().is_some_and(matches_any)
 }
 
+/// Returns whether `name` is a full commit id. Such a name never selects a ref as an environment's
+/// name, because a branch in one repository could then publish any commit of another.
+fn is_commit_id(name: &str) -> bool {
+    name.parse::<ObjectId>().is_ok()
+}
+
 /// Returns the possible names of the ref for `environment`, without regard to `all_saltenvs`, and
 /// whether the remote's own options name it.
 fn own_candidates(remote: &Remote, environment: &Environment) -> (Vec<String>, bool) {
@@ -167,7 +173,9 @@ impl RefMapping {
         let is_named = *environment == Environment::base()
             || options.saltenv.contains_key(environment)
             || options.all_saltenvs.is_some();
-        let is_mapped = is_named || options.disable_saltenv_mapping != Some(true);
+        let is_mapped = is_named
+            || (options.disable_saltenv_mapping != Some(true)
+                && !is_commit_id(environment.as_str()));
         if !is_mapped || !is_listed(remote, environment.as_str()) {
             return None;
         }
@@ -319,6 +327,19 @@ mod tests {
         let commit = ObjectId([0xab; 20]).to_string();
 
         assert_eq!(ref_for(&remote(json!([{"base": commit}])), "base"), Some(commit));
+    }
+
+    #[test]
+    fn a_branch_named_like_a_commit_neither_selects_nor_replaces_it() {
+        let commit = ObjectId([0xab; 20]);
+        let name = commit.to_string();
+        let refs = refs(&["heads/main", &format!("heads/{name}")]);
+        let pinned = remote(json!([{"all_saltenvs": name}]));
+
+        let found = refs.find(&RefMapping::of(&pinned, &Environment::base()).unwrap());
+
+        assert_eq!(found, Some((name.clone(), commit)));
+        assert_eq!(ref_for(&remote(json!([{"fallback": "main"}])), &name), None);
     }
 
     #[test]

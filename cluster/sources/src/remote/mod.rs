@@ -89,7 +89,7 @@ impl Remotes {
             published.insert(record.name.clone(), layers.cloned().collect());
         }
 
-        let (listings, mut failures) = self.list(sources).await;
+        let (listings, mut failures) = self.list(sources, &published).await;
 
         // Find the environments that exist for a reason other than `all_saltenvs` or `fallback`.
         // While a remote is unreachable, any environment may be one of its branches. Every
@@ -132,6 +132,10 @@ impl Remotes {
             let stale = match self.update_environment(sources, &listings, change, is_wanted).await {
                 Ok(stale) => stale,
                 Err(failure) => {
+                    if !is_retry {
+                        let key = self.config_key();
+                        sources.record_unpublished(tree, &environment, KIND, key, &failure).await;
+                    }
                     failures.push(with_subject(environment.as_str(), failure));
                     continue;
                 }
@@ -154,7 +158,14 @@ impl Remotes {
     }
 
     /// Lists every remote. Returns one listing for each, and the problems that the listings show.
-    async fn list(&mut self, sources: &Sources) -> (Vec<RemoteListing>, Vec<ApiError>) {
+    ///
+    /// A remote with too many environments keeps only `base`, those in its options and those in
+    /// `published`, so that new branches cannot stop its updates.
+    async fn list(
+        &mut self,
+        sources: &Sources,
+        published: &BTreeMap<Environment, Vec<Source>>,
+    ) -> (Vec<RemoteListing>, Vec<ApiError>) {
         let mut listings = Vec::new();
         for mirrors in self.mirrors.chunks_mut(LISTINGS_MAX) {
             let mut pending = Vec::new();
@@ -165,13 +176,32 @@ impl Remotes {
         }
 
         let mut failures = Vec::new();
-        for (mirror, listing) in self.mirrors.iter().zip(&listings) {
-            let errors = match listing {
-                Ok((refs, _)) => refs.collisions(&mirror.remote).into_iter().map(invalid).collect(),
-                Err(error) => vec![error.clone()],
+        for (mirror, listing) in self.mirrors.iter().zip(&mut listings) {
+            let remote = &mirror.remote;
+            let (refs, environments) = match listing {
+                Ok(listed) => listed,
+                Err(error) => {
+                    failures.push(with_subject(&remote.url, error.clone()));
+                    continue;
+                }
             };
-            failures
-                .extend(errors.into_iter().map(|error| with_subject(&mirror.remote.url, error)));
+
+            let mut problems = refs.collisions(remote);
+            if environments.len() > ENVIRONMENTS_MAX {
+                environments.retain(|name| {
+                    *name == Environment::base()
+                        || published.contains_key(name)
+                        || remote.options.saltenv.contains_key(name)
+                });
+                problems.push(format!(
+                    "new branches are not served, because the remote exceeds the limit of \
+                     {ENVIRONMENTS_MAX} environments; select the ones you need with \
+                     saltenv_whitelist"
+                ));
+            }
+            for problem in problems {
+                failures.push(with_subject(&remote.url, invalid(problem)));
+            }
         }
         (listings, failures)
     }
@@ -236,10 +266,10 @@ impl Remotes {
                 // The remote has not served this environment. That says nothing about one that is
                 // new, which therefore waits until the remote is back.
                 Err(error) => {
-                    if !is_settled && !change.expected.is_empty() {
+                    if !is_settled {
                         incomplete.push(SourceFailure { name, error: error.clone() });
+                        is_waiting = true;
                     }
-                    is_waiting |= !is_settled;
                     continue;
                 }
 
@@ -290,7 +320,10 @@ impl Remotes {
             updates.push(LayerUpdate { name, previous, new });
         }
 
-        if is_waiting || (updates.is_empty() && change.expected.is_empty()) {
+        if updates.is_empty() && change.expected.is_empty() {
+            return Ok(Vec::new());
+        }
+        if is_waiting {
             return Ok(incomplete);
         }
 
@@ -316,8 +349,7 @@ impl Remotes {
     }
 }
 
-/// Lists the refs of a remote and the environments that it brings into being. Fails if there
-/// are more than `ENVIRONMENTS_MAX` environments.
+/// Lists the refs of a remote and the environments that it brings into being.
 async fn list_remote(mirror: &mut Mirror, sources: &Sources) -> RemoteListing {
     let refs = mirror.list(sources).await?;
     mirror.warn_of_invalid_names(&refs);
@@ -326,13 +358,6 @@ async fn list_remote(mirror: &mut Mirror, sources: &Sources) -> RemoteListing {
     let mut environments = refs.environments(&mirror.remote);
     if mirror.remote.top_file.is_some() && mirror.remote.options.all_saltenvs.is_some() {
         environments.retain(|environment| *environment == Environment::base());
-    }
-
-    if environments.len() > ENVIRONMENTS_MAX {
-        return Err(invalid(format!(
-            "the remote exceeds the limit of {ENVIRONMENTS_MAX} environments; select the ones you \
-             need with saltenv_whitelist"
-        )));
     }
     Ok((refs, environments))
 }

@@ -63,6 +63,21 @@ async fn a_file_that_one_remote_hides_from_another_is_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_that_the_cluster_cannot_store_makes_the_environment_stale() {
+    let fixture = Fixture::start().await;
+    let sources = &fixture.sources;
+    let base = Environment::base();
+    publish(&fixture, &[("a", "motd", "hello")]).await;
+
+    for (code, is_stale) in [(ApiErrorCode::Conflict, false), (ApiErrorCode::Busy, true)] {
+        let error = ApiError::new(code, "the disk is full");
+        sources.record_unpublished(fixture.tree, &base, KIND, "gitfs_remotes", &error).await;
+
+        assert_eq!(!sources.consensus().tables().revisions().stale.is_empty(), is_stale);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeated_failure_writes_nothing_and_a_new_reason_keeps_the_time() {
     let fixture = Fixture::start().await;
     let consensus = fixture.sources.consensus();
