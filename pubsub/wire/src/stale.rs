@@ -50,6 +50,9 @@ pub struct Staleness {
 
 impl Staleness {
     /// Groups the stale `sources` of the environments of `tree` by their problem.
+    ///
+    /// Every minion can read the result. For the pillar it therefore has neither the sources nor
+    /// the reasons, which name files that belong to other minions.
     pub fn group<'a>(
         tree: TreeKind,
         sources: impl IntoIterator<Item = (&'a Environment, &'a StaleSource)>,
@@ -81,6 +84,12 @@ impl Staleness {
             }
         }
 
+        if tree == TreeKind::Pillar {
+            for group in &mut groups {
+                group.source = "a source of the pillar".into();
+                group.reason = "see `saltern files environments` for the reason".into();
+            }
+        }
         groups
     }
 
@@ -156,6 +165,21 @@ mod tests {
         assert_eq!(groups.len(), PROBLEMS_MAX + 1);
         assert_eq!(groups.iter().map(|group| group.environments.len()).sum::<usize>(), 100);
         assert_eq!(groups[PROBLEMS_MAX].reason, "see `saltern files environments` for the reasons");
+    }
+
+    #[test]
+    fn minions_learn_no_details_of_the_pillar() {
+        let source = StaleSource {
+            kind: SourceKind::Remote,
+            source: "https://git.test/payroll".into(),
+            since: LogicalTime::ZERO,
+            reason: "payroll.sls:1: syntax error".into(),
+        };
+
+        let groups = Staleness::group(TreeKind::Pillar, [(&Environment::base(), &source)]);
+
+        assert_eq!(groups[0].names(), "pillar/base");
+        assert!(!format!("{groups:?}").contains("payroll"), "{groups:?}");
     }
 
     #[test]

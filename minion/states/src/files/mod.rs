@@ -27,6 +27,7 @@ use saltern_modules::TreeEntry;
 use saltern_sls::BASE;
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
 use saltern_wire::files::TreeKind;
+use saltern_wire::master_options::top_file_path;
 use saltern_wire::stale::Staleness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -113,11 +114,13 @@ impl RemoteFiles {
     }
 
     /// Records that the call has used a state or a file of `environment`.
-    ///
-    /// Reading an SLS file does not count by itself. A highstate reads the top file of every
-    /// environment, and must not report a broken branch that gives this minion nothing.
     pub fn mark_used(&self, environment: &str) {
         self.used.lock().insert(environment.into());
+    }
+
+    /// Returns whether any environment is stale, even one that the call has not used.
+    pub fn has_stale_environments(&self) -> bool {
+        matches!(self.revisions.get(), Some(Ok(revisions)) if !revisions.stale.is_empty())
     }
 
     /// Returns the problems of the stale environments that the call has used. `pillar` names those
@@ -142,7 +145,14 @@ impl RemoteFiles {
     ///
     /// Fails if the file cannot be fetched or cached.
     pub fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
-        if !path.ends_with(".sls") {
+        // A highstate reads the top file of every environment, and must not report a broken branch
+        // that gives this minion nothing. A top file counts only if it speaks for others too.
+        let options = &self.revisions()?.options;
+        let option = |name: &str| options.get(name).and_then(|value| value.as_str());
+        if path != top_file_path(option("state_top"))
+            || option("state_top_saltenv") == Some(environment)
+            || option("top_file_merging_strategy") == Some("merge_all")
+        {
             self.mark_used(environment);
         }
         self.revision(environment)?.map_or(Ok(None), |revision| revision.file(path))

@@ -1,7 +1,8 @@
 //! Adds a warning to the result of a state run for each stale environment that the run used.
 //!
 //! The result keeps Salt's shape and its return code. The first state carries the warnings, and a
-//! run that did not compile has them after its errors, which a stale source may have caused.
+//! run that did not compile has them after its errors, which a stale source may have caused. A run
+//! without states gets one successful result to carry them.
 
 use super::engine::RunContext;
 use saltern_modules::{FunctionError, FunctionResult};
@@ -11,6 +12,9 @@ use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use serde_json::json;
+
+/// The tag of the result that carries the warnings of a run without states.
+const EMPTY_RUN_TAG: &str = "state_|-stale_|-No states_|-apply";
 
 impl RunContext {
     /// Returns `result` with the warnings about stale environments, if `call` runs states.
@@ -59,6 +63,17 @@ fn add_warnings(value: &mut Value, stale: &[Staleness]) {
         return;
     }
 
+    if *value == json!({}) {
+        value[EMPTY_RUN_TAG] = json!({
+            "name": "No states",
+            "changes": {},
+            "result": true,
+            "comment": "The run has no states for this minion",
+            "__id__": "stale",
+            "__run_num__": 0,
+        });
+    }
+
     let first = value.as_object_mut().and_then(|results| results.values_mut().next());
     let Some(first) = first.filter(|first| first.is_object()) else { return };
     let mut warnings = first["warnings"].as_array().cloned().unwrap_or_default();
@@ -91,6 +106,16 @@ mod tests {
 
         let first = json!({"warnings": ["old", stale().to_string()], "__stale__": [stale()]});
         assert_eq!(value, json!({"a": first, "b": {}}));
+    }
+
+    #[test]
+    fn a_run_without_states_gets_a_result_for_the_warning() {
+        let mut value = json!({});
+
+        add_warnings(&mut value, &[stale()]);
+
+        assert_eq!(value[EMPTY_RUN_TAG]["result"], true);
+        assert_eq!(value[EMPTY_RUN_TAG]["warnings"], json!([stale().to_string()]));
     }
 
     #[test]

@@ -46,7 +46,7 @@ use std::collections::BTreeMap;
 /// The start of every message that tells the operator why a state or a run was refused.
 const REFUSED: &str = "Refused: ";
 
-/// The tag of the result that carries the leftovers of a plan without states.
+/// The tag of the result that carries the leftovers and warnings of a plan without states.
 const EMPTY_PLAN_TAG: &str = "state_|-plan_|-No states_|-plan";
 
 /// A wrapper around the state function calls of one run. It records the inputs of each state and
@@ -144,13 +144,14 @@ impl Engine {
             }
         }
 
-        if !leftovers.is_empty()
-            && let Some(results) = returned.value.as_object_mut()
-        {
-            if results.is_empty() {
+        // The first result carries the leftovers and the warnings about stale environments.
+        let remote = self.run_context.remote.as_ref();
+        let may_be_stale = remote.is_some_and(|remote| remote.has_stale_environments());
+        if let Some(results) = returned.value.as_object_mut() {
+            if results.is_empty() && (may_be_stale || !leftovers.is_empty()) {
                 results.insert(EMPTY_PLAN_TAG.into(), empty_plan_entry(run_digest));
             }
-            if let Some(first) = results.values_mut().next() {
+            if let Some(first) = results.values_mut().next().filter(|_| !leftovers.is_empty()) {
                 first[LEFTOVERS_KEY] = json!(leftovers);
             }
         }
@@ -472,7 +473,7 @@ fn empty_plan_entry(run: Digest) -> serde_json::Value {
         "name": "No states",
         "changes": {},
         "result": true,
-        "comment": "The highstate of this minion is empty",
+        "comment": "The plan has no states for this minion",
         "__id__": "plan",
         "__run_num__": 0,
         HASH_KEY: hash.to_string(),
