@@ -2,9 +2,9 @@
 //! each other and with the files in `tests/scripts`.
 //!
 //! [`ScriptRunner::run_line`] interprets a script's lines. Every command accepts `request=N` to set
-//! a request id, and `as=NAME` to run as that admin. `pass SECONDS` advances the clock, and
-//! `lead SECONDS` does so with one tick per second, as a leader would. Scripts refer to jobs and
-//! tokens by name.
+//! a request id, and `as=NAME` to run as that admin, or with `operator=true` as that operator.
+//! `pass SECONDS` advances the clock, and `lead SECONDS` does so with one tick per second, as a
+//! leader would. Scripts refer to jobs and tokens by name.
 
 use crate::world::{
     TestReplica, TestStorage, bootstrap, ca, digest, fingerprint, identity, job, master_list,
@@ -14,13 +14,15 @@ use crate::world::{
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
-    Command, Effect, FreezeAction, FreezeCommand, JobCommand, KeyCommand, MasterCommand,
-    MineAffirmation, MineCommand, Reply, SecretCommand,
+    Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
+    MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
+use saltern_wire::environment::{Advance, Source, SourceKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::freeze::{Freeze, name_some};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
@@ -30,6 +32,7 @@ use saltern_wire::{JobId, LogicalTime, Map, MasterId, Ordinal, RequestId, Value}
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
@@ -160,7 +163,8 @@ impl ScriptRunner {
                 format!("settings {}", Value::from(changed))
             }
             Effect::Files { tree, environment, commit } => {
-                format!("{tree}/{environment} at {commit:?}")
+                let commit = commit.as_ref().map_or_else(|| "nothing".into(), |id| id.short());
+                format!("{tree}/{environment} at {commit}")
             }
             Effect::Freeze { change, freeze, minions, .. } => {
                 let names = self.replicas[0].tables.sorted_names(minions);
@@ -300,6 +304,18 @@ impl ScriptRunner {
                     names.iter().map(|name| self.ordinal(name)).collect::<Fallible<_>>()?;
                 Command::Freeze(FreezeCommand { minions, target: names.join(","), action })
             }
+            "publish" => self.parse_publish(args)?,
+            // `stale ENVIRONMENT KIND SOURCE=REASON…` replaces the stale sources of one kind.
+            "stale" => {
+                let environment = Environment::new(next_arg(args)?)?;
+                let kind = source_kind(next_arg(args)?)?;
+                let mut reasons = BTreeMap::new();
+                while let Some((source, reason)) = args.next_key() {
+                    reasons.insert(source.to_owned(), reason.to_owned());
+                }
+                let tree = TreeKind::Files;
+                Command::Files(FilesCommand::SetStale { tree, environment, kind, reasons })
+            }
             "bootstrap" => bootstrap(),
             // `token SECRET` creates a join token for new masters. `ttl` is in seconds.
             "token" => {
@@ -396,6 +412,48 @@ impl ScriptRunner {
         };
 
         Ok(Some(command))
+    }
+
+    /// Parses `publish ENVIRONMENT KIND…` into the command that gives an environment of the state
+    /// tree one source of each kind. Without a kind, the command removes the environment.
+    fn parse_publish(&self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
+        let tree = TreeKind::Files;
+        let environment = Environment::new(next_arg(args)?)?;
+        let record = self.replicas[0].tables.environment(tree, &environment);
+        let previous = record.map(|record| record.current.version);
+
+        let commit = ObjectId([1; 20]);
+        let mut sources = Vec::new();
+        for (rank, name) in (0..).zip(remaining_args(args)) {
+            sources.push(Source {
+                kind: source_kind(name)?,
+                name: name.into(),
+                rank,
+                layer: commit,
+                commit: None,
+                master: None,
+                top_file: None,
+            });
+        }
+        if sources.is_empty() {
+            let previous = previous.ok_or("there is no such environment")?;
+            return Ok(Command::Files(FilesCommand::Remove { tree, environment, previous }));
+        }
+
+        let advance = Advance {
+            tree,
+            environment,
+            previous,
+            commit,
+            sources,
+            subject: "a change".into(),
+            forced: false,
+            hidden: Vec::new(),
+            restores: None,
+        };
+        let held_until = self.replicas[0].now.plus(Duration::from_secs(30));
+        let holders = vec![MasterId(1)];
+        Ok(Command::Files(FilesCommand::Advance { advance, holders, held_until }))
     }
 
     /// Parses `open JOB MINION…` into the command that opens a job. The options are `ttl` in
@@ -533,6 +591,19 @@ impl ScriptRunner {
                 format!("{} by {by}{until}: {reason}", view.minions_text())
             })),
 
+            // The stale sources of all environments.
+            "staleness" => {
+                for record in tables.environments() {
+                    for stale in &record.stale {
+                        let since = stale.since.since(self.start_time).as_secs();
+                        lines.push(format!(
+                            "{} since +{since}s: {}: {}",
+                            record.name, stale.source, stale.reason
+                        ));
+                    }
+                }
+            }
+
             // When the next timer is due.
             "due" => lines.push(match tables.next_due()? {
                 Some(due) => format!("+{}s", due.since(self.start_time).as_secs()),
@@ -574,11 +645,8 @@ impl ScriptRunner {
         }
 
         let request = args.take_key("request").map(str::parse).transpose()?;
-        let actor = args.take_key("as").map(|name| Actor {
-            name: name.into(),
-            role: Role::Admin,
-            token: None,
-        });
+        let role = if args.take_key("operator").is_some() { Role::Operator } else { Role::Admin };
+        let actor = args.take_key("as").map(|name| Actor { name: name.into(), role, token: None });
         let result = match self.parse_command(verb, args)? {
             Some(command) => self.apply(actor.as_ref(), request, &command),
             None => self.run_query(verb, args)?,
@@ -608,6 +676,10 @@ fn next_arg<'a>(args: &mut ArgumentConsumer<'a>) -> Fallible<&'a str> {
 
 fn remaining_args<'a>(args: &mut ArgumentConsumer<'a>) -> Vec<&'a str> {
     std::iter::from_fn(|| args.next_pos()).collect()
+}
+
+fn source_kind(name: &str) -> Fallible<SourceKind> {
+    Ok(serde_json::from_value(name.into())?)
 }
 
 fn hash(secret: &str) -> [u8; 32] {
@@ -652,4 +724,4 @@ fn run_scripts_in(family: &str) {
     }
 }
 
-families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes);
+families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes, files);
