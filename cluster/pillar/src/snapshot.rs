@@ -95,7 +95,7 @@ impl Snapshot {
                 .map(|id| (id, None)));
         };
 
-        for index in pass.search_order(config, environment, parts, is_top) {
+        for index in pass.search_order(config.isolates_repositories, environment, parts, is_top) {
             if let Some(id) = self.file_in(&views[index], path)? {
                 return Ok(Some((id, Some(parts[index].name.as_str()))));
             }
@@ -115,7 +115,7 @@ impl Snapshot {
         };
 
         let mut paths = BTreeSet::new();
-        for index in pass.search_order(config, environment, parts, false) {
+        for index in pass.search_order(config.isolates_repositories, environment, parts, false) {
             paths.extend(self.paths_in(&views[index])?);
         }
         Ok(Vec::from_iter(paths))

@@ -2,6 +2,7 @@
 //! because it contains the state engine.
 
 use crate::Map;
+use crate::environment::TopFileRule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,13 +33,13 @@ pub struct Assessment {
 /// The directories of a tree by environment. The first directory that has a file wins.
 pub type Roots = BTreeMap<String, Vec<PathBuf>>;
 
-/// A part of the pillar with its own top files: `pillar_roots`, or a repository of `git_pillar`.
+/// A source of the pillar tree: `pillar_roots`, or a repository of `git_pillar`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PillarSource {
-    /// The directories from which this part reads its files.
+    /// The directories with the source's files.
     pub roots: Roots,
-    /// Whether only one environment is rendered: `pillarenv`, else `saltenv`, else `base`.
-    pub is_dynamic: bool,
+    /// The rule for a repository's top file. `None` for `pillar_roots`.
+    pub top_file: Option<TopFileRule>,
 }
 
 /// What a Salt master serves to its minions. `saltern assess` reads it from the master's
@@ -49,8 +50,12 @@ pub struct ServedTrees {
     pub file_roots: Roots,
     /// The directories of the pillar tree by environment, including copies of git remotes.
     pub pillar_roots: Roots,
-    /// The parts of the pillar, in the order in which they are merged.
+    /// The sources of the pillar tree, in the order of the configuration.
     pub pillar_sources: Vec<PillarSource>,
+    /// Whether each repository of `git_pillar` sees only its own files.
+    pub isolates_repositories: bool,
+    /// Whether the repositories are merged before `pillar_roots` (`ext_pillar_first`).
+    pub repositories_first: bool,
     /// The paths outside `file_roots` to which symbolic links may point.
     pub file_link_targets: Vec<PathBuf>,
     /// The paths outside `pillar_roots` to which symbolic links may point.

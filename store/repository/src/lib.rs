@@ -28,6 +28,7 @@ pub mod layer;
 pub mod manifest;
 mod memory;
 mod overlay;
+pub mod passes;
 mod recent;
 mod stream;
 mod view;

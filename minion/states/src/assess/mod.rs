@@ -54,9 +54,8 @@ pub struct AssessmentInput<'a> {
     pub installation: Option<&'a [Finding]>,
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
-    /// The parts of the pillar tree that have their own top files, in the order in which they are
-    /// merged. Each comes with the only environment that is rendered of it, if there is one.
-    pub pillar_sources: &'a [(Arc<dyn Tree>, Option<&'a str>)],
+    /// The passes over the pillar tree, in the order in which their results are merged.
+    pub pillar_passes: &'a [PillarPass],
     /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
     pub custom_python: &'a CustomModules,
     /// The minions for which the trees are rendered, with the grains that they would have in
@@ -79,6 +78,14 @@ pub struct AssessmentInput<'a> {
     pub find_missing_inputs: &'a MissingInputsFn<'a>,
 }
 
+/// One pass over the pillar tree, with its own top files.
+pub struct PillarPass {
+    /// The files that the pass sees.
+    pub tree: Arc<dyn Tree>,
+    /// Whether templates see the result of the earlier passes as `pillar`.
+    pub sees_earlier_data: bool,
+}
+
 /// The type of [`AssessmentInput::find_missing_inputs`].
 pub type MissingInputsFn<'a> = dyn Fn(&State, &Minion, bool) -> io::Result<Vec<Error>> + 'a;
 
@@ -96,12 +103,17 @@ impl AssessmentInput<'_> {
         environments
     }
 
-    /// Renders and merges the parts of the pillar of `minion`. Fails with the first error.
+    /// Renders the pillar of `minion`, pass by pass. Fails with the first error.
     fn render_pillar(&self, minion: &Minion) -> Result<Value, Error> {
         let mut merged: Option<Value> = None;
-        for (tree, only) in self.pillar_sources {
-            let renderer = Renderer::new(tree.clone(), self.pillar_host.clone(), minion);
-            let part = pillar::render(&renderer, *only)?;
+        for pass in self.pillar_passes {
+            let mut subject = minion.clone();
+            if let Some(earlier) = merged.as_ref().filter(|_| pass.sees_earlier_data) {
+                subject.pillar = earlier.clone();
+            }
+
+            let renderer = Renderer::new(pass.tree.clone(), self.pillar_host.clone(), &subject);
+            let part = pillar::gather(&renderer, self.pillar_environment)?.data;
             match &merged {
                 Some(merged) => pillar::merge(&minion.options, merged, &part)?,
                 None => merged = Some(part),

@@ -36,8 +36,8 @@ pub(super) fn scan_trees(
     findings.enter(BASE);
     for minion in input.minions {
         // Errors are ignored here, because the rendering pass has already reported them.
-        let exposed = input.pillar_sources.iter().flat_map(|(tree, _)| {
-            let renderer = Renderer::new(tree.clone(), input.pillar_host.clone(), minion);
+        let exposed = input.pillar_passes.iter().flat_map(|pass| {
+            let renderer = Renderer::new(pass.tree.clone(), input.pillar_host.clone(), minion);
             pillar::find_exposures(&renderer).unwrap_or_default()
         });
 

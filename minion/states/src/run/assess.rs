@@ -2,15 +2,16 @@
 //! validation with which a real run starts.
 
 use super::engine::{Engine, RunLocation, failed};
+use super::pillar_passes;
 use super::roots::LocalRoots;
-use crate::assess::{AssessmentInput, OfflineHost};
+use crate::assess::{AssessmentInput, OfflineHost, PillarPass};
 use crate::masters::{Masters, Pending, Request, Response};
-use crate::settings::{EnvironmentRoots, StateSettings};
+use crate::settings::StateSettings;
 use saltern_bridge::Bridge;
 use saltern_modules::grains::{DIFFERING_GRAINS, merge_layers};
 use saltern_modules::{Context, FunctionError, find_state};
 use saltern_sls::data::from_json;
-use saltern_sls::{BASE, Minion, Tree};
+use saltern_sls::{Minion, Tree};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::migration::{Assessment, ServedTrees};
 use saltern_wire::{Map, Value};
@@ -44,7 +45,7 @@ impl Masters for StubAgent {
 /// run commands. Without it, templates can call only read-only functions.
 ///
 /// `installation` is given if the roots are those of a whole installation. All environments are
-/// then assessed, and its findings and its parts of the pillar are used.
+/// then assessed, and its findings and its pillar sources are used.
 ///
 /// Fails if a tree cannot be read or stock Salt does not start.
 pub fn assess(
@@ -99,28 +100,17 @@ pub fn assess(
     let follows_saltenv = option("pillarenv_from_saltenv").is_some_and(|value| *value == true);
     let pillar_environment = pillar_environment.or(environment.filter(|_| follows_saltenv));
 
-    // Without a master's repositories, the pillar tree is the only part of the pillar.
+    // Without a master, there is one pass over the whole pillar tree.
     let pillar: Arc<dyn Tree> = Arc::new(LocalRoots::of_pillar(&run_context.settings));
-    let parts = installation.map(|served| served.pillar_sources.as_slice()).unwrap_or_default();
-    let mut pillar_sources = Vec::new();
-    if parts.is_empty() {
-        pillar_sources.push((pillar.clone(), pillar_environment));
-    }
-    for part in parts {
-        let only = pillar_environment.or(part.is_dynamic.then_some(environment.unwrap_or(BASE)));
-        if only.is_none_or(|name| part.roots.contains_key(name)) {
-            let roots: EnvironmentRoots = part.roots.clone().into_iter().collect();
-            let targets = &run_context.settings.pillar_link_targets;
-            let tree: Arc<dyn Tree> =
-                Arc::new(LocalRoots::new(&roots, targets, "pillar_link_targets"));
-            pillar_sources.push((tree, only));
-        }
-    }
+    let passes = match installation.filter(|served| !served.pillar_sources.is_empty()) {
+        Some(served) => pillar_passes::of_master(served, pillar_environment, environment),
+        None => vec![PillarPass { tree: pillar.clone(), sees_earlier_data: false }],
+    };
 
     let input = AssessmentInput {
         files: run_context.files(),
         pillar,
-        pillar_sources: &pillar_sources,
+        pillar_passes: &passes,
         environment,
         pillar_environment,
         installation: installation.map(|served| served.findings.as_slice()),

@@ -34,6 +34,7 @@ mod owed;
 mod parallel;
 mod partial;
 mod pillar;
+mod pillar_passes;
 mod plan;
 mod prefetch;
 mod push;

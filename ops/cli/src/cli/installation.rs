@@ -11,7 +11,7 @@ use saltern_config::sources::{RefMapping, Refs, Remote, SourcesConfig, upload_pa
 use saltern_salt_config::{
     Class, Conversion, Finding, ImportError, ReadError, Role, SaltConfig, SecretValue,
 };
-use saltern_wire::environment::{SourceKind, TopFileRule};
+use saltern_wire::environment::SourceKind;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::master_options;
 use saltern_wire::migration::{FindingKind, PillarSource, Roots, ServedTrees};
@@ -62,6 +62,8 @@ pub(super) async fn read_master(
     let mut served = ServedTrees {
         file_link_targets: sources.file_link_targets.clone(),
         pillar_link_targets: sources.pillar_link_targets.clone(),
+        isolates_repositories: config.pillar.isolates_repositories,
+        repositories_first: config.pillar.external_first,
         options: master_options::of(&config.seeds),
         findings: conversion.obstacles(),
         ..ServedTrees::default()
@@ -99,8 +101,7 @@ pub(super) async fn read_master(
             TreeKind::Files => served.file_roots = overlay(sources, tree, &checkouts),
             TreeKind::Pillar => {
                 served.pillar_roots = overlay(sources, tree, &checkouts);
-                served.pillar_sources =
-                    pillar_sources(sources, &checkouts, config.pillar.isolates_repositories);
+                served.pillar_sources = pillar_sources(sources, &checkouts);
             }
         }
     }
@@ -147,31 +148,15 @@ fn overlay(sources: &SourcesConfig, tree: TreeKind, checkouts: &[Checkouts]) -> 
     roots
 }
 
-/// Returns the parts of the pillar that have their own top files, in the order in which they are
-/// merged. Unless it `is_isolated`, a repository can include the files of the others.
-fn pillar_sources(
-    sources: &SourcesConfig,
-    checkouts: &[Checkouts],
-    is_isolated: bool,
-) -> Vec<PillarSource> {
+/// Returns `pillar_roots`, followed by the `checkouts` of the repositories of `git_pillar`.
+fn pillar_sources(sources: &SourcesConfig, checkouts: &[Checkouts]) -> Vec<PillarSource> {
     let roots = overlay(sources, TreeKind::Pillar, &[]);
-    let mut parts = vec![PillarSource { roots, is_dynamic: false }];
-
-    for (remote, own) in sources.git_pillar.iter().zip(checkouts) {
-        if remote.top_file == Some(TopFileRule::Never) {
-            continue;
-        }
-
-        let mut roots = Roots::new();
-        for (environment, dir) in own {
-            let others = checkouts.iter().filter_map(|other| other.get(environment));
-            let others = others.filter(|other| !is_isolated && *other != dir);
-            roots.insert(environment.clone(), [dir].into_iter().chain(others).cloned().collect());
-        }
-        let is_dynamic = remote.top_file == Some(TopFileRule::WhenSelected);
-        parts.push(PillarSource { roots, is_dynamic });
+    let mut all = vec![PillarSource { roots, top_file: None }];
+    for (remote, dirs) in sources.git_pillar.iter().zip(checkouts) {
+        let roots = dirs.iter().map(|(name, dir)| (name.clone(), vec![dir.clone()])).collect();
+        all.push(PillarSource { roots, top_file: remote.top_file });
     }
-    parts
+    all
 }
 
 /// Returns the finding that something about Salt's `key` could not be assessed.

@@ -67,6 +67,25 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
 }
 
 #[test]
+fn pillar_roots_see_the_repositories_with_ext_pillar_first() {
+    let sandbox = MinionSandbox::new("", INSTALLATION);
+    sandbox.write(
+        "
+-- etc/master.d/a.conf
+pillar_roots: {base: [TMP/pillar]}
+-- pillar/top.sls
+base: {'*': [sum]}
+-- pillar/sum.sls
+sum: {{ pillar.one + pillar.two }}",
+    );
+
+    let line = format!("{ASSESS} --saltenv base");
+    sandbox.assert_shell(&format!(". ./setup; {line}"), 1, &["pillar:sum.sls:1"]);
+    sandbox.write("\n-- etc/master.d/b.conf\next_pillar_first: true");
+    sandbox.assert_shell(&line, 0, &["everything is built in"]);
+}
+
+#[test]
 fn a_masterless_minion_is_assessed_with_its_own_roots_and_grains() {
     let files = "
 -- etc/minion
