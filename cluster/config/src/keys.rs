@@ -352,13 +352,13 @@ saltern_config_loader::keys! {
             )]
             gitfs_mountpoint: String,
 
-            /// Globs of the environments that a repository may serve. They apply to items of
-            /// `gitfs_remotes` without the option `saltenv_whitelist`.
+            /// Globs or regular expressions of the environments that a repository may serve. They
+            /// apply to items of `gitfs_remotes` without the option `saltenv_whitelist`.
             #[key(List, unset = "All environments are served.", example = "[base, 'release-*']")]
             gitfs_saltenv_whitelist: Vec<String>,
 
-            /// Globs of the environments that a repository must not serve. They apply to items of
-            /// `gitfs_remotes` without the option `saltenv_blacklist`.
+            /// Globs or regular expressions of the environments that a repository must not serve.
+            /// They apply to items of `gitfs_remotes` without the option `saltenv_blacklist`.
             #[key(List, default = "[]", example = "['wip-*']")]
             gitfs_saltenv_blacklist: Vec<String>,
 

@@ -2,6 +2,7 @@
 //! options.
 
 use crate::sources::{RefType, Remote};
+use fancy_regex::Regex;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::target::Glob;
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,8 +138,8 @@ impl Refs {
 /// Returns whether the whitelist and the blacklist of `remote` allow the environment `name`.
 fn is_listed(remote: &Remote, name: &str) -> bool {
     let options = &remote.options;
-    let matches_any = |globs: &Vec<String>| globs.iter().any(|glob| Glob::new(glob).matches(name));
-    options.saltenv_whitelist.as_ref().is_none_or(|globs| globs.is_empty() || matches_any(globs))
+    let matches_any = |list: &Vec<String>| list.iter().any(|pattern| matches(pattern, name));
+    options.saltenv_whitelist.as_ref().is_none_or(|list| list.is_empty() || matches_any(list))
         && !options.saltenv_blacklist.as_ref().is_some_and(matches_any)
 }
 
@@ -146,6 +147,13 @@ fn is_listed(remote: &Remote, name: &str) -> bool {
 /// name, because a branch in one repository could then publish any commit of another.
 fn is_commit_id(name: &str) -> bool {
     name.parse::<ObjectId>().is_ok()
+}
+
+/// Returns whether `pattern` matches `name` as a glob or, as in Salt, as a regular expression.
+fn matches(pattern: &str, name: &str) -> bool {
+    Glob::new(pattern).matches(name)
+        || Regex::new(&format!("^(?:{pattern}$)"))
+            .is_ok_and(|regex| regex.is_match(name).unwrap_or(false))
 }
 
 /// Returns the possible names of the ref for `environment`, without regard to `all_saltenvs`, and
@@ -277,6 +285,14 @@ mod tests {
     #[test]
     fn the_blacklist_wins_over_the_whitelist() {
         let options = json!([{"saltenv_whitelist": ["d*", "p*"]}, {"saltenv_blacklist": ["prod"]}]);
+
+        assert_eq!(served(&remote(options)), ["dev=heads/dev"]);
+    }
+
+    #[test]
+    fn the_lists_also_take_regular_expressions() {
+        let options =
+            json!([{"saltenv_whitelist": ["(dev|prod)", "ba"]}, {"saltenv_blacklist": ["p.+"]}]);
 
         assert_eq!(served(&remote(options)), ["dev=heads/dev"]);
     }

@@ -70,9 +70,9 @@ pub struct RemoteOptions {
     pub saltenv: BTreeMap<Environment, Location>,
     /// Whether the remote serves only `base` and the environments in `saltenv`.
     pub disable_saltenv_mapping: Option<bool>,
-    /// Globs of the environments that the remote may serve.
+    /// Globs or regular expressions of the environments that the remote may serve.
     pub saltenv_whitelist: Option<Vec<String>>,
-    /// Globs of the environments that the remote must not serve.
+    /// Globs or regular expressions of the environments that the remote must not serve.
     pub saltenv_blacklist: Option<Vec<String>>,
     /// The kinds of refs that become environments. The default is branches only.
     pub ref_types: Option<Vec<RefType>>,
