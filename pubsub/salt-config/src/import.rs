@@ -51,6 +51,8 @@ pub struct ImportReport {
     pub written: bool,
     /// What became of each key.
     pub keys: Vec<Finding>,
+    /// The ways in which the new configuration is less safe than Salt's or than Saltern's defaults.
+    pub security_warnings: Vec<String>,
     /// What the operator still has to do, in order.
     pub next_steps: Vec<String>,
 }
@@ -139,6 +141,7 @@ impl Import {
             files: files.iter().map(|file| file.path.clone()).collect(),
             written: !options.dry_run,
             keys: conversion.findings,
+            security_warnings: conversion.security_warnings,
             next_steps,
         };
         Ok(Self { files, report })
@@ -162,7 +165,7 @@ impl ImportReport {
         self.keys.iter().filter(|key| key.class == Class::Unsupported).count()
     }
 
-    /// Formats the report for a terminal. The unsupported keys come last, next to the summary.
+    /// Formats the report for a terminal. The unsupported keys and the warnings come last.
     pub fn to_text(&self) -> String {
         let mut text = format!("Salt's {} in {}\n", self.role, self.source.display());
 
@@ -171,6 +174,13 @@ impl ImportReport {
             text += &format!("\n{}\n", group[0].class.heading());
             for Finding { key, consequence, .. } in group {
                 text += &format!("  {:<width$}  {consequence}\n", key.escape_debug().to_string());
+            }
+        }
+
+        if !self.security_warnings.is_empty() {
+            text += "\nSecurity warnings\n";
+            for warning in &self.security_warnings {
+                text += &format!("  {warning}\n");
             }
         }
 
@@ -233,6 +243,9 @@ fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<O
     for finding in conversion.unsupported() {
         text += &format!("# Not supported: {}\n", finding.key.escape_debug());
     }
+    for warning in &conversion.security_warnings {
+        text += &format!("# Warning: {warning}\n");
+    }
     text += &conversion.to_yaml();
 
     // Grains and module options may hold passwords, and so may the URL of a proxy.
@@ -275,7 +288,16 @@ fn master_steps(
     let mut steps =
         vec![format!("Check the states and the pillar: saltern assess --salt-config {source}")];
     if file.is_private {
-        steps.push(format!("Let the master read its configuration: chown saltern {path}"));
+        steps.push(format!(
+            "Let the master read its configuration: chgrp saltern {path}; chmod 640 {path}"
+        ));
+    }
+    if has("git_pillar") && !has("pillar_host_access") {
+        steps.push(
+            "Set `pillar_host_access: true` if templates in the pillar repositories run commands \
+             or read the master's files or options. The import has not read them."
+                .into(),
+        );
     }
     if has("file_roots") || has("pillar_roots") {
         steps.push(

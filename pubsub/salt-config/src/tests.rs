@@ -148,18 +148,23 @@ fileserver_backend: [git, minionfs]
 gitfs_remotes:
   - https://ada:hunter%32@git.test/a
   - git@git.test:b: [privkey: /keys/b, pubkey: /keys/b.pub, root: salt]
+  - https://hunter01234567890123456789@git.test/c
+  - https://ada@git.test/d
 ext_pillar:
   - git: ['main https://git.test/pillar']
 ";
 
     let conversion = convert_files(Role::Master, &[("master", main)]);
 
+    let off = json!({"submodules": false});
     let remotes = json!([
-        {"https://git.test/a": [{"user": "ada"}, {"password_secret": "gitfs-1-password"}]},
-        {"git@git.test:b": [{"privkey_secret": "gitfs-2-privkey"}, {"root": "salt"}]},
+        {"https://git.test/a": [{"user": "ada"}, {"password_secret": "gitfs-1-password"}, off]},
+        {"git@git.test:b": [{"privkey_secret": "gitfs-2-privkey"}, {"root": "salt"}, off]},
+        {"https://git.test/c": [{"password_secret": "gitfs-3-password"}, off]},
+        {"https://git.test/d": [{"user": "ada"}, off]},
     ]);
     assert_eq!(conversion.keys["gitfs_remotes"], remotes);
-    assert_eq!(conversion.keys["git_pillar"], json!(["main https://git.test/pillar"]));
+    assert_eq!(conversion.keys["git_pillar"], json!([{"main https://git.test/pillar": [off]}]));
     assert_eq!(conversion.keys["git_pillar_base"], "master");
     assert_eq!(conversion.secrets[0].value, SecretValue::Text("hunter2".into()));
     assert_eq!(class_of(&conversion, "fileserver_backend:minionfs"), Some(Class::Unsupported));
@@ -201,6 +206,9 @@ fn the_report_explains_what_the_files_do_not_say() {
         ("ext_pillar: [cmd_json: a, git: [/a]]", "ext_pillar:git", "merged before all other"),
         ("vault: {auth: {method: approle}}", "vault", "only a token can authenticate to Vault"),
         ("vault: {url: a, auth: {token: b}}", "vault", "with the secret vault-token"),
+        (gitfs, "gitfs_remotes:submodules", "Salt does not serve git submodules; remove the"),
+        ("auto_accept: true\nautoreject_file: /a", "auto_accept", "new keys stay pending, because"),
+        ("mysql.pass: a", "mysql.pass", "pillar templates need `pillar_host_access` to read it"),
         ("keep_jobs: 0", "keep_jobs", "jobs are not kept for ever"),
     ] {
         let findings = convert_files(Role::Master, &[("master", text)]).findings;
@@ -226,4 +234,50 @@ fn globs_in_roots_are_expanded_and_links_keep_working() {
     let formula = dir.path().join("formula").canonicalize().unwrap();
     assert_eq!(keys["file_link_targets"], json!([formula]));
     assert!(format!("{findings:?}").contains("point to these paths; add the target of any new"));
+}
+
+#[test]
+fn pillar_templates_get_the_masters_host_only_if_they_use_it() {
+    let main = "pillar_roots: {base: [TMP/pillar]}\nmysql.host: db";
+    for (template, expected) in [
+        ("mine_functions: {up: [mine_function: cmd.run, salt-call -V]}", None),
+        ("a: 1\nb: {{ salt['cmd.run']('id') }}", Some("a.sls:2 uses `cmd.run`")),
+        ("a: {{ salt.config.get('mysql.host') }}", Some("a.sls:1 uses `mysql.host`")),
+    ] {
+        let dir = directory(&[("master", main), ("pillar/web/a.sls", template)]);
+
+        let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
+
+        let added = conversion.findings.iter().find(|finding| finding.key.starts_with("pillar_h"));
+        assert_eq!(added.and_then(|added| added.consequence.rsplit('/').next()), expected);
+        assert_eq!(conversion.security_warnings.len(), usize::from(expected.is_some()));
+        assert!(conversion.keys.keys().all(|key| !key.starts_with("pillar_trust")));
+    }
+}
+
+#[test]
+fn every_loss_of_security_has_a_warning() {
+    let remote = "fileserver_backend: [gitfs]\ngitfs_remotes: ['https://a/b': [ssl_verify: false]]";
+    for (text, expected) in [
+        ("mine_get: {web: [a.b]}", "The restriction `mine_get` no longer applies."),
+        ("auto_accept: true", "any host that reaches a master can join and get a pillar"),
+        ("pillar_roots: {dev: []}", "any minion can request the pillar of any environment"),
+        ("job_cache: false", "Returns are stored on the masters, despite `job_cache: false`."),
+        (remote, "With `ssl_verify: false`, the identity of a git server is not checked."),
+    ] {
+        let warnings = convert_files(Role::Master, &[("master", text)]).security_warnings;
+
+        assert!(warnings.iter().any(|warning| warning.contains(expected)), "{warnings:?}");
+    }
+}
+
+#[test]
+fn links_that_salt_does_not_follow_publish_nothing() {
+    let main = "file_roots: {base: [TMP/salt]}\nfileserver_followsymlinks: false";
+    let dir = directory(&[("master", main), ("salt/top.sls", ""), ("private/key", "")]);
+    std::os::unix::fs::symlink("../private", dir.path().join("salt/link")).unwrap();
+
+    let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
+
+    assert!(!conversion.keys.contains_key("file_link_targets"));
 }

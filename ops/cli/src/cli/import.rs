@@ -141,6 +141,9 @@ impl Printable for Reports {
                     finding.consequence.clone(),
                 ]);
             }
+            for warning in &report.security_warnings {
+                table.note(format!("Security warning: {warning}"));
+            }
         }
         table
     }

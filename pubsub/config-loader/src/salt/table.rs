@@ -36,7 +36,7 @@ pub static ROWS: &[Row] = &[
         MINION,
         Unsupported,
         "grains_blacklist enable_gpu_grains enable_lspci enable_fqdns_grains grain_opts \
-         grains_deep_merge grains_dirs",
+         grains_deep_merge grains_dirs skip_grains",
         "the minion collects its grains as Salt does by default, so some grains may differ",
     ),
     row(
@@ -134,8 +134,8 @@ pub static ROWS: &[Row] = &[
         MASTER,
         Unsupported,
         "autosign_file autosign_grains_dir autosign_timeout autoreject_file",
-        "the keys of new minions stay pending; use `saltern enrolment autosign` or `saltern \
-         enrolment token`",
+        "these rules do not accept or reject new keys; use `saltern enrolment autosign` or \
+         `saltern enrolment token`",
     ),
     row(
         MINION,
@@ -147,7 +147,7 @@ pub static ROWS: &[Row] = &[
         BOTH,
         Unsupported,
         "open_mode",
-        "keys are always checked; delete a minion's old key before it gets a new one",
+        "keys are always checked; accept each new key, and delete a minion's old key first",
     ),
     row(
         MASTER,
@@ -181,7 +181,7 @@ pub static ROWS: &[Row] = &[
     ),
     row(BOTH, Unsupported, "fips_mode", "Saltern's cryptography has no FIPS mode"),
     // Processes, directories and logs
-    row(BOTH, Same, "log_level", "the log has the same level, and goes to standard error"),
+    row(BOTH, Same, "log_level", "the log has the closest level, and goes to standard error"),
     row(
         BOTH,
         NotNeeded,
@@ -271,6 +271,12 @@ pub static ROWS: &[Row] = &[
          a job",
     ),
     row(
+        MASTER,
+        Unsupported,
+        "mine_get",
+        "every minion can read the whole mine; restrict each mine function with `allow_tgt`",
+    ),
+    row(
         BOTH,
         Unsupported,
         "file_recv file_recv_max_size",
@@ -323,6 +329,7 @@ pub static ROWS: &[Row] = &[
         "renderer_blacklist renderer_whitelist",
         "SLS files may use every available renderer",
     ),
+    row(BOTH, Unsupported, "use_yamlloader_old", "YAML is read as with Salt's default"),
     row(BOTH, Unsupported, "state_events", "state runs send no event for each state"),
     row(
         MINION,
@@ -457,7 +464,7 @@ pub static ROWS: &[Row] = &[
         MINION,
         Unsupported,
         "fileserver_backend file_ignore_glob file_ignore_regex gitfs_* git_pillar_* ext_pillar \
-         ext_pillar_first",
+         ext_pillar_first master_tops",
         "a minion without masters reads all files in `file_roots` and `pillar_roots`, and nothing \
          else",
     ),
@@ -607,7 +614,7 @@ pub static ROWS: &[Row] = &[
     row(
         BOTH,
         Unsupported,
-        "engines thorium_interval thorium_roots thorium_top thoriumenv",
+        "engines ext_processes thorium_interval thorium_roots thorium_top thoriumenv",
         "engines do not run; run them as separate services",
     ),
     row(

@@ -10,24 +10,8 @@ use serde_json::json;
 /// The modules of `ext_pillar` that work without stock Salt.
 const BUILT_IN_PILLARS: [&str; 5] = ["cmd_json", "cmd_yaml", "http_json", "http_yaml", "vault"];
 
-/// The keys that give pillar the same freedom as in Salt, each with its consequence.
-const TRUST_KEYS: [(&str, &str); 3] = [
-    (
-        "pillar_host_access",
-        "pillar templates may run commands, read files and read `salt_options` on the master, as \
-         in Salt; turn it off if they do not need to",
-    ),
-    (
-        "pillar_trust_job_pillar",
-        "pillar templates see the `pillar=` argument of every operator, as in Salt; turn it off \
-         if they do not need to",
-    ),
-    (
-        "pillar_trust_pillarenv",
-        "a minion can select any pillar environment, as in Salt; turn it off if you do not use \
-         `pillarenv`",
-    ),
-];
+/// The length from which a name before the `@` of a URL is taken for an access token.
+const TOKEN_BYTES_MIN: usize = 20;
 
 impl Converter<'_> {
     /// Returns the value of a master's `key` in Saltern, or `None` if it is not set there under its
@@ -37,6 +21,15 @@ impl Converter<'_> {
             _ if key.starts_with("gitfs_") && !self.has_backend("gitfs") => {
                 let reason = "Salt ignores it, because `fileserver_backend` lacks `gitfs`";
                 self.report(key, Class::NotNeeded, reason);
+            }
+            "auto_accept"
+                if value == true
+                    && (is_true(self.salt.get("autoreject_file"))
+                        || is_true(&self.salt.get("ssl")["cert_reqs"])) =>
+            {
+                let consequence = "new keys stay pending, because it would accept hosts that \
+                                   `autoreject_file` or `ssl` keeps out of Salt";
+                self.report(key, Class::Unsupported, consequence);
             }
             "fileserver_backend" => return self.convert_backends(&value),
             "gitfs_remotes" => return Some(self.convert_remotes(key, "gitfs", &value).into()),
@@ -92,10 +85,6 @@ impl Converter<'_> {
             let reason = "some modules of `ext_pillar` or `master_tops` are not built in, so every \
                           master needs stock Salt";
             self.add("salt_bridge", true.into(), reason);
-        }
-
-        for (key, reason) in TRUST_KEYS {
-            self.add(key, true.into(), reason);
         }
     }
 
@@ -169,8 +158,8 @@ impl Converter<'_> {
 
             if let Some((bare, user, password)) = split_credentials(&head) {
                 head = bare;
-                written.insert("user".into(), user.into());
-                written.insert("password".into(), password.into());
+                written.extend(user.map(|user| ("user".to_owned(), Value::from(user))));
+                written.extend(password.map(|text| ("password".to_owned(), Value::from(text))));
             }
 
             let mut options = Vec::new();
@@ -198,7 +187,10 @@ impl Converter<'_> {
                 }
             }
 
-            converted.push(if options.is_empty() { head.into() } else { json!({ head: options }) });
+            options.push(json!({"submodules": false}));
+            let reason = "Salt does not serve git submodules; remove the option to serve them";
+            self.report(&format!("{key}:submodules"), Class::Added, reason);
+            converted.push(json!({ head: options }));
         }
         converted
     }
@@ -248,14 +240,23 @@ fn backend_name(item: &Value) -> String {
     if matches!(name.as_str(), "git" | "hg" | "svn" | "minion") { name + "fs" } else { name }
 }
 
-/// Splits a remote whose URL contains `USER:PASSWORD@` into the remote without them, the user and
-/// the password. Returns `None` for any other remote.
-fn split_credentials(remote: &str) -> Option<(String, String, String)> {
+/// Splits a remote whose HTTP URL contains `USER:PASSWORD@`, `USER@` or `TOKEN@` into the remote
+/// without that part, the user, and the password or token. Returns `None` for any other remote.
+fn split_credentials(remote: &str) -> Option<(String, Option<String>, Option<String>)> {
     let (start, rest) = remote.split_once("://")?;
+    if !start.ends_with("http") && !start.ends_with("https") {
+        return None;
+    }
+
     let (credentials, _) = rest.split('/').next()?.rsplit_once('@')?;
-    let (user, password) = credentials.split_once(':')?;
+    let (user, password) = match credentials.split_once(':') {
+        Some((token, "" | "x-oauth-basic")) => (None, Some(token)),
+        Some((user, password)) => (Some(user), Some(password)),
+        None if credentials.len() >= TOKEN_BYTES_MIN => (None, Some(credentials)),
+        None => (Some(credentials), None),
+    };
 
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let location = &rest[credentials.len() + 1..];
-    Some((format!("{start}://{location}"), decode(user), decode(password)))
+    Some((format!("{start}://{location}"), user.map(decode), password.map(decode)))
 }

@@ -6,6 +6,7 @@
 mod master;
 mod minion;
 mod roots;
+mod security;
 
 use crate::read::SaltConfig;
 use saltern_config_loader::salt::{self, Handling, Role};
@@ -29,6 +30,8 @@ pub struct Conversion {
     pub findings: Vec<Finding>,
     /// The secrets to which `keys` refer by name.
     pub secrets: Vec<Secret>,
+    /// The ways in which `keys` are less safe than Salt's configuration or Saltern's defaults.
+    pub security_warnings: Vec<String>,
 }
 
 /// What became of one key of Salt's configuration.
@@ -101,8 +104,8 @@ struct Entry {
 
 /// Converts `salt`, and keeps only what `check` accepts.
 ///
-/// Reads the directories in `file_roots` and `pillar_roots`, to expand globs and to find the
-/// targets of symbolic links.
+/// Reads the directories in `file_roots` and `pillar_roots`, to expand globs, to find the
+/// targets of symbolic links, and to see whether pillar templates use the master's host.
 pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     let mut converter =
         Converter { salt, check, entries: Vec::new(), findings: Vec::new(), secrets: Vec::new() };
@@ -117,9 +120,10 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     converter.convert_roots();
 
     let keys = converter.accepted_keys();
+    let security_warnings = converter.security_warnings(&keys);
     let Converter { mut findings, secrets, .. } = converter;
     findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
-    Conversion { keys, findings, secrets }
+    Conversion { keys, findings, secrets, security_warnings }
 }
 
 impl Conversion {
@@ -180,10 +184,16 @@ impl Converter<'_> {
         }
 
         let handling = row.map_or(Handling::SaltOption, |row| row.handling);
-        let consequence = row.map_or(
-            "it is kept under `salt_options`, where modules and templates read it",
-            |row| row.consequence,
-        );
+        let consequence = match (row, role) {
+            (Some(row), _) => row.consequence,
+            (None, Role::Minion) => {
+                "it is kept under `salt_options`, where modules and templates read it"
+            }
+            (None, Role::Master) => {
+                "it is kept under `salt_options`; pillar templates need `pillar_host_access` to \
+                 read it"
+            }
+        };
 
         // Salt writes a job for the mine into every minion's schedule. The minion does that job.
         let mut value = value.clone();

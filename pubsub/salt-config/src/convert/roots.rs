@@ -48,6 +48,17 @@ impl Converter<'_> {
                 }
             }
 
+            if key == "pillar_roots" && salt.role == Role::Master {
+                self.add_needed_trust(&dirs);
+            }
+
+            // The files behind links that Salt does not serve must stay private.
+            let skips_links = *salt.get("fileserver_followsymlinks") == false
+                || *salt.get("fileserver_ignoresymlinks") == true;
+            if key == "file_roots" && skips_links {
+                continue;
+            }
+
             let targets = outside_link_targets(&dirs);
             if !targets.is_empty() {
                 let reason = format!(
