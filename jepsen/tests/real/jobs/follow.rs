@@ -279,10 +279,11 @@ async fn a_gigabyte_of_output_takes_bounded_memory() -> Result<()> {
     let mut reader = Background::start(&lab, "flood", &[via], &arguments)?;
     wait_for(&lab, "flood", "minion-1 | first\n").await?;
 
-    // The second client writes to a pipe that nobody reads.
+    // The second client writes to a pipe, of which only the first line is read.
     let jid = lab.run("saltern job active -o json | grep -o '[0-9]\\{20\\}' | head -1")?;
     lab.run("mkfifo $LAB/stuck.out")?;
     let stuck = Background::start(&lab, "stuck", &[via], &format!("job follow {jid}"))?;
+    lab.check_output("timeout 60 head -n 1 $LAB/stuck.out", 0, &["minion-1 | first"])?;
 
     let fleet = &lab.test_cluster.cluster.fleet;
     let mut processes = vec![

@@ -113,7 +113,9 @@ impl StreamMasker {
 
         let held = self.text.len() - self.start + self.undecoded.len();
         pieces.push(Piece::Dropped(bytes + held as u64));
-        *self = Self { guard: secrets.span(), ..Self::default() };
+
+        // Without secrets, only the rest of the line that was cut is dropped.
+        *self = Self { guard: secrets.span().max(1), ..Self::default() };
         pieces
     }
 
@@ -510,6 +512,17 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn no_half_of_a_line_shows_next_to_a_gap() {
+        let secrets = Secrets::default();
+        let mut masker = StreamMasker::default();
+        masker.push(b"1000\n10");
+        let mut shown = text_of(masker.gap(&secrets, 40));
+        masker.push(b"09\n1010\n");
+        shown += &text_of(masker.finish(&secrets));
+        assert_eq!(shown, "1000\n1010\n");
     }
 
     #[test]
