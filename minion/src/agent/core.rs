@@ -637,8 +637,7 @@ impl AgentCore {
             let progress =
                 self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));
             self.report.progress = progress;
-            let reboot = self.state_runs().find_map(|jid| self.announcement_of_reboot(jid));
-            self.report.reboot = reboot;
+            self.report_reboot();
             self.next_progress = None;
         }
         if self.next_progress.is_none() && self.state_runs().next().is_some() {
@@ -673,7 +672,7 @@ impl AgentCore {
     }
 
     /// Returns the running jobs whose function is in the `state` module.
-    fn state_runs(&self) -> impl Iterator<Item = JobId> {
+    pub(super) fn state_runs(&self) -> impl Iterator<Item = JobId> {
         let specs = self.running.values().filter_map(|running| running.spec.as_ref());
         specs
             .filter(|job_spec| catalog::is_in_state_module(&job_spec.function))

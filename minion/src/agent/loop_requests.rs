@@ -5,6 +5,7 @@ use super::core::AgentCore;
 use super::loop_handle::LoopRequest;
 use crate::executor::JobSpec;
 use saltern_wire::JobId;
+use saltern_wire::session::Call;
 use saltern_wire::testing::planted::{self, Planted};
 
 impl AgentCore {
@@ -32,6 +33,10 @@ impl AgentCore {
             LoopRequest::MineNames(reply) => drop(reply.send(self.mine.names())),
             // Queue a call to the master on the function's behalf.
             LoopRequest::Master(call, reply) => {
+                // The host may shut down after this call. A changed report is sent before it.
+                if matches!(&call, Call::Pillar(request) if request.reboot_key_only) {
+                    self.report_reboot();
+                }
                 self.calls.relayed.enqueue(call, reply, self.io.clock.monotonic())
             }
             LoopRequest::Context(reply) => drop(reply.send(self.context())),

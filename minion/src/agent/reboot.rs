@@ -8,10 +8,13 @@ use crate::executor::JobSpec;
 use saltern_wire::{JobId, cast};
 
 impl AgentCore {
-    /// Returns the job `jid` with the timeout of its reboot in milliseconds, for the masters.
-    /// Returns `None` if the job has requested no reboot.
-    pub(super) fn announcement_of_reboot(&self, jid: JobId) -> Option<(JobId, u64)> {
-        self.executor.pending_reboot(jid).map(|pending| (jid, cast::millis(pending.timeout)))
+    /// Puts the reboot that a job waits for, if any, into the status report for the masters.
+    pub(super) fn report_reboot(&mut self) {
+        let pending = self.state_runs().find_map(|jid| {
+            let timeout = self.executor.pending_reboot(jid)?.timeout;
+            Some((jid, cast::millis(timeout)))
+        });
+        self.report.reboot = pending;
     }
 
     /// Handles the job `jid`, which has neither a process nor an outcome, if it has requested a

@@ -2,7 +2,7 @@
 //! masters.
 
 use saltern_wire::agent::AgentReport;
-use saltern_wire::{LogicalTime, MinionId, Ordinal};
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 
 /// A minion that is connected to a master, as that master reports it to its peers. Only minions
@@ -33,6 +33,10 @@ pub struct Departure {
     pub minion: MinionId,
     /// The logical time at which the minion disconnected.
     pub at: LogicalTime,
+    /// The reboot that the minion had announced, as in [`AgentReport::reboot`]. The announcement
+    /// may have come too late for an earlier update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot: Option<(JobId, u64)>,
 }
 
 /// One master's report to another about the minions that are connected to it.

@@ -163,9 +163,9 @@ struct OutgoingUpdates {
     synced: bool,
     /// The minions whose session at this master changed since the previous update.
     changed: BTreeSet<MinionId>,
-    /// The times at which minions detached from this master since the previous update. The table's
+    /// The minions that detached from this master since the previous update. The table's
     /// `departures` lacks those that still have a session at another master.
-    detached: BTreeMap<MinionId, LogicalTime>,
+    detached: BTreeMap<MinionId, Departure>,
 }
 
 /// One master's view of which minion is attached to which master.
@@ -265,8 +265,9 @@ impl PresenceTable {
         let mut change = PresenceChange::default();
         if let Some(session) = self.sessions.remove(minion) {
             self.mark_changed(minion);
+            let departure = Departure { minion: minion.clone(), at, reboot: session.agent.reboot };
             for peer in self.peers.values_mut() {
-                peer.outgoing.detached.insert(minion.clone(), at);
+                peer.outgoing.detached.insert(minion.clone(), departure.clone());
             }
             self.record_departure(Some(self.own), self.own, &session, at, &mut change);
         }
@@ -345,6 +346,7 @@ impl PresenceTable {
             departures.extend(unlisted.map(|session| Departure {
                 minion: session.minion.clone(),
                 at: session.since.max(latest),
+                reboot: session.agent.reboot,
             }));
         }
 
@@ -362,10 +364,11 @@ impl PresenceTable {
             change.note(minion, before, after);
         }
 
-        for Departure { minion, at } in departures {
+        for Departure { minion, at, reboot } in departures {
             let before = self.master_of(&minion);
             let peer = self.peers.get_mut(&from);
-            if let Some(session) = peer.and_then(|peer| peer.sessions.remove(&minion)) {
+            if let Some(mut session) = peer.and_then(|peer| peer.sessions.remove(&minion)) {
+                session.agent.reboot = reboot;
                 self.record_departure(before, from, &session, at, &mut change);
             }
         }
@@ -395,9 +398,8 @@ impl PresenceTable {
 
         // A minion that detached has departed, unless it has attached here again.
         let departed = std::mem::take(&mut outgoing.detached)
-            .into_iter()
-            .filter(|(minion, _)| !sessions.contains_key(minion))
-            .map(|(minion, at)| Departure { minion, at })
+            .into_values()
+            .filter(|departure| !sessions.contains_key(&departure.minion))
             .collect();
 
         // The update also says how many more minions can attach here (`room`).

@@ -305,3 +305,17 @@ fn a_minion_that_leaves_two_masters_has_a_departure_time() {
     assert_presence(&one, "a", SECOND, (Disconnected, Some(2), Some(7)));
     assert_presence(&two, "a", SECOND, (Disconnected, Some(1), Some(7)));
 }
+
+#[test]
+fn a_reboot_that_is_announced_just_before_the_departure_reaches_the_other_master() {
+    let [mut one, mut two] = tables();
+    one.attach(session_of("a", 5));
+    sync(&mut one, &mut two, SECOND);
+
+    let reboot = Some((saltern_wire::JobId::mint(at(6), 0), 600_000));
+    one.note_agent(&minion("a"), &AgentReport { reboot, ..AgentReport::default() });
+    one.detach(&minion("a"), at(7));
+    sync(&mut one, &mut two, SECOND);
+
+    assert_eq!(two.where_is(&minion("a"), SECOND).reboot, reboot);
+}

@@ -1,7 +1,7 @@
 //! Reboots the host for the state `system.reboot`, and continues the run afterwards (ADR 69).
 //!
 //! ```text
-//!   state ─▶ fetch key ─▶ seal the run ─▶ write record ─▶ shutdown -r ─▶ wait until killed
+//!   state ─▶ fetch key ─▶ seal the run ─▶ write record ─▶ announce ─▶ shutdown -r
 //!                                                                             │ boot
 //!   next state ◀─ delete both files ◀─ open the run ◀─ fetch key ◀─ agent finds the record
 //! ```
@@ -57,10 +57,6 @@ const STARTUP_REBOOT_FILE: &str = "startup_reboot";
 /// The shortest time between two runs of `startup_states` that reboot the host. Every boot starts
 /// such a run, so an unconditional reboot in it would otherwise never end.
 const STARTUP_REBOOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-
-/// The time between saving a run and shutting down. The agent reports the reboot to the masters
-/// meanwhile, which it checks for every second.
-const ANNOUNCEMENT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The pause before a key that the masters could not send is requested again.
 const KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -179,7 +175,8 @@ impl Engine {
         // The reboot is the state's change, so the reactions to it are recorded first.
         let promise = self.promise(state, &run.reactors_of(state));
         let attempt = self.with_promises(std::slice::from_ref(&promise), || {
-            self.save_run(jid, timeout, run, observer, started_at).and_then(|()| self.shut_down())
+            self.save_run(jid, timeout, run, observer, started_at)?;
+            self.shut_down(jid)
         });
         let failure = match attempt.and_then(|()| self.host.sleep(timeout)) {
             Ok(()) => failed(no_reboot_comment(timeout)),
@@ -275,8 +272,7 @@ impl Engine {
         let boot_id_file = self.host.root().join(BOOT_ID_FILE);
         let boot_id = std::fs::read_to_string(&boot_id_file)
             .map_err(|error| failed(format!("cannot read {}: {error}", boot_id_file.display())))?;
-        let key = self.fetch_key(jid)?.filter(|key| !key.is_killed);
-        let key = key.ok_or_else(|| failed("the job has ended"))?;
+        let key = self.fetch_key_of_live_job(jid)?;
 
         let saved = SavedRun {
             run,
@@ -289,7 +285,7 @@ impl Engine {
         let sealed = Sealer::new(key.key).seal(SEAL_CONTEXT, &plain, draw(&SystemEntropy));
 
         let now = self.host.context.clock.wall_unix_micros();
-        let deadline_micros = now.saturating_add(cast::micros(ANNOUNCEMENT_PAUSE + timeout));
+        let deadline_micros = now.saturating_add(cast::micros(timeout));
         let pending = PendingReboot { jid, boot_id_file, boot_id, timeout, deadline_micros };
         pending.store(&self.data_dir, &sealed).map_err(failed)
     }
@@ -320,9 +316,11 @@ impl Engine {
         Ok(count)
     }
 
-    /// Tells the system to reboot.
-    fn shut_down(&self) -> Result<(), FunctionError> {
-        self.host.sleep(ANNOUNCEMENT_PAUSE)?;
+    /// Announces the reboot of the job `jid` to the masters, and then tells the system to reboot.
+    fn shut_down(&self, jid: JobId) -> Result<(), FunctionError> {
+        // The agent reports the record before it relays a request for the key. So the response
+        // proves that the master knows about the reboot.
+        self.fetch_key_of_live_job(jid)?;
         let output = self.host.run(&self.host.tool("shutdown -r now"))?;
 
         // The shutdown that the program has started may kill it with a signal.
@@ -374,6 +372,12 @@ impl Engine {
         let comment = format!("The host has been rebooted, but {reason}");
         self.end_run(reason);
         StateResult::new(comment, json!({"reboot": true})).failed()
+    }
+
+    /// Requests the key of the job `jid` from a master. Fails if the job has ended or was killed.
+    fn fetch_key_of_live_job(&self, jid: JobId) -> Result<RebootKey, FunctionError> {
+        let key = self.fetch_key(jid)?.filter(|key| !key.is_killed);
+        key.ok_or_else(|| failed("the job has ended"))
     }
 
     /// Requests the key of the job `jid` from a master. Returns `None` if the job has ended.
