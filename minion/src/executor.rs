@@ -104,6 +104,22 @@ impl JobSpec {
         }
     }
 
+    /// Returns the copy of this description that may be stored on disk.
+    ///
+    /// For a state run, each mapping among the arguments is replaced by `{omitted: true}`, because
+    /// it may be pillar data. A run that continues after a reboot has that data in its seal.
+    pub fn for_disk(&self) -> Self {
+        let mut stored = Self { host: None, ..self.clone() };
+        if saltern_wire::catalog::is_in_state_module(&self.function) {
+            for argument in stored.arguments.iter_mut().chain(stored.keywords.values_mut()) {
+                if argument.as_object().is_some_and(|mapping| !mapping.is_empty()) {
+                    *argument = serde_json::json!({"omitted": true});
+                }
+            }
+        }
+        stored
+    }
+
     /// Returns the job's function name and arguments.
     pub fn invocation(&self) -> Invocation {
         Invocation {

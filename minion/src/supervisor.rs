@@ -116,7 +116,7 @@ impl Executor for SupervisedExecutor {
 
         // After a reboot, the pid in the start marker may belong to any process.
         if spec.pid != 0 {
-            let marker = JobSpec { pid: 0, host: None, ..spec.clone() };
+            let marker = JobSpec { pid: 0, ..spec.for_disk() };
             self.dir.disk().replace(&self.dir.job_started(jid), &encode(&marker))?;
         }
 
@@ -302,7 +302,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     spec.pid = std::process::id();
 
     // Write the start marker. Without it, the job could run twice, so fail the job instead.
-    if let Err(error) = dir.disk().replace(&path, &encode(&spec)) {
+    if let Err(error) = dir.disk().replace(&path, &encode(&spec.for_disk())) {
         let text = format!(
             "the job was not started, because its start cannot be recorded in the minion's data \
              directory: {error}; check the directory's free space and permissions"

@@ -57,13 +57,16 @@ impl AgentCore {
         }
     }
 
-    /// Returns the descriptions of all running jobs. Prefers the executor's record, which includes
-    /// the pid of the job's process.
+    /// Returns the descriptions of all running jobs. Only the executor's record has the pid of a
+    /// job's process, but that record may lack some arguments.
     fn running_job_specs(&self) -> Vec<JobSpec> {
         self.running
             .iter()
             .filter_map(|(jid, running)| {
-                self.executor.started_job(*jid).or_else(|| running.spec.clone())
+                match (running.spec.clone(), self.executor.started_job(*jid)) {
+                    (Some(spec), Some(started)) => Some(JobSpec { pid: started.pid, ..spec }),
+                    (spec, started) => spec.or(started),
+                }
             })
             .collect()
     }

@@ -163,6 +163,10 @@ impl Engine {
 
             // If the host does reboot, another process continues the run from here.
             if let Some(failure) = self.reboot_if_requested(&run, observer, &started_at) {
+                if self.is_signalled() {
+                    break;
+                }
+                saved = 0;
                 outcome = Outcome::State(StateResult::failure(failure.to_string()));
             }
 

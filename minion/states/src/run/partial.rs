@@ -5,16 +5,20 @@
 //! The file has one line of JSON for each state, with its secrets masked. It is not synced, and an
 //! error in writing it does not stop the run. The last states may therefore be missing after a
 //! power failure or on a full disk.
+//!
+//! While the run is sealed for a reboot, the file has only an outline of these results.
 
 use crate::secrets::KnownSecrets;
 use saltern_modules::dir::MinionDataDir;
 use saltern_pubsub::disk::SystemDisk;
+use saltern_sls::run::FinishedState;
+use saltern_wire::io::Disk as _;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::RETURN_BYTES_MAX;
 use saltern_wire::{JobId, Map, Value, shorten_details};
 use serde_json::json;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,6 +37,49 @@ pub(super) fn save(data_dir: &Path, secrets: &KnownSecrets, jid: JobId, tag: Str
     let file = File::options().append(true).create(true).mode(0o600).open(path(data_dir, jid));
     if let Err(error) = file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes())) {
         tracing::debug!(%error, "cannot save the result of a state before the end of the run");
+    }
+}
+
+/// Replaces the saved results of the job `jid` with an outline of the `finished` states, and
+/// returns when that is on disk.
+///
+/// IDs, names, comments and changes may all contain pillar values. The outline has only each
+/// state's function, its place in the SLS and whether it changed something or failed.
+pub(super) fn replace_with_outline(
+    data_dir: &Path,
+    jid: JobId,
+    finished: &[FinishedState],
+) -> io::Result<()> {
+    let mut lines = String::new();
+    for FinishedState { state, report, run_number, .. } in finished {
+        if !report.has_changes() && !report.is_failure() {
+            continue;
+        }
+
+        let mut id = format!("state {}", run_number + 1);
+        if !state.location.file.is_empty() {
+            id = format!("{id} at {}", state.location);
+        }
+        let entry = json!({
+            "name": id,
+            "changes": if report.has_changes() { json!({"changed": true}) } else { json!({}) },
+            "result": report.result,
+            "comment": "The details of this state were sealed for the reboot",
+            "__id__": id,
+            "__run_num__": run_number,
+        });
+        let tag = format!("{}_|-{id}_|-{id}_|-{}", state.module, state.function);
+        lines += &json!({ tag: entry }).to_string();
+        lines.push('\n');
+    }
+
+    SystemDisk.replace(&path(data_dir, jid), lines.as_bytes())
+}
+
+/// Deletes the outline of the job `jid`, so that its complete results can be saved again.
+pub(super) fn discard_outline(data_dir: &Path, jid: JobId) {
+    if let Err(error) = std::fs::remove_file(path(data_dir, jid)) {
+        tracing::debug!(%error, "cannot delete the outline of a run's results");
     }
 }
 

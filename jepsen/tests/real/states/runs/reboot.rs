@@ -16,7 +16,7 @@ const SHUTDOWN: &str = "touch $ROOT/down; kill -TERM $PPID";
 
 const TREE: &str = "\
 # {{ salt['cmd.run']('mktemp $LAB/rendered.XXXXXX') }}
-before: {cmd.run: [name: 'echo ran >> $LAB/before']}
+before: {cmd.run: [name: 'echo ran >> $LAB/before; echo {{ pillar.word }}']}
 line: {file.accumulated: [filename: /conf, text: early, require_in: [file: /conf]]}
 reboot: {system.reboot: [watch: [cmd: before]]}
 quiet: {test.nop: [listen_in: [system: unneeded]]}
@@ -30,7 +30,8 @@ unneeded: system.reboot
 restart: {cmd.wait: [name: 'true', listen: [cmd: before]]}
 ";
 
-const TEMPLATE: &str = "first {{ accumulator.line[0] }} {{ pillar.word }} {{ ordered | yaml }}";
+const TEMPLATE: &str =
+    "first {{ accumulator.line[0] }} {{ pillar.word }} {{ pillar.extra }} {{ ordered | yaml }}";
 
 /// The results of a state run, in the order of the run.
 pub struct States(Vec<Value>);
@@ -138,6 +139,7 @@ async fn a_run_continues_after_its_reboot() -> anyhow::Result<()> {
 
     the_run_gives_one_result_from_its_own_revisions(&mut host)?;
     a_plan_is_enforced_after_its_reboot(&mut host)?;
+    a_run_that_cannot_be_opened_reports_an_outline(&mut host)?;
     a_killed_job_does_not_continue(&mut host)
 }
 
@@ -157,7 +159,7 @@ fn the_run_gives_one_result_from_its_own_revisions(host: &mut RebootLab) -> anyh
     host.lab.write("pillar/top.sls", "base: {'*': [words]}")?;
     host.lab.write("pillar/words.sls", "word: from-the-first-pillar")?;
     host.lab.shell.retry("saltern files push $LAB/pillar --pillar")?;
-    let command = host.start_sls(TREE, "")?;
+    let command = host.start_sls(TREE, "'pillar={extra: from-the-arguments}'")?;
     host.wait_for_shutdown()?;
 
     // No other run starts, and the masters know why the minion is away.
@@ -166,7 +168,10 @@ fn the_run_gives_one_result_from_its_own_revisions(host: &mut RebootLab) -> anyh
     host.lab.shell.retry(&format!("{other_run} | grep 'is rebooting this host'"))?;
     host.stop_minion();
     host.lab.shell.retry(&format!("saltern job show {jid} | grep 'rebooting, expected back'"))?;
-    host.lab.shell.check_output("grep -r from-the-first-pillar $LAB/minion-1/data", 1, &[])?;
+
+    // Neither the pillar, nor a result that shows it, nor the argument can be read on the disk.
+    let search = "grep -r -e from-the-first-pillar -e from-the-arguments $LAB/minion-1/data";
+    host.lab.shell.check_output(search, 1, &[])?;
 
     host.lab.write("salt/conf.jinja", "second")?;
     host.lab.write("pillar/words.sls", "word: second")?;
@@ -183,7 +188,8 @@ fn the_run_gives_one_result_from_its_own_revisions(host: &mut RebootLab) -> anyh
 
     // Neither a state nor a template has run twice, and the saved run is gone.
     let shell = &host.lab.shell;
-    assert_eq!(shell.run("cat $LAB/root/conf")?, "first early from-the-first-pillar {b: 1, a: 2}");
+    let expected = "first early from-the-first-pillar from-the-arguments {b: 1, a: 2}";
+    assert_eq!(shell.run("cat $LAB/root/conf")?, expected);
     assert_eq!(shell.run("cat $LAB/before; ls $LAB/rendered.* | wc -l")?, "ran\n1");
     shell.run("! ls $LAB/minion-1/data/jobs | grep -e sealed -e reboot").map(drop)
 }
@@ -206,6 +212,20 @@ fn a_plan_is_enforced_after_its_reboot(host: &mut RebootLab) -> anyhow::Result<(
     assert_eq!(command.wait()?.code(), Some(1));
     let expected = ["the host has changed since the plan was made", "changed during the reboot"];
     host.lab.shell.check_output("cd $LAB; cat applied root/planned root/edited", 0, &expected)?;
+    Ok(())
+}
+
+fn a_run_that_cannot_be_opened_reports_an_outline(host: &mut RebootLab) -> anyhow::Result<()> {
+    let sls = "early: test.succeed_with_changes\nreboot: system.reboot\nlater: test.nop";
+    let command = host.start_sls(sls, "")?;
+    host.wait_for_shutdown()?;
+    host.lab.shell.run("echo damage >> $LAB/minion-1/data/jobs/*.sealed")?;
+    host.boot()?;
+
+    let states = finish(command)?;
+    assert_eq!(states.results(), [("state 1 at case.sls:1", true), ("incomplete", false)]);
+    states.assert_comment("state 1 at case.sls:1", "were sealed for the reboot");
+    states.assert_comment("incomplete", "The run cannot continue after the reboot");
     Ok(())
 }
 

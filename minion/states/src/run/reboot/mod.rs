@@ -18,8 +18,8 @@ mod saved;
 pub use pending::PendingReboot;
 
 use super::engine::{Engine, failed};
-use super::pillar;
 use super::plan::{Observer, SavedObserver};
+use super::{partial, pillar};
 use jiff::Zoned;
 use saltern_modules::{Args, FunctionError, REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
 use saltern_pubsub::clock::SystemEntropy;
@@ -186,12 +186,21 @@ impl Engine {
 
         // A signal has stopped the run if the host is going down. The supervisor then decides
         // whether the record stays.
-        let is_signalled = self.host.is_stopped() && self.reason_to_end().is_none();
-        if !is_signalled && let Err(error) = PendingReboot::discard(&self.data_dir, jid) {
+        if self.is_signalled() {
+            return Some(failure);
+        }
+
+        partial::discard_outline(&self.data_dir, jid);
+        if let Err(error) = PendingReboot::discard(&self.data_dir, jid) {
             // Later states must not run while the saved run could still repeat them.
             self.end_run(format!("the saved run cannot be deleted: {error}"));
         }
         Some(failure)
+    }
+
+    /// Returns whether a signal to the job's process has stopped the run.
+    pub(super) fn is_signalled(&self) -> bool {
+        self.host.is_stopped() && self.reason_to_end().is_none()
     }
 
     /// Returns the reboot after which this call has to continue, or `None` for a new call.
@@ -252,6 +261,9 @@ impl Engine {
         let loaded = self.host.run_data::<Reboots>().loaded.take()?;
         *run = loaded.run;
         observer.restore(loaded.observer);
+        if let Some(jid) = self.host.context.job {
+            partial::discard_outline(&self.data_dir, jid);
+        }
 
         let now = self.run_context.templates.now();
         let micros = now.timestamp().as_microsecond().saturating_sub(loaded.started_micros);
@@ -283,6 +295,7 @@ impl Engine {
         };
         let plain = rmp_serde::to_vec_named(&saved).map_err(failed)?;
         let sealed = Sealer::new(key.key).seal(SEAL_CONTEXT, &plain, draw(&SystemEntropy));
+        partial::replace_with_outline(&self.data_dir, jid, run.finished()).map_err(failed)?;
 
         let now = self.host.context.clock.wall_unix_micros();
         let deadline_micros = now.saturating_add(cast::micros(timeout));
