@@ -341,7 +341,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
             // The run has asked for this shutdown, and the next agent continues it.
             if PendingReboot::load(dir.root(), jid).is_some() {
                 if let Some(recorder) = recorder {
-                    recorder.finish().await;
+                    recorder.suspend().await;
                 }
                 return Ok(());
             }

@@ -59,7 +59,8 @@ impl LiveOutput {
 /// The owner of the thread that records one job's live output.
 pub struct Recorder {
     output: LiveOutput,
-    /// The channel whose closing tells the thread to finish.
+    /// The channel that stops the thread. Closing it without a message marks the output as
+    /// complete.
     stop: mpsc::Sender<()>,
     /// The channel that closes when the thread has finished.
     finished: oneshot::Receiver<()>,
@@ -97,16 +98,24 @@ impl Recorder {
         drop(self.stop);
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.finished).await;
     }
+
+    /// Records the remaining output of a job that continues after a reboot. Readers keep waiting
+    /// for more.
+    pub async fn suspend(self) {
+        let _ = self.stop.send(());
+        self.finish().await;
+    }
 }
 
-/// Moves the output from the queue to `file`, until the channel `stopped` is closed.
+/// Moves the output from the queue to `file`, until `stopped` has a message or is closed.
 fn record(input: &LiveOutput, mut file: OutputFile, stopped: &mpsc::Receiver<()>) {
     let secrets = input.secrets.as_ref();
     let mut secrets_version = None;
     let mut streams = BTreeMap::new();
     let mut rest = RECORD_INTERVAL;
     loop {
-        let is_last = stopped.recv_timeout(rest) != Err(mpsc::RecvTimeoutError::Timeout);
+        let received = stopped.recv_timeout(rest);
+        let is_last = received != Err(mpsc::RecvTimeoutError::Timeout);
         let (entries, dropped) = input.queue.take();
 
         // Any job stores a new secret before a command can print it. So the stored secrets cover
@@ -126,11 +135,11 @@ fn record(input: &LiveOutput, mut file: OutputFile, stopped: &mpsc::Receiver<()>
             write(&mut file, *source, pieces);
         }
 
-        if is_last {
-            file.finish();
-            return;
+        match received {
+            Err(mpsc::RecvTimeoutError::Disconnected) => return file.finish(),
+            Ok(()) => return file.flush(),
+            Err(mpsc::RecvTimeoutError::Timeout) => file.flush(),
         }
-        file.flush();
         rest = RECORD_INTERVAL.max(Duration::from_micros(bytes as u64 * REST_MICROS_PER_BYTE));
     }
 }

@@ -85,7 +85,12 @@ impl Engine {
 
         self.apply_call_options(&run_args)?;
         let returned = self.run_states("run_request", &run_args)?;
-        if self.run_context.option("test") != true && returned.value.is_object() {
+
+        // A run that its own reboot has stopped needs the request again when it continues.
+        if self.run_context.option("test") != true
+            && returned.value.is_object()
+            && !self.is_signalled()
+        {
             store(&self.data_dir, &Map::new())?;
         }
         Ok(returned)

@@ -139,6 +139,8 @@ async fn a_run_continues_after_its_reboot() -> anyhow::Result<()> {
 
     the_run_gives_one_result_from_its_own_revisions(&mut host)?;
     a_plan_is_enforced_after_its_reboot(&mut host)?;
+    a_followed_run_shows_that_it_stops_at_a_freeze(&mut host)?;
+    a_requested_run_continues(&mut host)?;
     a_run_that_cannot_be_opened_reports_an_outline(&mut host)?;
     a_killed_job_does_not_continue(&mut host)
 }
@@ -212,6 +214,36 @@ fn a_plan_is_enforced_after_its_reboot(host: &mut RebootLab) -> anyhow::Result<(
     assert_eq!(command.wait()?.code(), Some(1));
     let expected = ["the host has changed since the plan was made", "changed during the reboot"];
     host.lab.shell.check_output("cd $LAB; cat applied root/planned root/edited", 0, &expected)?;
+    Ok(())
+}
+
+fn a_followed_run_shows_that_it_stops_at_a_freeze(host: &mut RebootLab) -> anyhow::Result<()> {
+    host.lab.write("salt/followed.sls", "reboot: system.reboot\nlater: test.nop")?;
+    host.lab.push()?;
+    let follow = "saltern run -t 120 --follow minion-1 state.apply followed > $LAB/followed 2>&1";
+    let mut command = host.lab.shell.command(follow).spawn()?;
+    host.wait_for_shutdown()?;
+    host.lab.shell.run("saltern freeze minion-1 --reason repair")?;
+    host.boot()?;
+
+    command.wait()?;
+    let expected = [
+        "Finished system.reboot 'reboot': changed",
+        "Finished test.nop 'later': failed",
+        "this state was not run, because this minion is frozen",
+    ];
+    let printed = host.lab.shell.check_output("cat $LAB/followed", 0, &expected)?;
+    assert!(!printed.contains("'reboot': failed"), "{printed}");
+    host.lab.shell.run("saltern unfreeze minion-1").map(drop)
+}
+
+fn a_requested_run_continues(host: &mut RebootLab) -> anyhow::Result<()> {
+    host.lab.shell.run("salt minion-1 state.request followed")?;
+    let command = start(&host.lab.shell, "minion-1 state.run_request")?;
+    host.wait_for_shutdown()?;
+    host.boot()?;
+
+    assert_eq!(finish(command)?.results(), [("reboot", true), ("later", true)]);
     Ok(())
 }
 
