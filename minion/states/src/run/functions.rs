@@ -395,8 +395,9 @@ impl Engine {
         let lock = RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?;
         let low = self.load_saved_run(pending).map_err(refuse)?;
 
-        // Validation also hands the states that are not built in to stock Salt.
-        if self.run_context.settings.salt.bridge {
+        // Validation also hands the states that are not built in to stock Salt. That would fail in
+        // a run that has been ended, which only reports its results.
+        if self.run_context.settings.salt.bridge && self.reason_to_end().is_none() {
             self.validate(&low)?;
         }
 
@@ -431,7 +432,8 @@ impl Engine {
                     return Err(refuse(format!("Invalid umask: {umask}")));
                 }
 
-                let keywords = args.keywords().iter().filter(|(name, _)| *name != "concurrent");
+                let is_for_run = |name: &str| matches!(name, "concurrent" | "time_limit");
+                let keywords = args.keywords().iter().filter(|(name, _)| !is_for_run(name));
                 let arguments: Value =
                     keywords.map(|(name, value)| json!({ name: value })).collect();
                 let declaration = json!({

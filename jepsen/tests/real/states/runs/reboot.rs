@@ -349,11 +349,20 @@ done: test.succeed_with_changes
 beside: {cmd.run: [name: 'sleep 600; true', parallel: true]}
 slow: {cmd.run: [name: 'sleep 600 & echo $! > $LAB/sleeper; wait']}
 later: {test.nop: [listen: [test: done]]}";
-    let states = finish(host.start_sls(sls, "time_limit=6")?)?;
+
+    // On a busy machine, a limit may expire before the slow state starts. Raise it until it has.
+    let mut seconds = 2;
+    let states = loop {
+        let states = finish(host.start_sls(sls, &format!("time_limit={seconds}"))?);
+        if host.lab.path("sleeper").exists() || seconds == 32 {
+            break states?;
+        }
+        seconds *= 2;
+    };
 
     let failed = ["beside", "slow", "later", "listener_later"].map(|id| (id, false));
     assert_eq!(states.results(), [&[("done", true)], &failed[..]].concat());
-    let reason = "because the run exceeded its time limit of 6 s";
+    let reason = format!("because the run exceeded its time limit of {seconds} s");
     states.assert_comment("beside", &format!("Cut off, {reason}"));
     states.assert_comment("slow", &format!("Cut off, {reason}"));
     states.assert_comment("later", &format!("Not run, {reason}"));

@@ -220,6 +220,10 @@ impl Engine {
         // Repeat the dry run and compare it with the plan, to decide which states may make changes.
         let is_dry_run = true;
         let (_, dry_run) = self.apply(low.clone(), lock, is_dry_run, &mut observer);
+        if let Some(reason) = self.reason_to_end() {
+            // The plan stays usable, because nothing of it has been applied.
+            return Err(reason);
+        }
         let guard = Guard::new(&planned, run_digest, &observer, dry_run.finished());
 
         // Record the start before the first change, so that a crash cannot lead to a second

@@ -235,7 +235,7 @@ impl Engine {
         }
 
         let report = self.result_of_reboot(pending, is_killed);
-        if let Some(state) = run.current().filter(|_| !report.is_failure()) {
+        if let Some(state) = run.current().filter(|_| self.reason_to_end().is_none()) {
             if state.flag("reload_grains") == Some(true) {
                 self.run_context.reload_grains()?;
             }
@@ -359,7 +359,9 @@ impl Engine {
 
         let sealed = pending.read_sealed_run(&self.data_dir).map_err(failed)?;
         let plain = Sealer::new(key.key).open(SEAL_CONTEXT, &sealed).map_err(failed)?;
-        let saved = rmp_serde::from_slice(&plain).map_err(failed)?;
+        let saved = rmp_serde::from_slice(&plain).map_err(|error| {
+            failed(format!("this version of the minion cannot read the saved run ({error})"))
+        })?;
         self.host.change(|| PendingReboot::discard(&self.data_dir, pending.jid).map_err(failed))?;
         Ok((saved, key.is_killed))
     }
