@@ -301,7 +301,7 @@ impl Mirror {
                 return Err(error.clone());
             }
 
-            // A timeout taints the mirror, so the commit's other submodules wait for the next round.
+            // A timeout taints the mirror, so the commit's other submodules must wait.
             if self.is_tainted.load(Ordering::Relaxed)
                 || self.timed_out.contains(&url)
                 || self.timed_out.len() >= SUBMODULE_TIMEOUTS_MAX
