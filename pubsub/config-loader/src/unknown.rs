@@ -44,7 +44,8 @@ pub(crate) fn explain<S: Schema>(key: &str) -> String {
 
     let nearest = S::keys().map(|known| (strsim::levenshtein(key, known.name), known.name)).min();
     match nearest {
-        Some((distance, name)) if distance <= TYPO_DISTANCE_MAX => {
+        // A few edits turn any short word into another.
+        Some((distance, name)) if distance <= TYPO_DISTANCE_MAX.min(key.len() / 2) => {
             format!("unknown key `{shown}`; did you mean `{name}`?")
         }
         Some(_) | None => format!(

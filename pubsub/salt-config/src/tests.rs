@@ -209,6 +209,7 @@ fn the_report_explains_what_the_files_do_not_say() {
         (gitfs, "gitfs_remotes:submodules", "Salt does not serve git submodules; remove the"),
         ("auto_accept: true\nautoreject_file: /a", "auto_accept", "new keys stay pending, because"),
         ("mysql.pass: a", "mysql.pass", "pillar templates need `pillar_host_access` to read it"),
+        ("state_aggregate: [pkg]", "state_aggregate", "states are not aggregated; the key can"),
         ("keep_jobs: 0", "keep_jobs", "jobs are not kept for ever"),
     ] {
         let findings = convert_files(Role::Master, &[("master", text)]).findings;
@@ -280,4 +281,18 @@ fn links_that_salt_does_not_follow_publish_nothing() {
     let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
 
     assert!(!conversion.keys.contains_key("file_link_targets"));
+}
+
+#[test]
+fn a_missing_directory_does_not_keep_a_master_from_serving_the_others() {
+    let main = "file_roots: {base: [TMP/absent, TMP/salt], dev: [TMP/absent]}";
+    let dir = directory(&[("master", main), ("salt/top.sls", "")]);
+
+    let conversion = convert(&read(dir.path(), Role::Master).unwrap(), &check);
+
+    assert_eq!(conversion.keys["file_roots"], json!({"base": [dir.path().join("salt")]}));
+    assert_eq!(class_of(&conversion, "file_roots:dev"), Some(Class::Unsupported));
+    let findings = format!("{:?}", conversion.findings);
+    assert!(findings.contains("run the import on the Salt master, or remove the entry"));
+    assert!(findings.contains("because there is no such directory"));
 }

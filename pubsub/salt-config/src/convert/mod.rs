@@ -267,6 +267,11 @@ impl Converter<'_> {
                 self.report(key, Class::Converted, "the included files are merged into one");
                 None
             }
+            ("state_aggregate", _) if value.is_array() => {
+                let consequence = "states are not aggregated; the key can only be true or false";
+                self.report(key, Class::Unsupported, consequence);
+                None
+            }
             ("file_roots" | "pillar_roots", _) => None,
             ("log_level", role) => Some(log_level(&value, role)),
             ("nodegroups", _) => Some(to_mapping(&value).into()),

@@ -70,8 +70,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Returns the absolute directories of one environment. Reports the environment and returns
-    /// `None` if it cannot be converted.
+    /// Returns the absolute directories of one environment. Returns `None` if the environment is
+    /// left out, and reports any loss.
     fn expand_roots(
         &mut self,
         key: &str,
@@ -105,7 +105,34 @@ impl Converter<'_> {
                 }
             }
         }
-        Some(dirs)
+
+        match self.salt.role {
+            Role::Master => self.without_missing(&finding_key, dirs),
+            Role::Minion => Some(dirs),
+        }
+    }
+
+    /// Returns those of `dirs` that exist, or `None` if none does, and reports the others under
+    /// `finding_key`. Salt skips a missing directory, but a master does not publish its
+    /// environment.
+    fn without_missing(&mut self, finding_key: &str, dirs: Vec<PathBuf>) -> Option<Vec<PathBuf>> {
+        let (missing, existing): (Vec<PathBuf>, Vec<PathBuf>) =
+            dirs.into_iter().partition(|dir| matches!(dir.try_exists(), Ok(false)));
+
+        if !missing.is_empty() {
+            let paths = to_texts(&missing).join(", ");
+            if existing.is_empty() {
+                let consequence = format!(
+                    "it was left out, because this host has no directory {paths}; run the import \
+                     on the Salt master, or remove the entry"
+                );
+                self.report(finding_key, Class::Unsupported, consequence);
+            } else {
+                let reason = format!("Salt skips {paths}, because there is no such directory");
+                self.report(&format!("{finding_key}:missing"), Class::NotNeeded, reason);
+            }
+        }
+        (!existing.is_empty()).then_some(existing)
     }
 }
 

@@ -71,8 +71,10 @@ impl Converter<'_> {
                 warnings.push(format!("With `{name}: {value}`, {risk}."));
             }
         }
-        if let Some(targets) = keys.get("file_link_targets") {
-            warnings.push(format!("Every minion can read {targets} through symbolic links."));
+        if keys.contains_key("file_link_targets") {
+            let warning = "Every minion can read the paths in `file_link_targets`, through \
+                           symbolic links.";
+            warnings.push(warning.into());
         }
         if *self.salt.get("job_cache") == false {
             warnings.push("Returns are stored on the masters, despite `job_cache: false`.".into());
