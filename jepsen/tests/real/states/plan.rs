@@ -381,10 +381,11 @@ impl PlanScenario {
     /// Checks that the page of the web UI at `path` shows `text`.
     fn check_web_page(&self, path: &str, text: &str) -> anyhow::Result<()> {
         let mut browser = Browser::start()?;
-        let base = self.address(self.survivor());
+        let master = self.survivor();
+        let base = self.address(master);
         browser.open(&format!("{base}/ui/"))?;
         browser.tab_to("#token")?;
-        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
+        browser.type_in(&self.run(&format!("cat master-{}/data/api.token", master + 1))?)?;
         browser.press("Enter")?;
         browser.wait_for("Signed in as")?;
 

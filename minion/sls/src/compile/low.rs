@@ -50,6 +50,9 @@ pub struct State {
     /// The state's position in the `names` list of its declaration, counted from 1. Zero if the
     /// declaration has no `names`.
     pub(super) name_order: u32,
+    /// Whether the state is an entry of a `names` list, whose states share their ID.
+    #[serde(default)]
+    pub is_one_of_names: bool,
     /// Whether the state's module reacts to `watch`.
     pub(super) reacts_to_watch: bool,
 }
@@ -81,11 +84,6 @@ impl State {
     /// Returns the state function's full name, such as `file.managed`.
     pub fn full_function(&self) -> String {
         format!("{}.{}", self.module, self.function)
-    }
-
-    /// Returns whether this state is an entry of a `names` list, whose states share their ID.
-    pub fn is_one_of_names(&self) -> bool {
-        self.name_order > 0
     }
 
     /// Returns the items of the argument `name`. A single value counts as a list of one, and a
@@ -157,6 +155,7 @@ impl State {
                 location,
                 chunk,
                 name_order,
+                is_one_of_names: name_order > 0,
                 reacts_to_watch: WATCH_MODULES.contains(&module),
             }
         };

@@ -341,7 +341,7 @@ impl Engine {
             id: masked(&id),
             name: (!hides_name).then(|| masked(&state.name)),
             sls: state.sls.clone(),
-            is_one_of_names: state.is_one_of_names(),
+            is_one_of_names: state.is_one_of_names,
         }
     }
 
