@@ -131,7 +131,19 @@ fn describe_parse_error<S: Schema>(
     let error = error.without_snippet();
     let line = error.location().map_or(1, |location| location.line());
     let cause = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    let cause = explain_number(&cause, text, line).unwrap_or(cause);
     ConfigLoadError::Parse { path: path.into(), line, cause }
+}
+
+/// Rewords a `cause` such as `invalid u64`, which names only a Rust type, with the key on `line` of
+/// `text`. Returns `None` for any other cause.
+fn explain_number(cause: &str, text: &str, line: u64) -> Option<String> {
+    let bits = cause.strip_prefix("invalid ")?.strip_prefix(['i', 'u'])?.split(' ').next()?;
+    bits.parse::<u8>().ok()?;
+
+    let index = usize::try_from(line).ok()?.checked_sub(1)?;
+    let (key, _) = text.lines().nth(index)?.split_once(':')?;
+    Some(format!("the value of `{}` is not a whole number in the allowed range", key.trim()))
 }
 
 /// Returns the paths of the main configuration file and its drop-in files, in the order in which

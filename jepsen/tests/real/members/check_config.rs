@@ -58,7 +58,7 @@ fn a_minion_lists_all_its_problems(shell: &Shell) -> anyhow::Result<()> {
     shell.run(&format!("echo '{wrong}' > $LAB/edit/minion.yaml"))?;
     let messages = [
         "yaml:2: unknown key",
-        "yaml:3:",
+        "yaml:3: the value of `mine_interval` is not a whole number in the allowed range",
         "invalid ping_interval_ms",
         "invalid ca_fingerprint",
         "invalid log_format",
