@@ -1,7 +1,7 @@
 //! Tests of a blackout in the pillar when the minion restarts or its masters do not answer.
 
 use crate::common::{FakeCluster, Master};
-use crate::supervised::start_minion;
+use crate::supervised::{serve_until, start_minion};
 use saltern_minion::AgentHandle;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::Offer;
@@ -66,12 +66,7 @@ impl Fixture {
 
     /// Waits for `work`, and meanwhile serves the socket through which jobs reach the master.
     async fn serve_until<T>(&self, work: impl Future<Output = T>) -> T {
-        let serve = saltern_states::masters::serve(self.root.path(), self.minion.relay());
-        let finished = tokio::select! {
-            value = work => Some(value),
-            () = serve => None,
-        };
-        finished.expect("the socket is served until the work has finished")
+        serve_until(self.root.path(), &self.minion, work).await
     }
 
     async fn outcome(&self, jid: JobId) -> Outcome {

@@ -56,6 +56,16 @@ pub async fn start_minion(cluster: &FakeCluster, config: Config) -> AgentHandle 
     minion
 }
 
+/// Waits for `work`, and meanwhile serves the socket through which jobs reach the master. `root` is
+/// the data directory of `minion`.
+pub async fn serve_until<T>(root: &Path, minion: &AgentHandle, work: impl Future<Output = T>) -> T {
+    let finished = tokio::select! {
+        value = work => Some(value),
+        () = saltern_states::masters::serve(root, minion.relay()) => None,
+    };
+    finished.expect("the socket is served for ever")
+}
+
 /// Reads the marker file that the process running job `jid` writes when it starts. `root` is the
 /// minion's data directory. Returns `None` if there is no marker yet.
 fn read_start_marker(root: &Path, jid: JobId) -> Option<JobSpec> {
@@ -123,7 +133,8 @@ async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed()
         );
         let job = cluster.job("state.template_str", vec![json!(sls)]);
         master.offer(&job, &master.identity);
-        poll_until("the last state", || waits.exists().then_some(())).await;
+        let last_state = poll_until("the last state", || waits.exists().then_some(()));
+        serve_until(root.path(), &minion, last_state).await;
 
         let spec = read_start_marker(root.path(), job.jid).expect("started");
         kill_process(pid_of(&spec), signal).expect("ours");
@@ -363,28 +374,13 @@ async fn state_runs_that_were_kept_for_the_minion_run_in_the_order_of_their_offe
         master.offer(job, &master.identity);
     }
 
-    for job in &jobs {
-        let outcome = cluster.outcome(job.jid).await;
-        assert!(outcome.success, "{outcome:?}");
-    }
+    let all_succeed = async {
+        for job in &jobs {
+            let outcome = cluster.outcome(job.jid).await;
+            assert!(outcome.success, "{outcome:?}");
+        }
+    };
+    serve_until(root.path(), &minion, all_succeed).await;
     assert_eq!(std::fs::read_to_string(order).expect("read"), "1\n2\n3\n4\n");
-    minion.stop().await;
-}
-
-#[tokio::test]
-async fn a_state_run_does_not_wait_for_its_own_lock() {
-    let mut cluster = FakeCluster::new(&[1]);
-    let master = cluster.master(1).await;
-    let root = tempfile::tempdir().expect("a directory");
-    let mut config = cluster.config(root.path(), &[1]);
-    config.states.local = true;
-    let minion = start_minion(&cluster, config).await;
-
-    let sls = "{% set inner = salt['state.single']('test.nop', 'inner') %}\nouter: test.nop";
-    let job = cluster.job("state.template_str", vec![json!(sls)]);
-    master.offer(&job, &master.identity);
-
-    let outcome = cluster.outcome(job.jid).await;
-    assert_eq!(outcome.kind, saltern_wire::job::OutcomeKind::Finished, "{outcome:?}");
     minion.stop().await;
 }

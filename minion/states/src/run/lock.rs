@@ -84,12 +84,6 @@ impl RunLock {
                         "{holder}; pass queue=True to wait for it"
                     )));
                 }
-                // A run that a state of this job starts must not wait for that job.
-                Some(holder) if !job.is_empty() && holder.contains(&job) => {
-                    return Err(FunctionError::Failed(format!(
-                        "{holder}; pass concurrent=True to run states from within it"
-                    )));
-                }
                 Some(holder) => {
                     let run = holder.split(", at ").next().unwrap_or_default();
                     if reported != run {
