@@ -20,6 +20,7 @@ mod filters;
 mod foreign;
 mod functions;
 mod globals;
+mod header;
 mod methods;
 mod outline;
 mod provenance;
@@ -327,9 +328,10 @@ impl Renderer {
         let default_pipe = self.option("renderer");
         let (pipe, source) =
             match first_line.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
-                Some(pipe) => (pipe, &source[first_line.len()..]),
-                None => (default_pipe.as_str().unwrap_or("jinja|yaml"), source),
+                Some(pipe) => (pipe, header::move_up(&source[first_line.len()..])),
+                None => (default_pipe.as_str().unwrap_or("jinja|yaml"), Cow::Borrowed(source)),
             };
+        let source: &str = &source;
 
         // If the last step is `gpg` and the host can decrypt, run the steps before it and decrypt
         // their result here. Otherwise run the whole pipeline as it is.
@@ -391,7 +393,8 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<String, Error> {
-        Ok(self.render_as_sls(environment, "", "", source, variables)?.text)
+        let rendered = self.render_as_sls(environment, "", "", source, variables)?;
+        Ok(header::remove_empty_line(source, rendered.text))
     }
 
     /// Renders the template of a managed file to text. `source` is the template, `path` is its path
@@ -408,7 +411,7 @@ impl Renderer {
         let mut all_variables = self.base_variables(environment, self.pillar());
         all_variables.extend(pairs(variables));
         self.render(environment, "jinja_env", path, source, all_variables)
-            .map(|rendered| rendered.text)
+            .map(|rendered| header::remove_empty_line(source, rendered.text))
             .map_err(|error| error.in_environment(self.shown_environment(environment)))
     }
 
@@ -536,10 +539,7 @@ impl Renderer {
         let at_line = |line| SourceLocation::new(path.into(), line);
 
         // Choose Jinja's settings. The template's first line overrides the options.
-        let inline_settings = source
-            .lines()
-            .next()
-            .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, /* ordered */ false).ok());
+        let (inline_settings, source) = header::split(&source).unwrap_or((Default::default(), &*source));
         let old_switches = JINJA_SWITCHES
             .into_iter()
             .filter(|name| self.option(&format!("jinja_{name}")).is_true())
@@ -548,7 +548,7 @@ impl Renderer {
             pairs(&self.option(settings_option))
                 .into_iter()
                 .chain(old_switches)
-                .chain(inline_settings.iter().flat_map(pairs)),
+                .chain(pairs(&from_json(&Json::Object(inline_settings), /* ordered */ false))),
         );
         let settings = JinjaSettings::new(
             environment,
@@ -560,13 +560,13 @@ impl Renderer {
         // compile it.
         let jinja = self.environment(settings.map_err(|cause| at_line(1).error(cause))?);
         let cached =
-            self.0.compiled.can_cache(environment, path, &source).then(|| jinja.get_template(path));
+            self.0.compiled.can_cache(environment, path, source).then(|| jinja.get_template(path));
         let rewritten;
         let template = if let Some(Ok(cached)) = cached {
             Ok(cached)
         } else {
             rewritten =
-                rewrite::rewrite(&source).map_err(|(line, cause)| at_line(line).error(cause))?;
+                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
 

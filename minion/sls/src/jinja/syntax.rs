@@ -30,7 +30,7 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     // A template can only be parsed as Jinja, because its output depends on the minion. A file
     // without Jinja tags is its own output, so it is parsed as data.
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
-        _ if first_line.starts_with("#jinja2:") => Ok(()),
+        _ if source.trim_start().starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
             let template =
                 rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;

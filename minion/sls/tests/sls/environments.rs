@@ -86,6 +86,22 @@ fn a_top_file_is_rendered_with_jinja_env() {
 }
 
 #[test]
+fn a_header_with_jinja_options_is_not_part_of_a_managed_file() {
+    let renderer = renderer_with(&[], json!({}));
+    let variables = from_json(&json!({}), true);
+
+    for (source, expected) in [
+        ("#jinja2: {\"trim_blocks\": true}\n{% if 1 %}\na\n{% endif %}\nb\n", "a\nb\n"),
+        ("#jinja2: {}\r\n\r\na", "\na"),
+        ("#jinja2: {}\n{%- set a = 1 %}\na", "\na"),
+        ("#jinja2:trim_blocks: True\n{% if 1 %}\n{% endif %}a", "#jinja2:trim_blocks: True\n\na"),
+    ] {
+        let text = renderer.render_file(BASE, "motd", source, &variables).expect(source);
+        assert_eq!(text, expected, "{source}");
+    }
+}
+
+#[test]
 fn a_broken_top_file_of_a_branch_is_named_with_the_remedy() {
     let files = [("base/top.sls", "base: {'*': [a]}"), ("dev/top.sls", "{% import 'x.j2' as x %}")];
 

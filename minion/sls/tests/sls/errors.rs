@@ -75,7 +75,7 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
              set `salt_bridge: true` to run it with stock Salt",
         ),
         ("#!json\n{\n,}", "a.sls:3: JSON: "),
-        ("#jinja2: {line_statement_prefix: '%'}", "the Jinja option 'line_statement_prefix'"),
+        (r#"#jinja2: {"line_statement_prefix": "%"}"#, "the Jinja option 'line_statement_prefix'"),
         (
             "\n{{ salt['lvm.version']() }}",
             "a.sls:2: the execution function 'lvm.version' is not built in",
