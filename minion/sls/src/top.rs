@@ -1,7 +1,7 @@
 //! Evaluates top files, which assign the SLS files of each environment to minions.
 //!
 //! The option `top_file_merging_strategy` decides how the top files of states are combined (see
-//! `Strategy`). The top files of pillar are always combined by the default strategy.
+//! `Strategy`). It has no effect on the top files of pillar.
 
 use crate::data::{Value, ValueKind, get, items, pairs, python_str};
 use crate::error::{Error, ErrorKind, SourceLocation};
@@ -50,8 +50,11 @@ type Targets = IndexMap<String, (SourceLocation, Vec<Value>)>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Strategy<'a> {
     /// The top file of `base` may define any environment. Another top file may define only its own
-    /// environment, and only if the top file of `base` does not.
+    /// environment, and only if the top file of `base` does not. Among that file and its includes,
+    /// only the first definition counts.
     Merge,
+    /// The same as `Merge`, but the definitions in all included files count.
+    Pillar,
     /// Every top file may define any environment. The lists of equal targets are joined.
     MergeAll,
     /// A top file defines only its own environment. The top file of `default_top` also defines the
@@ -138,6 +141,12 @@ pub(crate) fn environment_order(renderer: &Renderer) -> IndexSet<String> {
     items(&order).iter().map(python_str).collect()
 }
 
+/// Returns whether the environment `name` exists, and the option `env_order` does not exclude it.
+fn is_available(renderer: &Renderer, name: &String) -> bool {
+    let order = environment_order(renderer);
+    renderer.tree().environments().contains(name) && (order.is_empty() || order.contains(name))
+}
+
 /// Returns the pillar files that the pillar's top files assign to the renderer's minion, in the
 /// environment `only` or else in all environments.
 ///
@@ -158,7 +167,7 @@ pub(crate) fn select_pillar(
     if let Some(only) = only
         && !renderer.option(PILLARENV_NARROWS).is_true()
     {
-        let merged = merge_tops(vec![only.into()], Strategy::Merge, Some(only), checked_documents)?;
+        let merged = merge_tops(vec![only.into()], Strategy::Pillar, Some(only), checked_documents)?;
         return match_targets(renderer, merged);
     }
 
@@ -178,7 +187,7 @@ pub(crate) fn select_pillar(
     }
     let remedy = "the pillar is merged from the top file of every environment, so fix this one, \
                   or set `pillarenv: base`";
-    let mut merged = merge_tops(environments, Strategy::Merge, None, checked_documents)
+    let mut merged = merge_tops(environments, Strategy::Pillar, None, checked_documents)
         .map_err(|error| if only.is_none() { explain_foreign_top(error, remedy) } else { error })?;
 
     if let Some(only) = only {
@@ -207,32 +216,37 @@ fn merge_tops(
     only: Option<&str>,
     documents_of: impl Fn(&str) -> Result<Vec<Document>, Error>,
 ) -> Result<IndexMap<String, Targets>, Error> {
-    if strategy == Strategy::Merge {
+    let base_wins = matches!(strategy, Strategy::Merge | Strategy::Pillar);
+    if base_wins {
         environments.sort_by_key(|environment| environment != BASE);
     }
 
     let mut merged: IndexMap<String, Targets> = IndexMap::new();
     for top_environment in &environments {
         // A top file that cannot contribute is not rendered, so it cannot fail either.
-        if strategy == Strategy::Merge && merged.contains_key(top_environment) {
+        if base_wins && merged.contains_key(top_environment) {
             continue;
         }
 
         let mut documents = documents_of(top_environment)?;
         if let Strategy::Same { default_top } = strategy
-            && documents.iter().all(|document| pairs(&document.data).is_empty())
+            && !documents.iter().any(has_sections)
             && environments.iter().any(|name| name == default_top && name != top_environment)
         {
             documents = documents_of(default_top)?;
         }
 
         let defines_others = match strategy {
-            Strategy::Merge => top_environment == BASE,
+            Strategy::Merge | Strategy::Pillar => top_environment == BASE,
             Strategy::MergeAll => true,
             Strategy::Same { .. } => false,
         };
 
         for document in documents {
+            if strategy == Strategy::Merge && !defines_others && merged.contains_key(top_environment) {
+                break;
+            }
+
             // Each top-level key except `include` names an environment.
             for (environment, targets) in document.entries()? {
                 let environment = python_str(&environment);
@@ -266,6 +280,11 @@ fn merge_tops(
     }
 
     Ok(merged)
+}
+
+/// Returns whether a top file has a section for any environment.
+fn has_sections(document: &Document) -> bool {
+    pairs(&document.data).iter().any(|(key, _)| key.as_str() != Some("include"))
 }
 
 /// Joins the entries that two top files list under the same target. As in Salt, the result has the
@@ -376,7 +395,7 @@ fn select_for_target(
                         defaults,
                     )?);
                 }
-            } else if renderer.tree().environments().contains(&python_str(&key)) {
+            } else if is_available(renderer, &python_str(&key)) {
                 selected.push(SlsSelection {
                     environment: python_str(&key),
                     sls: python_str(&value),

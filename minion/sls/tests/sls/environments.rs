@@ -76,6 +76,24 @@ fn the_options_decide_how_top_files_are_combined() {
 }
 
 #[test]
+fn includes_and_entries_of_other_environments_count_as_in_salt() {
+    let files = [
+        ("base/top.sls", "base: {'*': [a, {dev: z}]}"),
+        ("dev/top.sls", "include: [more]\ndev: {'*': [b]}"),
+        ("dev/more.sls", "dev: {'web*': [c]}"),
+    ];
+    let same = json!({"top_file_merging_strategy": "same"});
+
+    assert_eq!(selected(&files, json!({})), "base:a dev:z dev:b");
+    assert_eq!(selected(&files, same.clone()), "base:a dev:z dev:b dev:c");
+    assert_eq!(selected(&files, json!({"env_order": ["base"]})), "base:a");
+
+    let without_sections =
+        [("base/top.sls", "qa: {'*': [d]}"), ("qa/top.sls", "include: [more]"), ("qa/more.sls", "{}")];
+    assert_eq!(selected(&without_sections, same), "qa:d");
+}
+
+#[test]
 fn a_top_file_is_rendered_with_jinja_env() {
     let files = [("base/top.sls", "base: {'*': [a{% if true %}\n{% endif %}b]}")];
     let trim = json!({"trim_blocks": true});
