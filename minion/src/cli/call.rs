@@ -112,15 +112,15 @@ pub(super) fn run_function(
 
     // As in Salt, a call saves a derived id, so that it stays the same on a host without an agent.
     // If the data directory is missing or not writable, each call derives the id again.
-    let saved_id = dir.id().unwrap_or_default();
-    let id = config.effective_id(saved_id.clone());
-    if config.id_is_hostname && saved_id.is_none() && !super::is_placeholder(&id) {
+    let facts = grains::facts_for_call(&dir);
+    let id = config.current_id(|| facts.clone());
+    if config.id_is_hostname && matches!(dir.id(), Ok(None)) && !super::is_placeholder(&id) {
         drop(dir.store_id(&id));
     }
 
     let grains = Arc::new(grains::merge_layers(
         &id,
-        &grains::facts_for_call(&dir),
+        &facts,
         &config.grains,
         &stored_grains,
     ));

@@ -35,7 +35,7 @@ pub(super) fn run(settings: SettingsArgs) -> Result<ExitCode, MinionCliError> {
     }
 
     let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
-    let id = config.effective_id(dir.id().unwrap_or_default());
+    let id = config.current_id(grains::host_facts);
     let failures = [
         log_filter(&config.log_level).err(),
         log_is_json(&config.log_format).err(),

@@ -340,7 +340,7 @@ fn resolve_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let dir = MinionDataDir::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
     let saved_id =
         if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
-    let id = config.effective_id(saved_id);
+    let id = config.effective_id(saved_id, grains::host_facts);
     check_id(&id, config)?;
 
     dir.store_id(&id).map_err(MinionCliError::config)?;

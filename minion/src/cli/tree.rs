@@ -79,16 +79,18 @@ impl TreeArgs {
             }
             None => (self.load_directories()?, None),
         };
+        let facts = grains::host_facts();
+        let id = config.current_id(|| facts.clone());
         let grains = Arc::new(grains::merge_layers(
-            &config.id,
-            &grains::host_facts(),
+            &id,
+            &facts,
             &config.grains,
             &Map::new(),
         ));
 
         let clock = Arc::new(SystemClock::new());
         let context = Context {
-            id: config.id,
+            id,
             grains,
             clock,
             output_bytes_max: config.output_bytes_max,
@@ -155,7 +157,7 @@ impl TreeArgs {
 
         // Saltern's own configuration only says how to run stock Salt.
         let own = self.settings.clone().load()?;
-        let mut config = build_config(keys, own.id.as_str()).map_err(MinionCliError::config)?;
+        let mut config = build_config(keys, &grains::hostname()).map_err(MinionCliError::config)?;
         let settings = &mut config.states;
         settings.salt.process = own.states.salt.process;
 

@@ -6,9 +6,12 @@
 
 use super::Config;
 use super::keys::MinionKeys;
+use crate::dir::MinionDataDir;
 use crate::grains;
-use saltern_wire::{MinionId, Value};
+use saltern_pubsub::disk::SystemDisk;
+use saltern_wire::{Map, MinionId, Value};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 /// The keys that change how the minion's id is derived.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -99,8 +102,9 @@ impl IdRules {
 impl Config {
     /// Returns the minion's id, given the id that is `saved` in the data directory.
     ///
-    /// If no id is configured or saved, this asks the system's resolver, which may block.
-    pub fn effective_id(&self, saved: Option<MinionId>) -> MinionId {
+    /// Only if no id is configured or saved, this gets the host's `facts` and may wait for the
+    /// system's resolver.
+    pub fn effective_id(&self, saved: Option<MinionId>, facts: impl FnOnce() -> Map) -> MinionId {
         if !self.id_is_hostname {
             return self.id.clone();
         }
@@ -109,10 +113,17 @@ impl Config {
         match saved.filter(|_| !rules.ignores_saved_id) {
             Some(saved) => MinionId::new(rules.with_domain(saved.as_str())).unwrap_or(saved),
             None => {
-                let id = grains::qualified_hostname().and_then(|name| rules.derive(&name));
+                let id = grains::qualified_hostname(&facts()).and_then(|name| rules.derive(&name));
                 id.unwrap_or_else(|| self.id.clone())
             }
         }
+    }
+
+    /// Returns the id under which the minion would run now, without saving it. A saved id that
+    /// cannot be read is ignored.
+    pub fn current_id(&self, facts: impl FnOnce() -> Map) -> MinionId {
+        let dir = MinionDataDir::at(Arc::new(SystemDisk), &self.data_dir);
+        self.effective_id(dir.id().unwrap_or_default(), facts)
     }
 }
 
@@ -148,9 +159,9 @@ mod tests {
     fn a_minion_keeps_the_short_name_that_it_has_saved() {
         let id = |text: &str| MinionId::new(text).expect(text);
         let config = Config { id_is_hostname: true, ..Config::new(id("web1.example.org")) };
-        assert_eq!(config.effective_id(Some(id("web1"))), id("web1"));
+        assert_eq!(config.effective_id(Some(id("web1")), Map::new), id("web1"));
 
         let config = Config { id_rules: rules("minion_id_caching: false").unwrap(), ..config };
-        assert_ne!(config.effective_id(Some(id("an-old-name"))), id("an-old-name"));
+        assert_eq!(config.effective_id(Some(id("an-old-name")), Map::new), config.id);
     }
 }

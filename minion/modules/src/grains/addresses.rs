@@ -62,16 +62,27 @@ pub(super) fn add(facts: &mut Map) {
 /// the first name with a dot that the host's address resolves to, or else its first name.
 ///
 /// Returns `None` if the resolver does not know the host, or knows it only as a loopback name such
-/// as `localhost`. Unlike the grain `fqdn`, this uses a reverse lookup.
-pub fn qualified_hostname() -> Option<String> {
-    let forward = Probe::start("getent", &["ahosts", "--", &hostname()]).output();
-    let (address, _) = forward.lines().find_map(parse_entry)?;
-    let reverse = Probe::start("getent", &["hosts", &address.to_string()]).output();
-    let (_, names) = reverse.lines().find_map(parse_entry)?;
+/// as `localhost`. The address comes from the host's `facts`, so a name server that is down is not
+/// waited for a second time. An address that is not in `/etc/hosts` costs one reverse lookup.
+pub fn qualified_hostname(facts: &Map) -> Option<String> {
+    let first_of = |grain: &str| facts.get(grain)?.get(0)?.as_str()?.parse::<IpAddr>().ok();
+    let address = first_of("fqdn_ip4").or_else(|| first_of("fqdn_ip6"))?;
 
-    let name = names.iter().find(|name| name.contains('.')).or(names.first())?;
+    let mut entries = read_or_empty("/etc/hosts");
+    if name_of(address, &entries).is_none() {
+        entries = Probe::start("getent", &["hosts", &address.to_string()]).output();
+    }
+
+    let name = name_of(address, &entries)?;
     let is_loopback = ["localhost", "ip6-", "ipv6-"].iter().any(|start| name.starts_with(start));
-    (!is_loopback).then(|| (*name).to_owned())
+    (!is_loopback).then(|| name.to_owned())
+}
+
+/// Returns the first name with a dot, or else the first name, in the first entry for `address`.
+/// `entries` has the format of `/etc/hosts`.
+fn name_of(address: IpAddr, entries: &str) -> Option<&str> {
+    let (_, names) = entries.lines().filter_map(parse_entry).find(|(ip, _)| *ip == address)?;
+    names.iter().find(|name| name.contains('.')).or(names.first()).copied()
 }
 
 /// Returns a map from each interface's name to those of its addresses that satisfy `is_wanted`.
