@@ -184,6 +184,7 @@ impl RunContext {
         let overrides = self.pillar_override.borrow().clone();
         let needs_current = (is_delayed && self.remote.is_some())
             || has_other_environment
+            || (names_pillar && self.call_saltenv_may_change_pillar())
             || CONTROL_KEYS.iter().any(|key| overrides.contains_key(*key));
 
         let current = match needs_current.then(|| self.current_controls()) {

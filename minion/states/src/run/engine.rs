@@ -350,11 +350,19 @@ impl RunContext {
         options.extend(self.call_failhard.get().map(|flag| ("failhard".to_owned(), flag.into())));
     }
 
+    /// Returns whether a `saltenv` argument of the call can change the pillar that masters render.
+    /// It selects the branch of a pillar repository with the branch `__env__`.
+    pub(super) fn call_saltenv_may_change_pillar(&self) -> bool {
+        let own_saltenv = self.settings.options.get("saltenv").cloned().unwrap_or_default();
+        self.remote.is_some()
+            && self.option("saltenv") != own_saltenv
+            && self.option("pillarenv").is_null()
+    }
+
     /// Returns whether the masters choose the pillar environment by a `saltenv` argument of the
     /// call, because of the setting `pillarenv_from_saltenv`.
     pub(super) fn call_saltenv_selects_pillar(&self) -> bool {
-        let own_saltenv = self.settings.options.get("saltenv").cloned().unwrap_or_default();
-        if self.option("saltenv") == own_saltenv || !self.option("pillarenv").is_null() {
+        if !self.call_saltenv_may_change_pillar() {
             return false;
         }
 
