@@ -120,6 +120,13 @@ impl Pillars {
         content: &[u8],
         confidential: bool,
     ) -> std::io::Result<Option<String>> {
+        // The check assumes Jinja and YAML for a file that does not name its renderers.
+        let renderer = self.master.tables().settings().renderer.replace(' ', "");
+        let is_jinja_yaml = renderer.starts_with("jinja|yaml") || renderer.starts_with("yaml_jinja");
+        if !is_jinja_yaml && !content.starts_with(b"#!") {
+            return Ok(None);
+        }
+
         match self.master.workers.check_syntax(path, content) {
             Ok(()) => Ok(None),
             Err(RenderError::Later(cause)) => Err(std::io::Error::other(cause)),

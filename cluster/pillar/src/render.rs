@@ -120,8 +120,10 @@ impl Rendering {
 
         // The setting `pillarenv` is the default environment, which an admin has chosen.
         let options = options.unwrap_or_else(|| master.tables().master_options());
-        if environment.is_none() && !options.contains_key("pillarenv_from_saltenv") {
-            environment = options.get("pillarenv").and_then(Json::as_str).map(str::to_owned);
+        let default_environment = options.get("pillarenv").and_then(Json::as_str);
+        let is_default = environment.is_none() || environment.as_deref() == default_environment;
+        if is_default && !options.contains_key("pillarenv_from_saltenv") {
+            environment = default_environment.map(str::to_owned);
             is_admin_environment = true;
         }
 

@@ -57,3 +57,32 @@ async fn pillarenv_from_saltenv_selects_the_environment_of_the_run() {
         assert_eq!(fixture.request(Some(&job), None).await.unwrap()["from"], expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_an_admin_activates_the_top_file_of_another_environment() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("from: base").await;
+    fixture.push("dev", &[("top.sls", "dev: {'*': [app]}"), ("app.sls", "from: dev")]).await;
+    fixture.set(json!({"pillarenv_from_saltenv": true})).await;
+
+    let job = fixture.open_job(false, json!({"saltenv": "dev"})).await;
+    assert!(fixture.request(Some(&job), None).await.is_err());
+    let job = fixture.open_job(true, json!({"saltenv": "dev"})).await;
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap()["from"], "dev");
+
+    // A minion may name the environment that it would get anyway.
+    fixture.set(json!({"pillarenv_from_saltenv": false})).await;
+    assert!(fixture.request(None, Some("dev")).await.is_err());
+    fixture.set(json!({"pillarenv": "dev"})).await;
+    assert_eq!(fixture.request(None, Some("dev")).await.unwrap()["from"], "dev");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_syntax_check_leaves_out_files_for_another_default_renderer() {
+    let fixture = Fixture::start().await;
+    fixture.set(json!({"renderer": "mako|yaml"})).await;
+
+    let error = fixture.pillars.syntax_error("a.sls", b"% if x:\na: b: c", false).unwrap();
+
+    assert_eq!(error, None);
+}
