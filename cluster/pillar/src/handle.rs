@@ -122,7 +122,8 @@ impl Pillars {
     ) -> std::io::Result<Option<String>> {
         // The check assumes Jinja and YAML for a file that does not name its renderers.
         let renderer = self.master.tables().settings().renderer.replace(' ', "");
-        let is_jinja_yaml = renderer.starts_with("jinja|yaml") || renderer.starts_with("yaml_jinja");
+        let is_jinja_yaml =
+            renderer.starts_with("jinja|yaml") || renderer.starts_with("yaml_jinja");
         if !is_jinja_yaml && !content.starts_with(b"#!") {
             return Ok(None);
         }

@@ -167,7 +167,8 @@ pub(crate) fn select_pillar(
     if let Some(only) = only
         && !renderer.option(PILLARENV_NARROWS).is_true()
     {
-        let merged = merge_tops(vec![only.into()], Strategy::Pillar, Some(only), checked_documents)?;
+        let merged =
+            merge_tops(vec![only.into()], Strategy::Pillar, Some(only), checked_documents)?;
         return match_targets(renderer, merged);
     }
 
@@ -243,7 +244,10 @@ fn merge_tops(
         };
 
         for document in documents {
-            if strategy == Strategy::Merge && !defines_others && merged.contains_key(top_environment) {
+            if strategy == Strategy::Merge
+                && !defines_others
+                && merged.contains_key(top_environment)
+            {
                 break;
             }
 

@@ -118,12 +118,7 @@ pub(super) fn run_function(
         drop(dir.store_id(&id));
     }
 
-    let grains = Arc::new(grains::merge_layers(
-        &id,
-        &facts,
-        &config.grains,
-        &stored_grains,
-    ));
+    let grains = Arc::new(grains::merge_layers(&id, &facts, &config.grains, &stored_grains));
     let context = Context {
         id,
         grains,

@@ -81,21 +81,11 @@ impl TreeArgs {
         };
         let facts = grains::host_facts();
         let id = config.current_id(|| facts.clone());
-        let grains = Arc::new(grains::merge_layers(
-            &id,
-            &facts,
-            &config.grains,
-            &Map::new(),
-        ));
+        let grains = Arc::new(grains::merge_layers(&id, &facts, &config.grains, &Map::new()));
 
         let clock = Arc::new(SystemClock::new());
-        let context = Context {
-            id,
-            grains,
-            clock,
-            output_bytes_max: config.output_bytes_max,
-            job: None,
-        };
+        let context =
+            Context { id, grains, clock, output_bytes_max: config.output_bytes_max, job: None };
 
         // No master is contacted.
         let mut settings = StateSettings { local: true, ..config.states };

@@ -539,17 +539,16 @@ impl Renderer {
         let at_line = |line| SourceLocation::new(path.into(), line);
 
         // Choose Jinja's settings. The template's first line overrides the options.
-        let (inline_settings, source) = header::split(&source).unwrap_or((Default::default(), &*source));
+        let (inline_settings, source) =
+            header::split(&source).unwrap_or((Default::default(), &*source));
         let old_switches = JINJA_SWITCHES
             .into_iter()
             .filter(|name| self.option(&format!("jinja_{name}")).is_true())
             .map(|name| (Value::from(name), Value::from(true)));
-        let jinja_options = map_of(
-            pairs(&self.option(settings_option))
-                .into_iter()
-                .chain(old_switches)
-                .chain(pairs(&from_json(&Json::Object(inline_settings), /* ordered */ false))),
-        );
+        let jinja_options =
+            map_of(pairs(&self.option(settings_option)).into_iter().chain(old_switches).chain(
+                pairs(&from_json(&Json::Object(inline_settings), /* ordered */ false)),
+            ));
         let settings = JinjaSettings::new(
             environment,
             &jinja_options,

@@ -88,8 +88,11 @@ fn includes_and_entries_of_other_environments_count_as_in_salt() {
     assert_eq!(selected(&files, same.clone()), "base:a dev:z dev:b dev:c");
     assert_eq!(selected(&files, json!({"env_order": ["base"]})), "base:a");
 
-    let without_sections =
-        [("base/top.sls", "qa: {'*': [d]}"), ("qa/top.sls", "include: [more]"), ("qa/more.sls", "{}")];
+    let without_sections = [
+        ("base/top.sls", "qa: {'*': [d]}"),
+        ("qa/top.sls", "include: [more]"),
+        ("qa/more.sls", "{}"),
+    ];
     assert_eq!(selected(&without_sections, same), "qa:d");
 }
 
