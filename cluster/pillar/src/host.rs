@@ -6,7 +6,7 @@
 
 use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
-use crate::passes::Pass;
+use saltern_repository::passes::Pass;
 use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;

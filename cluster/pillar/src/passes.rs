@@ -4,9 +4,7 @@
 use crate::host::RenderInputs;
 use crate::snapshot::Snapshot;
 use saltern_config::pillar::PillarConfig;
-use saltern_repository::passes::{self, RepositoryPass};
-
-pub(crate) use saltern_repository::passes::Pass;
+use saltern_repository::passes::{self, Pass, RepositoryPass};
 
 /// Returns the passes of all repositories in `snapshot` that have a top file of their own.
 pub(crate) fn of_repositories(snapshot: &Snapshot) -> Vec<RepositoryPass<'_>> {

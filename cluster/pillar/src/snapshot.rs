@@ -1,11 +1,11 @@
 //! A read-only view of the pillar tree at one revision of each environment, which caches the files
 //! that were read.
 
-use crate::passes::Pass;
 use parking_lot::RwLock;
 use saltern_config::pillar::PillarConfig;
 use saltern_fileserver::Files;
 use saltern_repository::manifest::{self, Part};
+use saltern_repository::passes::Pass;
 use saltern_repository::{RepositoryError, View};
 use saltern_sls::Tree;
 use saltern_wire::files::{EntryKind, Environment, ObjectId, ObjectKind, TreeKind, split_path};

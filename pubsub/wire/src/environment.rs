@@ -4,7 +4,6 @@
 //! files) and the sources that each revision was built from. The records contain no file content.
 
 use crate::files::{Environment, ObjectId, TreeKind};
-use crate::stale::StaleSource;
 use crate::{LogicalTime, MasterId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -112,6 +111,19 @@ pub enum TopFileRule {
     WhenSelected,
     /// The entry has a mountpoint. It only provides files for the other repositories.
     Never,
+}
+
+/// A source of an environment whose changes are not being published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StaleSource {
+    /// The kind of the source.
+    pub kind: SourceKind,
+    /// The name of the directory or remote.
+    pub source: String,
+    /// The cluster time at which the source was first found to be stale.
+    pub since: LogicalTime,
+    /// The reason why the source is not updated, with a suggested fix.
+    pub reason: String,
 }
 
 /// A file of one source that is not served, because another source has the same path.

@@ -77,7 +77,6 @@ pub mod key;
 pub mod limits;
 pub mod live;
 pub mod master;
-pub mod master_options;
 pub mod migration;
 pub mod mine;
 pub mod network;
@@ -100,6 +99,7 @@ mod word;
 
 pub use codec::{CodecError, decode, encode};
 pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
+pub use settings::master_options;
 pub use state_result::{StateResult, shorten_details};
 pub use time::LogicalTime;
 

@@ -4,7 +4,7 @@
 //! revisions, and a state run reports those of the environments that it used (ADR 66).
 
 use crate::LogicalTime;
-use crate::environment::SourceKind;
+use crate::environment::StaleSource;
 use crate::files::{Environment, TreeKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,19 +19,6 @@ pub const REASON_CHARS_MAX: usize = 500;
 /// The maximum number of distinct problems that a job lists for one tree. The remaining stale
 /// environments share one further entry, which bounds the size of a job.
 const PROBLEMS_MAX: usize = 16;
-
-/// A source of an environment whose changes are not being published.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StaleSource {
-    /// The kind of the source.
-    pub kind: SourceKind,
-    /// The name of the directory or remote.
-    pub source: String,
-    /// The cluster time at which the source was first found to be stale.
-    pub since: LogicalTime,
-    /// The reason why the source is not updated, with a suggested fix.
-    pub reason: String,
-}
 
 /// A problem with one source, and the environments that are stale because of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -21,13 +21,13 @@ use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::environment::{
-    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
+StaleSource,    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
     SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind,
 };
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::rollback::{files_command, hold_notice};
-use saltern_wire::stale::{REASON_CHARS_MAX, StaleSource};
+use saltern_wire::stale::REASON_CHARS_MAX;
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 

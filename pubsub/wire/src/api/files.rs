@@ -1,8 +1,7 @@
 //! The API types for pushing and reading the state tree and the pillar tree.
 
-use crate::environment::{FileRevision, HiddenFile, SourceKind};
+use crate::environment::{FileRevision, HiddenFile, SourceKind, StaleSource};
 use crate::files::{Environment, ObjectId, TreeKind};
-use crate::stale::StaleSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

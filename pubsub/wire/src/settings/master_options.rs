@@ -5,8 +5,8 @@
 //! of the same names, for runs without masters. This module has the rules that both share: which
 //! values are obeyed, and whose value wins.
 
+use super::Settings;
 use crate::files::Environment;
-use crate::settings::Settings;
 use crate::{Map, Value};
 use serde_json::json;
 use std::sync::LazyLock;

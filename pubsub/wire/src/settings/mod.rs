@@ -3,9 +3,11 @@
 //! The doc comment of each setting becomes its entry in `ops/docs/reference/settings.md`. Its last
 //! paragraph begins with "A change", and says when a new value takes effect.
 
+pub mod master_options;
+
+use crate::Map;
 use crate::profile::{Profile, ProfileChoice};
 use crate::target::NodeGroups;
-use crate::{Map, master_options};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
