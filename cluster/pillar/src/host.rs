@@ -6,7 +6,6 @@
 
 use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
-use saltern_repository::passes::Pass;
 use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
@@ -16,6 +15,7 @@ use jiff::{Timestamp, Zoned};
 use parking_lot::Mutex;
 use saltern_bridge::{Request, needs_daemons};
 use saltern_config::pillar::path_keys;
+use saltern_repository::passes::Pass;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
 use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;

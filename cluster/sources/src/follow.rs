@@ -25,8 +25,8 @@ use tokio_util::task::TaskTracker;
 /// them. This is also the minimum pause between two fetches.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval at which a master looks for sources that nobody updates: orphans, which are still
-/// served but no longer configured, and directories whose master is gone.
+/// The interval at which a master looks for sources that no master updates: orphans, which are
+/// still served but no longer configured, and directories whose master is gone.
 const PATROL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The watchers of the directories and git remotes in this master's configuration.
@@ -211,7 +211,7 @@ impl Followers {
         self.report(remotes.tree, remotes.config_key(), failures)
     }
 
-    /// Periodically reports the sources that nobody updates, and records them as stale. Never
+    /// Periodically reports the sources that no master updates, and records them as stale. Never
     /// returns.
     async fn patrol(self: Arc<Self>) {
         let consensus = self.sources.consensus();

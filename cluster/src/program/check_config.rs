@@ -162,7 +162,7 @@ fn limit_problem(config: &Config) -> Option<MasterCliError> {
     None
 }
 
-/// Checks that `address` can be bound. The socket never listens, so it is in nobody's way.
+/// Checks that `address` can be bound. The socket never listens, so it blocks no daemon.
 fn try_bind(address: SocketAddr) -> std::io::Result<()> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;

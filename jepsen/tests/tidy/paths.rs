@@ -27,10 +27,13 @@ const ALLOWED: &[&str] = &[
     // The minion's data directory and its state tree.
     "minion/modules/src/data.rs",
     "minion/states/src/run/lock.rs",
+    "minion/states/src/run/owed.rs",
     "minion/states/src/run/partial.rs",
     "minion/states/src/run/plan/applied.rs",
     "minion/states/src/run/plan/digest.rs",
     "minion/states/src/run/plan/inputs.rs",
+    "minion/states/src/run/reboot/mod.rs",
+    "minion/states/src/run/reboot/pending.rs",
     "minion/states/src/run/roots.rs",
 ];
 

@@ -518,9 +518,9 @@ impl AgentCore {
 
     /// Returns the state runs for which `job` waits, or `None` if it does not wait for its turn.
     ///
-    /// Jobs that were kept for an offline minion arrive together, oldest first, and nobody is there
-    /// to repeat one that finds another running. So they wait, and so does every state run that
-    /// arrives before they have ended.
+    /// Jobs that were kept for an offline minion arrive together, oldest first, and no operator is
+    /// there to repeat one that finds another running. So they wait, and so does every state run
+    /// that arrives before they have ended.
     fn runs_before(&self, job: &Job) -> Option<Vec<JobId>> {
         let mut specs = self.running.values().filter_map(|running| running.spec.as_ref());
         let waits = self.kept_job == Some(job.jid) || specs.any(|spec| spec.runs_after.is_some());

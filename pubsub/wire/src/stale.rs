@@ -117,6 +117,7 @@ impl fmt::Display for Staleness {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::environment::SourceKind;
 
     /// Groups environments `e0`, `e1` and so on, each of which is stale for one of `reasons`.
     fn grouped(reasons: impl IntoIterator<Item = usize>) -> Vec<Staleness> {

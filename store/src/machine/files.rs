@@ -21,8 +21,8 @@ use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::environment::{
-StaleSource,    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
-    SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind,
+    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
+    SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind, StaleSource,
 };
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};

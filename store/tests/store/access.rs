@@ -353,7 +353,7 @@ fn invalid_duplicate_and_excess_tokens_are_refused() {
         (create_token(9, "a b", Grant::viewer(), 60_000), "\"a b\""),
         (create_token(9, "x", operator(&["*"], &[]), 60_000), "pattern for targets"),
         (create_token(9, "x", operator(&many, &["*"]), 60_000), "65"),
-        (create_token(9, "x", Grant::admin(), 0), "0 ms"),
+        (create_token(9, "x", Grant::admin(), 0), "invalid token lifetime of 0 ms"),
         (create_token(9, "x", Grant::admin(), 400 * 24 * 3_600_000), "366 days"),
     ] {
         let refused = replica.run(command).unwrap_err().to_string();

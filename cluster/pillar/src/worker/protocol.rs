@@ -3,8 +3,8 @@
 
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
-use crate::passes::Pass;
 use crate::snapshot::Revisions;
+use saltern_repository::passes::Pass;
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::PILLAR_BYTES_MAX;

@@ -3,9 +3,9 @@
 use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
 use super::remote::{CachedFiles, MasterProxy, weigh};
 use crate::error::RenderError;
-use crate::passes::Pass;
 use crate::snapshot::Revisions;
 use lru::LruCache;
+use saltern_repository::passes::Pass;
 use saltern_sls::data::{from_json, pack, to_json, unpack};
 use saltern_sls::pillar::{self, MergedPillar, PillarSourceFile};
 use saltern_sls::secrets::Secrets;

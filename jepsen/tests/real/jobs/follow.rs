@@ -143,7 +143,7 @@ async fn lines_cross_masters_without_the_log(lab: &PillarLab, via: usize) -> Res
         lab.run(&format!("! grep -rqs counted-1500 {}", master.data().display()))?;
     }
 
-    // The return is that of a job that nobody follows.
+    // The return is that of a job that no client follows.
     lab.write("counted", "")?;
     client.succeeds().await?;
     lab.run("saltern run minion-1 cmd.run \"sh $LAB/log.sh\" | cmp - $LAB/log.out").map(drop)

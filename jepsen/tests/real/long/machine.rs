@@ -12,25 +12,25 @@ const SECRET: &str = "correct-horse-battery";
 const PILLAR_VALUE: &str = "a-value-of-the-first-pillar";
 
 const TREE: &str = "\
-before: {cmd.run: [name: 'cat /proc/sys/kernel/random/boot_id >> /root/boots']}
+before: {cmd.run: [name: 'cat /proc/sys/kernel/random/boot_id >> /srv/boots']}
 reboot: {system.reboot: [onchanges: [cmd: before], timeout: 300]}
-after: {cmd.run: [name: 'cat /proc/sys/kernel/random/boot_id >> /root/boots']}
+after: {cmd.run: [name: 'cat /proc/sys/kernel/random/boot_id >> /srv/boots']}
 /run/app.conf: {file.managed: [source: 'salt://app.jinja', template: jinja]}
-restart: {cmd.wait: [name: 'touch /root/restarted', listen: [cmd: before]]}
+restart: {cmd.wait: [name: 'touch /srv/restarted', listen: [cmd: before]]}
 ";
 
-/// Installs the minion. From the second boot on, it starts only once `/root/go` exists.
+/// Installs the minion. From the second boot on, it starts only once `/srv/go` exists.
 const INSTALL: &str = r#"
 ln -s /opt/saltern-minion /usr/bin
 cp /opt/units/saltern-minion.service /etc/systemd/system
 mkdir -p /etc/saltern /etc/systemd/system/saltern-minion.service.d
-printf '[Service]\nExecStartPre=sh -c "until [ -e /root/go ]; do sleep 0.1; done"\n' \
+printf '[Service]\nExecStartPre=sh -c "until [ -e /srv/go ]; do sleep 0.1; done"\n' \
     > /etc/systemd/system/saltern-minion.service.d/wait.conf
 printf 'id: web-1\nmaster: [10.78.0.1, 10.78.0.2, 10.78.0.3]\nca_fingerprint: "%s"\n' "$pin" \
     > /etc/saltern/minion.yaml
-touch /root/go
+touch /srv/go
 systemctl enable --now saltern-minion
-rm /root/go"#;
+rm /srv/go"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<()> {
@@ -64,7 +64,7 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
     write("salt/app.jinja", "first {{ pillar.value }} {{ pillar.password }}")?;
     write(
         "salt/slow.sls",
-        "early: test.succeed_with_changes\nslow: {cmd.run: [name: 'touch /root/slow; sleep 600']}",
+        "early: test.succeed_with_changes\nslow: {cmd.run: [name: 'touch /srv/slow; sleep 600']}",
     )?;
     write("pillar/top.sls", "base: {'*': [app]}")?;
     write("pillar/app.sls", &format!("value: {PILLAR_VALUE}\npassword: {{{{ secret('app') }}}}"))?;
@@ -89,18 +89,18 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
     write("pillar/app.sls", "value: second\npassword: second")?;
     shell.retry(push)?;
     cluster.kill_master(2)?;
-    machine.run("touch /root/go").await?;
+    machine.run("touch /srv/go").await?;
 
     let states = finish(command)?;
     let ids = ["before", "reboot", "after", "/run/app.conf", "restart", "listener_restart"];
     assert_eq!(states.results(), ids.map(|id| (id, true)));
     assert_eq!(machine.run("cat /run/app.conf").await?, format!("first {PILLAR_VALUE} {SECRET}"));
-    assert_eq!(machine.run("uniq /root/boots | wc -l; wc -l < /root/boots").await?, "2\n2");
-    machine.run("test -e /root/restarted; ! ls /var/lib/saltern/minion/jobs/*.sealed").await?;
+    assert_eq!(machine.run("uniq /srv/boots | wc -l; wc -l < /srv/boots").await?, "2\n2");
+    machine.run("test -e /srv/restarted; ! ls /var/lib/saltern/minion/jobs/*.sealed").await?;
 
     // A reboot that the run has not requested interrupts it.
     let jid = shell.start_job("web-1 state.apply slow")?;
-    eventually(async || machine.run("test -e /root/slow").await).await?;
+    eventually(async || machine.run("test -e /srv/slow").await).await?;
     machine.reboot().await?;
     shell.retry(&format!("saltern job show {jid} -o json | grep '\"interrupted\"'")).map(drop)
 }

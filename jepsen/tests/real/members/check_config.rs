@@ -35,7 +35,13 @@ fn a_master_lists_all_its_problems(shell: &Shell, program: &str) -> anyhow::Resu
             "id: other\nzone: elsewhere\nsocket: /etc/passwd",
             &["belongs to master master-1", "(now elsewhere)", "is not a socket"],
         ),
-        ("interface: 192.0.2.1", &["cannot listen on 192.0.2.1", "change `interface`"]),
+        (
+            "interface: 192.0.2.1",
+            &[
+                "cannot listen on 192.0.2.1",
+                "change `interface`, or stop the process that uses the address",
+            ],
+        ),
         // With another data directory, the running master is in the way.
         ("data_dir: /nonexistent", &["in use by another process", "change `ret_port`, or stop"]),
     ];

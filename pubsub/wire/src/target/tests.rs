@@ -353,3 +353,12 @@ proptest! {
         prop_assert_eq!(selects(&matcher, "web-a"), expect, "{}", text);
     }
 }
+
+#[test]
+fn a_target_that_is_too_long_is_refused() {
+    let long = target(TargetKind::Glob, &"a".repeat(TARGET_BYTES_MAX + 1));
+
+    let error = long.matcher(&Default::default(), &mut Budget::full()).expect_err("refused");
+
+    assert!(error.to_string().ends_with("bytes; target a grain instead, or split the job"));
+}

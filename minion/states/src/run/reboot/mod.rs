@@ -7,8 +7,9 @@
 //! ```
 //!
 //! **Invariants.** A run continues only if its record exists, the boot id has changed, the timeout
-//! has not passed and nobody has killed the job. The record is deleted before the next state runs.
-//! A run therefore continues at most once for each request, and any other reboot interrupts it.
+//! has not passed and no operator has killed the job. The record is deleted before the next state
+//! runs. A run therefore continues at most once for each request, and any other reboot interrupts
+//! it.
 //!
 //! The key of the seal comes from the masters and is never stored on the host.
 
