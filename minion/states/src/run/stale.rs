@@ -69,6 +69,7 @@ fn add_warnings(value: &mut Value, stale: &[Staleness]) {
             "changes": {},
             "result": true,
             "comment": "The run has no states for this minion",
+            "duration": 0.0,
             "__id__": "stale",
             "__run_num__": 0,
         });
