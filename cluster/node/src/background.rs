@@ -223,7 +223,9 @@ async fn tick_periodically(consensus: Consensus) {
     loop {
         consensus.next_period(TICK_INTERVAL).await;
         round = round.wrapping_add(1);
-        let due = consensus.tables().needs_ticks() || round.is_multiple_of(TICK_IDLE_SWEEPS);
+        let due = consensus.tables().needs_ticks()
+            || consensus.tables().has_expired_freeze(consensus.now())
+            || round.is_multiple_of(TICK_IDLE_SWEEPS);
         if is_active_leader(&consensus)
             && (due || is_overdue(&consensus))
             && let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await

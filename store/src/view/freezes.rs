@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::freeze::{Freeze, FreezeView};
 use saltern_wire::plan::PLAN;
-use saltern_wire::{JobId, MinionId, Ordinal, cast};
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, cast};
 
 impl Tables {
     /// Returns the freezes that cover the minion `ordinal`, oldest first.
@@ -37,6 +37,12 @@ impl Tables {
     pub fn frozen(&self) -> RoaringBitmap {
         let live = self.live();
         live.index.freezes.values().fold(RoaringBitmap::new(), |all, row| all | &row.minions)
+    }
+
+    /// Returns whether a freeze has reached its end at `now`, and waits for a tick to delete it.
+    pub fn has_expired_freeze(&self, now: LogicalTime) -> bool {
+        let live = self.live();
+        live.index.freezes.values().any(|row| row.freeze.until.is_some_and(|until| until <= now))
     }
 
     /// Returns the sorted ids of the minions with these `ordinals`.

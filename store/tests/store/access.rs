@@ -645,3 +645,14 @@ fn freezes_are_bounded_and_survive_a_restart() {
     drop(replica);
     assert_eq!(storage.open_tables().freezes(None), freezes);
 }
+
+#[test]
+fn a_freeze_asks_for_a_tick_only_once_it_has_expired() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
+    let action = FreezeAction::Freeze { reason: "repair".into(), duration_ms: Some(5000) };
+    replica.run_as(root(), freeze_command(&[1], action)).unwrap();
+
+    let freeze = replica.tables.freezes(None).remove(0).freeze;
+    assert!(!replica.tables.has_expired_freeze(freeze.since));
+    assert!(replica.tables.has_expired_freeze(freeze.until.unwrap()));
+}
