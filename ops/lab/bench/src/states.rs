@@ -174,7 +174,7 @@ fn write_tree_and_configs(dir: &Path) -> anyhow::Result<String> {
 
 /// Returns a command that runs Saltern's masterless `salt-call` with the configuration in `dir`.
 fn salt_call(dir: &Path) -> anyhow::Result<Command> {
-    let mut command = Command::new(Binaries::find()?.cli);
+    let mut command = Command::new(Binaries::find()?.minion);
     command
         .arg0("salt-call")
         .env("SALTERN_MINION_CONFIG", dir.join("minion.yaml"))
