@@ -536,11 +536,16 @@ impl Engine {
                 if !saltenv.is_null() && saltenv != *environment {
                     continue;
                 }
-                selection.extend(names.iter().map(|sls| SlsSelection {
-                    environment: environment.clone(),
-                    sls: sls.clone(),
-                    ..SlsSelection::default()
-                }));
+                for sls in names {
+                    let is_same = |entry: &SlsSelection| entry.environment == *environment && entry.sls == *sls;
+                    if !selection.iter().any(is_same) {
+                        selection.push(SlsSelection {
+                            environment: environment.clone(),
+                            sls: sls.clone(),
+                            ..SlsSelection::default()
+                        });
+                    }
+                }
             }
 
             let whitelist = args.texts("whitelist")?.join(",");
@@ -581,15 +586,12 @@ fn reject_references_to_files(document: &Document) -> Result<(), StateRunError> 
     Ok(())
 }
 
-/// Groups SLS names by environment, in the format of `state.show_top`.
+/// Groups SLS names by environment, in the format of `state.show_top`. As in Salt, a name appears
+/// once for each matching target that lists it.
 fn by_environment(selection: &[SlsSelection]) -> Value {
-    let names = |environment: &str| {
-        distinct(
-            selection
-                .iter()
-                .filter(|entry| entry.environment == environment)
-                .map(|entry| &entry.sls),
-        )
+    let names = |environment: &str| -> Value {
+        let entries = selection.iter().filter(|entry| entry.environment == environment);
+        entries.map(|entry| entry.sls.clone()).collect()
     };
     selection
         .iter()
