@@ -119,8 +119,13 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
     if let Some(unknown) =
         only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only))
     {
+        let chooser = if renderer.option("pillarenv_from_saltenv").is_true() {
+            ", and note that pillarenv_from_saltenv makes saltenv the default of pillarenv"
+        } else {
+            ""
+        };
         return Err(SourceLocation::default().error(format!(
-            "pillar environment '{unknown}' not found; check pillarenv and pillar_roots"
+            "pillar environment '{unknown}' not found; check pillarenv and pillar_roots{chooser}"
         )));
     }
 

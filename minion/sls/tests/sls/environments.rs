@@ -141,6 +141,17 @@ fn a_broken_top_file_of_a_branch_is_named_with_the_remedy() {
 }
 
 #[test]
+fn a_missing_pillar_environment_names_the_setting_that_may_have_chosen_it() {
+    let renderer = renderer_with(&[], json!({"pillarenv_from_saltenv": true}));
+
+    let pillar = saltern_sls::pillar::render(&renderer, Some("gone"));
+
+    let expected = "pillar environment 'gone' not found; check pillarenv and pillar_roots, and \
+                    note that pillarenv_from_saltenv makes saltenv the default of pillarenv";
+    assert!(pillar.is_err_and(|error| error.to_string() == expected));
+}
+
+#[test]
 fn an_id_in_two_environments_names_both() {
     let top = "{{ saltenv }}: {'*': [a]}";
     let files = [
