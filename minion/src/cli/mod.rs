@@ -377,6 +377,11 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
 
     let _lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
     config.id = resolve_id(&config)?;
+    let salt_dir = std::path::Path::new(saltern_salt_config::DIR_DEFAULT);
+    if let Some(warning) = crate::config::salt_import::warning_about(salt_dir, &config) {
+        tracing::warn!("{warning}");
+    }
+
     let runtime = build_runtime()?;
     let result = runtime.block_on(serve(config));
 

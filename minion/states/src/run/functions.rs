@@ -537,7 +537,9 @@ impl Engine {
                     continue;
                 }
                 for sls in names {
-                    let is_same = |entry: &SlsSelection| entry.environment == *environment && entry.sls == *sls;
+                    let is_same = |entry: &SlsSelection| {
+                        entry.environment == *environment && entry.sls == *sls
+                    };
                     if !selection.iter().any(is_same) {
                         selection.push(SlsSelection {
                             environment: environment.clone(),
