@@ -63,6 +63,9 @@ const STARTUP_REBOOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 const KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The content of a sealed run. `R` is the run, or a reference to it.
+///
+/// A run may upgrade the minion before it reboots, so a newer version must be able to read this.
+/// Give each field that is added to one of these types a default. A fixture checks that.
 #[derive(Serialize, Deserialize)]
 struct SavedRun<R> {
     run: R,
@@ -71,6 +74,14 @@ struct SavedRun<R> {
     /// The time on the wall clock at which the run began, in Unix microseconds.
     started_micros: i64,
     reboot_count: u32,
+}
+
+impl SavedRun<Run> {
+    fn decode(bytes: &[u8]) -> Result<Self, FunctionError> {
+        rmp_serde::from_slice(bytes).map_err(|error| {
+            failed(format!("this version of the minion cannot read the saved run ({error})"))
+        })
+    }
 }
 
 /// A run that has been loaded after a reboot, and that the main loop has not taken over yet.
@@ -360,9 +371,7 @@ impl Engine {
 
         let sealed = pending.read_sealed_run(&self.data_dir).map_err(failed)?;
         let plain = Sealer::new(key.key).open(SEAL_CONTEXT, &sealed).map_err(failed)?;
-        let saved = rmp_serde::from_slice(&plain).map_err(|error| {
-            failed(format!("this version of the minion cannot read the saved run ({error})"))
-        })?;
+        let saved = SavedRun::decode(&plain)?;
         self.host.change(|| PendingReboot::discard(&self.data_dir, pending.jid).map_err(failed))?;
         Ok((saved, key.is_killed))
     }
@@ -433,6 +442,24 @@ fn loop_refusal(count: u32, since_last_startup: Option<Duration>) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The fixture is a real run of a plan, saved in the fourth of its seven states. The sixth has
+    /// an `onfail`, and the seventh listens to the first.
+    #[test]
+    fn a_run_that_an_earlier_version_saved_continues() {
+        let fixture = include_bytes!("../../../tests/fixtures/saved-run.bin");
+        let mut run = SavedRun::decode(fixture).expect("a saved run").run;
+
+        let mut called = Vec::new();
+        while let Some(Call::State(call)) = run.next(Duration::ZERO) {
+            called.push(call.state.id.clone());
+            run.handle(Outcome::State(StateResult::unchanged("")));
+        }
+        assert_eq!(called, ["reboot", "late", "restart", "listener_restart"]);
+
+        let error = SavedRun::decode(&fixture[..100]).err().expect("an error").to_string();
+        assert!(error.contains("this version of the minion cannot read the saved run"), "{error}");
+    }
 
     #[test]
     fn a_reboot_that_could_be_part_of_a_loop_is_refused() {
