@@ -393,6 +393,7 @@ impl Engine {
     ) -> Result<FunctionOutput, StateRunError> {
         let queue = true;
         let lock = RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?;
+        lock.set_progress("the end of its reboot");
         let low = self.load_saved_run(pending).map_err(refuse)?;
 
         // Validation also hands the states that are not built in to stock Salt. That would fail in

@@ -51,7 +51,7 @@ pub(super) fn replace_with_outline(
     finished: &[FinishedState],
 ) -> io::Result<()> {
     let mut lines = String::new();
-    for FinishedState { state, report, run_number, .. } in finished {
+    for FinishedState { state, report, run_number, duration, .. } in finished {
         if !report.has_changes() && !report.is_failure() {
             continue;
         }
@@ -65,6 +65,7 @@ pub(super) fn replace_with_outline(
             "changes": if report.has_changes() { json!({"changed": true}) } else { json!({}) },
             "result": report.result,
             "comment": "The details of this state were sealed for the reboot",
+            "duration": duration.as_micros() as f64 / 1000.0,
             "__id__": id,
             "__run_num__": run_number,
         });

@@ -371,5 +371,10 @@ later: {test.nop: [listen: [test: done]]}";
     let rendering = host.start_sls("{{ salt['cmd.run']('sleep 600') }}", "time_limit=1")?;
     let printed = describe_output(&rendering.wait_with_output()?);
     assert!(printed.contains("No further state was run, because the run exceeded"), "{printed}");
-    Ok(())
+
+    // The configured limit applies to a call that names none.
+    let call = "cd $LAB
+        { cat minion-1/minion.yaml; echo 'state_time_limit_seconds: 1'; } > own.yaml
+        SALTERN_MINION_CONFIG=$LAB/own.yaml salt-call state.single cmd.run 'sleep 600' || true";
+    host.lab.shell.check_output(call, 0, &["exceeded its time limit of 1 s"]).map(drop)
 }
