@@ -35,7 +35,7 @@ pub fn stay_in_their_environment(lab: &PillarLab) -> Result<()> {
     let output = lab.check_output(
         &push("second"),
         0,
-        &["cannot render the pillar of minion-1: mine.sls:1"],
+        &["cannot render the pillar of minion-1: dev:mine.sls:1"],
     )?;
     ensure!(
         !output.contains(&SECOND_PASSWORD[..7]) && !output.contains("is ignored unless"),

@@ -71,7 +71,7 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
     ] {
         let pushed = lab.push("pillar", &[("gold.sls", text)])?;
         ensure!(
-            pushed.contains(&format!("cannot render the pillar of minion-2: {location}")),
+            pushed.contains(&format!("cannot render the pillar of minion-2: base:{location}")),
             "{pushed}"
         );
 
@@ -87,7 +87,7 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "saltern doctor --no-local",
         1,
-        &["cannot render the pillar of minion-2: gold.sls:1"],
+        &["cannot render the pillar of minion-2: base:gold.sls:1"],
     )?;
     lab.check_output(
         "! salt -C 'not I@me:x' test.ping",
