@@ -142,9 +142,11 @@ pub(crate) fn environment_order(renderer: &Renderer) -> IndexSet<String> {
 }
 
 /// Returns whether the environment `name` exists, and the option `env_order` does not exclude it.
+/// As in Salt, that option cannot exclude `base` here.
 fn is_available(renderer: &Renderer, name: &String) -> bool {
     let order = environment_order(renderer);
-    renderer.tree().environments().contains(name) && (order.is_empty() || order.contains(name))
+    let is_listed = order.is_empty() || order.contains(name) || name.as_str() == BASE;
+    is_listed && renderer.tree().environments().contains(name)
 }
 
 /// Returns the pillar files that the pillar's top files assign to the renderer's minion, in the
@@ -297,12 +299,15 @@ fn join_entries(earlier: &[Value], later: &[Value]) -> Vec<Value> {
     let all = || earlier.iter().chain(later);
     let option = all().rfind(|entry| entry.kind() == ValueKind::Map);
 
-    let mut joined = Vec::from_iter(option.cloned());
+    let mut joined: Vec<Value> = Vec::new();
     for name in all().filter(|entry| entry.as_str().is_some()) {
         if !joined.contains(name) {
             joined.push(name.clone());
         }
     }
+
+    // An option of the form `environment: sls` must not put its environment before the target's.
+    joined.extend(option.cloned());
     joined
 }
 

@@ -88,6 +88,10 @@ fn includes_and_entries_of_other_environments_count_as_in_salt() {
     assert_eq!(selected(&files, same.clone()), "base:a dev:z dev:b dev:c");
     assert_eq!(selected(&files, json!({"env_order": ["base"]})), "base:a");
 
+    let joined = [("dev/top.sls", "qa: {'*': [a]}"), ("qa/top.sls", "qa: {'*': [{base: z}]}")];
+    let options = json!({"top_file_merging_strategy": "merge_all", "env_order": ["dev", "qa"]});
+    assert_eq!(selected(&joined, options), "qa:a base:z");
+
     let without_sections = [
         ("base/top.sls", "qa: {'*': [d]}"),
         ("qa/top.sls", "include: [more]"),
