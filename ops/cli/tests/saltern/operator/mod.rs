@@ -138,6 +138,11 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
 
     let states = sandbox.path().join("salt").display().to_string();
 
+    let salt_config = tempfile::tempdir()?;
+    std::fs::write(salt_config.path().join("minion"), "master: salt")?;
+    let salt_dir = salt_config.path().display().to_string();
+    let freeze = ["freeze", "minion-1", "--reason", "repair"];
+
     // Each entry is the name of a schema and a command whose output must match it.
     let commands: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
@@ -150,6 +155,10 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("files-list", vec!["files", "list", "--pillar"]),
         ("files-diff", vec!["files", "diff", "--pillar"]),
         ("files-log", vec!["files", "log", "--pillar"]),
+        ("import", vec!["import", &salt_dir, "--dry-run"]),
+        ("freezes", freeze.to_vec()),
+        ("freezes", vec!["freezes"]),
+        ("unfreeze", vec!["unfreeze", "minion-1"]),
         ("key-list", vec!["key", "list"]),
         ("key-show", vec!["key", "show", "*"]),
         ("job-list", vec!["job", "list"]),
@@ -196,11 +205,15 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
 
     for (name, arguments) in &commands {
         let schema = dir.join(format!("{name}.json"));
-        let document = parse_stdout(&run_expecting(
-            env,
-            code(name),
-            &[arguments.as_slice(), &["-o", "json"]].concat(),
-        )?)?;
+        let run_in = |format: &str| {
+            // Each run of `unfreeze` needs a freeze to lift.
+            if *name == "unfreeze" {
+                run_expecting(env, 0, &freeze)?;
+            }
+            run_expecting(env, code(name), &[arguments.as_slice(), &["-o", format]].concat())
+        };
+
+        let document = parse_stdout(&run_in("json")?)?;
         schema::validate(&schema, &[document])?;
         if *name == "debug-bundle" {
             continue;
@@ -209,17 +222,15 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         // A command has a separate schema for `ndjson` if its lines differ from its document.
         let line_schema = dir.join(format!("{name}.line.json"));
         let line_schema = if line_schema.exists() { line_schema } else { schema };
-        let output =
-            run_expecting(env, code(name), &[arguments.as_slice(), &["-o", "ndjson"]].concat())?;
-        let lines = String::from_utf8(output.stdout)?;
+        let lines = String::from_utf8(run_in("ndjson")?.stdout)?;
         schema::validate(
             &line_schema,
             &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?,
         )?;
 
         // The other two formats have no schema, but must work too.
-        run_expecting(env, code(name), &[arguments.as_slice(), &["-o", "yaml"]].concat())?;
-        run_expecting(env, code(name), &[arguments.as_slice(), &["-o", "table"]].concat())?;
+        run_in("yaml")?;
+        run_in("table")?;
     }
 
     // Every published schema must have been used.
