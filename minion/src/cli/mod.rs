@@ -51,7 +51,8 @@ pub const EXIT_CODES: ExitCodes = &[
     (0, "Success, or the minion was stopped."),
     (
         1,
-        "The function of `call` failed, `import` found unsupported keys, or another error occurred.",
+        "The function of `call` failed, `import` found unsupported keys, or another error \
+         occurred.",
     ),
     (EXIT_USAGE, "The command line is invalid."),
     (EXIT_SOFTWARE, "The minion had an internal error."),

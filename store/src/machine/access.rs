@@ -3,8 +3,8 @@
 //! The state machine checks each command's permission again, against the grant that the token has
 //! at the command's position in the log. A token that an earlier entry revoked is therefore
 //! useless, even if the master that received the command allowed it. Every replica rejects the same
-//! commands. Nothing is allowed without a grant, and apart from jobs, freezes and pushed files, only
-//! admins may change anything.
+//! commands. Nothing is allowed without a grant, and apart from jobs, freezes and pushed files,
+//! only admins may change anything.
 //!
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
