@@ -77,6 +77,20 @@ pub fn select(
     path: &str,
     only: Option<&str>,
 ) -> Result<Vec<SlsSelection>, Error> {
+    select_skipping(renderer, path, only, &|_| false).map(|(selected, _)| selected)
+}
+
+/// Does the same as [`select`], but skips the broken top file of an environment other than `base`
+/// if `may_skip` allows it for that environment. Also returns the errors of the skipped files.
+///
+/// Only the strategy `merge` skips files, because it limits each of them to the section of its own
+/// environment. Fails with the first error if the remaining top files select nothing.
+pub fn select_skipping(
+    renderer: &Renderer,
+    path: &str,
+    only: Option<&str>,
+    may_skip: &dyn Fn(&str) -> bool,
+) -> Result<(Vec<SlsSelection>, Vec<Error>), Error> {
     let default_top = renderer.option("default_top");
     let strategy = match renderer.option("top_file_merging_strategy").as_str() {
         Some("merge_all") => Strategy::MergeAll,
@@ -84,18 +98,47 @@ pub fn select(
         Some(_) | None => Strategy::Merge,
     };
 
-    let environments = match only {
+    let mut environments = match only {
         Some(only) => vec![only.into()],
         None => top_environments(renderer)?,
     };
     let reads_several = environments.len() > 1;
     let documents_of = |environment: &str| render_top_files(renderer, environment, path);
-    let selected = merge_tops(environments, strategy, only, documents_of)
-        .and_then(|merged| match_targets(renderer, merged));
-
     let remedy = "a highstate reads the top file of every environment, so fix this one, pass \
                   saltenv=base, or set `state_top_saltenv: base`";
-    selected.map_err(|error| if reads_several { explain_foreign_top(error, remedy) } else { error })
+    let explain = |error| if reads_several { explain_foreign_top(error, remedy) } else { error };
+
+    if strategy != Strategy::Merge || !reads_several {
+        let merged = merge_tops(environments, strategy, only, documents_of).map_err(explain)?;
+        return Ok((match_targets(renderer, merged).map_err(explain)?, Vec::new()));
+    }
+
+    // Evaluate each top file alone. One whose environment `base` has defined cannot contribute.
+    environments.sort_by_key(|environment| environment != BASE);
+    let mut defined: IndexSet<String> = IndexSet::new();
+    let mut selected = Vec::new();
+    let mut skipped = Vec::new();
+    for environment in environments {
+        if defined.contains(&environment) {
+            continue;
+        }
+
+        let merged = merge_tops(vec![environment.clone()], strategy, only, documents_of);
+        let matched = merged.and_then(|merged| {
+            defined.extend(merged.keys().cloned());
+            match_targets(renderer, merged)
+        });
+        match matched {
+            Ok(matched) => selected.extend(matched),
+            Err(error) if environment != BASE && may_skip(&environment) => skipped.push(error),
+            Err(error) => return Err(explain(error)),
+        }
+    }
+
+    if selected.is_empty() && !skipped.is_empty() {
+        return Err(explain(skipped.swap_remove(0)));
+    }
+    Ok((selected, skipped))
 }
 
 /// Appends `remedy` to an `error` in the top file of an environment other than `base`. The operator

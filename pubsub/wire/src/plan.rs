@@ -41,6 +41,9 @@ pub const CAUSE_KEY: &str = "__cause__";
 /// for them and there are any.
 pub const LEFTOVERS_KEY: &str = "__leftovers__";
 
+/// The key under which the first state of a return lists the warnings about the whole run.
+pub const RUN_WARNINGS_KEY: &str = "__run_warnings__";
+
 /// The key that marks a state in the return of `state.apply_plan` that was not applied because the
 /// plan does not allow its change. Its value is `true`. Other states do not have the key.
 pub const REFUSED_KEY: &str = "__refused__";

@@ -20,7 +20,9 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, ReturnRecord};
-use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, LEFTOVERS_KEY, PLAN, PlanId, REFUSED_KEY};
+use saltern_wire::plan::{
+    APPLIED_BY_KEY, CAUSE_KEY, LEFTOVERS_KEY, PLAN, PlanId, REFUSED_KEY, RUN_WARNINGS_KEY,
+};
 use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
@@ -37,6 +39,9 @@ const ERROR_CHARS_MAX: usize = 4000;
 /// far more memory than it does in the return.
 const STATES_MAX: usize = 50_000;
 
+/// The maximum number of distinct warnings of minions that a summary shows.
+const WARNINGS_MAX: usize = 20;
+
 /// The number of jobs that are read at a time when searching for plans (dry runs of states).
 const JOBS_PER_PAGE: usize = 64;
 /// The maximum number of pages of jobs that are searched for plans (dry runs of states).
@@ -52,6 +57,8 @@ struct ChangesBuilder {
     used_stale: BTreeSet<(TreeKind, Environment)>,
     /// The minions that have each distinct leftover.
     leftovers: BTreeMap<Leftover, Vec<MinionId>>,
+    /// The distinct warnings about whole runs, each with the first minion that reported it.
+    warnings: BTreeMap<String, MinionId>,
     /// The approximate size of the summary so far.
     bytes: usize,
 }
@@ -114,6 +121,7 @@ pub fn changes(
         distinct: BTreeMap::new(),
         leftovers: BTreeMap::new(),
         used_stale: BTreeSet::new(),
+        warnings: BTreeMap::new(),
         bytes: 0,
     };
     let mut latest_return = stored.opened;
@@ -337,6 +345,16 @@ impl ChangesBuilder {
             self.used_stale.extend(environments.into_iter().map(|name| (tree, name)));
         }
 
+        let mut entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
+        let warnings = entries.find_map(|entry| entry[RUN_WARNINGS_KEY].as_array());
+        for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
+            if self.warnings.len() >= WARNINGS_MAX {
+                break;
+            }
+            let truncated = format!("{warning:.ERROR_CHARS_MAX$}");
+            self.warnings.entry(truncated).or_insert_with(|| minion.clone());
+        }
+
         // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
         let lists =
@@ -386,7 +404,11 @@ impl ChangesBuilder {
 
     /// Returns the summary, with its entries in run order. At equal positions, the entry with more
     /// minions comes first.
-    fn finish(self) -> JobChanges {
+    fn finish(mut self) -> JobChanges {
+        for (warning, minion) in &self.warnings {
+            self.changes.notices.push(format!("{warning} (first reported by {minion})"));
+        }
+
         let mut distinct: Vec<_> = self.distinct.into_values().collect();
         distinct
             .sort_by_key(|(position, change)| (*position, std::cmp::Reverse(change.minions.len())));

@@ -3,7 +3,7 @@
 
 use super::aggregate::Aggregate;
 use super::condition;
-use super::engine::{Engine, MissingFunctions, TemplateCommands};
+use super::engine::{Engine, RunWarnings, TemplateCommands};
 use super::functions::{MASK, mask};
 use super::live::sources_of_state;
 use super::lock::RunLock;
@@ -211,19 +211,15 @@ impl Engine {
             first["__template_commands__"] = commands.into();
         }
 
-        // That entry also warns about tests such as `'x.y' in salt`, which may be true in Salt.
-        let missing_functions = self.host.run_data::<MissingFunctions>().0.take();
-        if !missing_functions.is_empty()
+        // That entry also has the warnings about the whole run.
+        let run_warnings = self.host.run_data::<RunWarnings>().0.take();
+        if !run_warnings.is_empty()
             && let Some(first) = results.values_mut().next()
         {
             let mut warnings = first["warnings"].as_array().cloned().unwrap_or_default();
-            warnings.extend(missing_functions.iter().map(|function| {
-                Value::from(format!(
-                    "A template of this run looked for the function '{function}', which is not \
-                     built in; if Salt has it, set `salt_bridge: true` to get Salt's result"
-                ))
-            }));
+            warnings.extend(run_warnings.iter().map(|warning| json!(warning)));
             first["warnings"] = warnings.into();
+            first[saltern_wire::plan::RUN_WARNINGS_KEY] = json!(run_warnings);
         }
 
         let failed = run.finished().iter().any(|finished| finished.report.is_failure());

@@ -142,10 +142,9 @@ pub(super) struct TemplateHost {
 #[derive(Default)]
 pub(super) struct TemplateCommands(pub RefCell<Vec<String>>);
 
-/// The functions that templates looked for in vain while the bridge was disabled. Salt may have
-/// them, so the run warns about each.
+/// The warnings that concern the whole run instead of one state. The first state reports them.
 #[derive(Default)]
-pub(super) struct MissingFunctions(pub RefCell<BTreeSet<String>>);
+pub(super) struct RunWarnings(pub RefCell<BTreeSet<String>>);
 
 impl Engine {
     /// Creates a masterless engine for this machine. Its runs take their lock in `data_dir`.
@@ -621,7 +620,10 @@ impl saltern_sls::Host for TemplateHost {
             && !function.starts_with("__filter__.")
             && let Some(host) = HOST.with_borrow(Weak::upgrade)
         {
-            host.run_data::<MissingFunctions>().0.borrow_mut().insert(function.into());
+            host.run_data::<RunWarnings>().0.borrow_mut().insert(format!(
+                "A template of this run looked for the function '{function}', which is not built \
+                 in; if Salt has it, set `salt_bridge: true` to get Salt's result"
+            ));
         }
         false
     }

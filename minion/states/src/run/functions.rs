@@ -1,7 +1,7 @@
 //! The execution functions `state.*`, and the entry point for direct calls of `pillar.*` and
 //! `config.*`.
 
-use super::engine::{Engine, failed};
+use super::engine::{Engine, RunWarnings, failed};
 use super::lock::RunLock;
 use super::reboot::PendingReboot;
 use super::test_mode::reject_ambiguous_test;
@@ -328,7 +328,7 @@ impl Engine {
 
         let renderer = self.renderer().map_err(pillar_error)?;
         if verb == "show_top" {
-            return Ok(by_environment(&self.select_sls(&renderer, args)?).into());
+            return Ok(by_environment(&self.select_sls(&renderer, args, false)?).into());
         }
 
         // Render the SLS into high data.
@@ -479,7 +479,8 @@ impl Engine {
             }
             _ => {
                 self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
-                let selection = self.select_sls(renderer, args)?;
+                let can_warn = !verb.starts_with("show_");
+                let selection = self.select_sls(renderer, args, can_warn)?;
                 if selection.is_empty() && !verb.starts_with("show_") {
                     return Err(refuse(format!(
                         "No top file assigns states to minion {}; add the minion to top.sls, or \
@@ -507,10 +508,11 @@ impl Engine {
         args: &Args,
     ) -> Result<BTreeSet<(String, String)>, FunctionError> {
         let renderer = self.renderer()?;
-        let selection = self.select_sls(&renderer, args).map_err(|refusal| match refusal {
-            StateRunError::Messages(messages, _) => failed(messages.join("\n")),
-            StateRunError::Failure(failure) => failure,
-        })?;
+        let selection =
+            self.select_sls(&renderer, args, false).map_err(|refusal| match refusal {
+                StateRunError::Messages(messages, _) => failed(messages.join("\n")),
+                StateRunError::Failure(failure) => failure,
+            })?;
         for sls in &selection {
             self.run_context.load_python(&sls.environment)?;
         }
@@ -521,16 +523,28 @@ impl Engine {
 
     /// Returns the SLS that the call names in `mods`. Without `mods`, returns those that the top
     /// file and `master_tops` assign to this minion.
+    ///
+    /// If the caller `can_warn`, a broken top file of another environment than `base` is only a
+    /// warning, unless this host's last highstate had states from that environment.
     fn select_sls(
         &self,
         renderer: &Renderer,
         args: &Args,
+        can_warn: bool,
     ) -> Result<Vec<SlsSelection>, StateRunError> {
         if args.get("mods").is_none() {
             let path = args.text("topfn")?.unwrap_or_else(|| top::path(renderer));
             let saltenv = self.run_context.option("saltenv");
-            let mut selection =
-                top::select(renderer, path.trim_start_matches("salt://"), saltenv.as_str())?;
+            let path = path.trim_start_matches("salt://");
+            let may_skip = |environment: &str| can_warn && !self.highstate_has_used(environment);
+            let (mut selection, skipped) =
+                top::select_skipping(renderer, path, saltenv.as_str(), &may_skip)?;
+            for error in skipped {
+                self.host.run_data::<RunWarnings>().0.borrow_mut().insert(format!(
+                    "This run skipped a broken top file, whose environment the host has not used \
+                     so far: {error}"
+                ));
+            }
 
             // Add the SLS from `master_tops`, limited to `saltenv` if that is set.
             for (environment, names) in &self.run_context.received_pillar().map_err(refuse)?.tops {

@@ -240,6 +240,32 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 }
 
 #[test]
+fn a_broken_top_file_of_a_branch_stops_only_the_hosts_that_use_the_branch() {
+    let sandbox = StateSandbox::new(&[
+        ("salt/top.sls", "base: {'*': [a]}"),
+        ("salt/a.sls", "a: test.nop"),
+        ("dev/b.sls", "b: test.nop"),
+    ]);
+    let roots = "file_roots: {base: [TMP/salt], dev: [TMP/dev]}";
+    sandbox.write("minion.yaml", &format!("id: web-1\ndata_dir: TMP/data\n{roots}\n"));
+    let broken = "{% import 'roles.jinja' as roles %}";
+
+    sandbox.write("dev/top.sls", broken);
+    let run = sandbox.call("state.apply");
+    assert_eq!(column(&run, "__id__"), json!(["a"]));
+    let warning = "This run skipped a broken top file, whose environment the host has not used so \
+                   far: dev:top.sls:1: ";
+    assert!(column(&run, "warnings").to_string().contains(warning), "{run}");
+    sandbox.assert_fails("state.show_top", 1, &["dev:top.sls:1: "]);
+
+    sandbox.write("dev/top.sls", "dev: {'*': [b]}");
+    assert_eq!(column(&sandbox.call("state.apply"), "__id__"), json!(["a", "b"]));
+
+    sandbox.write("dev/top.sls", broken);
+    sandbox.assert_fails("state.apply", 1, &["dev:top.sls:1: ", "pass saltenv=base"]);
+}
+
+#[test]
 fn the_last_match_option_of_a_target_counts() {
     let sandbox = StateSandbox::new(&[
         ("salt/top.sls", "base: {'id:web-1': [match: glob, match: grain, a]}"),

@@ -126,6 +126,11 @@ impl Engine {
         }));
     }
 
+    /// Returns whether the latest highstate that was applied here had states from `environment`.
+    pub(in crate::run) fn highstate_has_used(&self, environment: &str) -> bool {
+        AppliedRecord::load(&self.data_dir).managed.top.iter().any(|(name, _)| name == environment)
+    }
+
     /// Adds the resources of the real `run` to `record`. `was_called` tells whether the function of
     /// a state was called, which its requisites and conditions may have prevented.
     pub(super) fn record_managed(

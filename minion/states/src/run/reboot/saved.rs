@@ -3,7 +3,7 @@
 //! The compiled states are saved, and no SLS is rendered again. A template could give other states
 //! after the reboot, and the commands in it would run twice.
 
-use crate::run::engine::{Engine, MissingFunctions};
+use crate::run::engine::{Engine, RunWarnings};
 use crate::run::time_limit::TimeLimit;
 use saltern_modules::{Accumulators, FunctionError, Invocation};
 use saltern_sls::{Minion, Renderer};
@@ -29,7 +29,8 @@ pub(super) struct SavedEngine {
     /// The environment variables that states have set or removed.
     variables: BTreeMap<String, Option<String>>,
     accumulators: Accumulators,
-    missing_functions: BTreeSet<String>,
+    #[serde(default)]
+    warnings: BTreeSet<String>,
     time_limit: Option<TimeLimit>,
 }
 
@@ -51,7 +52,7 @@ impl SavedEngine {
             mine: run_context.mine_cache.borrow().clone(),
             variables: engine.host.run_env(),
             accumulators: Accumulators::clone(&engine.host.run_data::<Accumulators>()),
-            missing_functions: engine.host.run_data::<MissingFunctions>().0.borrow().clone(),
+            warnings: engine.host.run_data::<RunWarnings>().0.borrow().clone(),
             time_limit: engine.time_limit(),
         })
     }
@@ -75,7 +76,7 @@ impl SavedEngine {
             engine.host.set_variable(name, value);
         }
         engine.host.run_data::<Accumulators>().restore(self.accumulators);
-        engine.host.run_data::<MissingFunctions>().0.replace(self.missing_functions);
+        engine.host.run_data::<RunWarnings>().0.replace(self.warnings);
         if let Some(limit) = self.time_limit {
             engine.enforce_time_limit(limit);
         }
