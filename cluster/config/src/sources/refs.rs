@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn the_lists_also_take_regular_expressions() {
         let options =
-            json!([{"saltenv_whitelist": ["(dev|prod)", "ba"]}, {"saltenv_blacklist": ["p.+"]}]);
+            json!([{"saltenv_whitelist": ["(dev|prod)", "b"]}, {"saltenv_blacklist": ["p.+"]}]);
 
         assert_eq!(served(&remote(options)), ["dev=heads/dev"]);
     }

@@ -270,7 +270,7 @@ async fn a_gigabyte_of_output_takes_bounded_memory() -> Result<()> {
     let via = (lab.test_cluster.master_of(0, "minion-1").await? + 1) % 3;
     give_secret(&lab)?;
 
-    let script = "grep -als '[s]upervise.--data-dir.$LAB' /proc/*/cmdline | cut -d/ -f3 >supervisor
+    let script = "grep -lsa '[s]upervise.--data-dir.$LAB' /proc/*/cmdline | cut -d/ -f3 >supervisor
                   echo first; gate flood
                   yes 'a line of 20 bytes.' | head -c 500000000
                   head -c 500000000 /dev/zero | tr '\\0' .

@@ -28,7 +28,7 @@ fn a_master_lists_all_its_problems(shell: &Shell, program: &str) -> anyhow::Resu
     // Each case gives a drop-in file, and what the command must say about it.
     let cases: [(&str, &[&str]); 4] = [
         (
-            "log_levl: info\nret_port: soon\nlog_format: xml\nbackup_keep: 3\nheartbeat_ms: 0",
+            "log_levle: info\nret_port: soon\nlog_format: xml\nbackup_keep: 3\nheartbeat_ms: 0",
             &["yaml:1: unknown key", "yaml:2:", "yaml:3:", "`backup_dir`", "inconsistent Raft"],
         ),
         (
