@@ -45,6 +45,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-swarm", "ops/swarm", 6),
     ("saltern-sources", "cluster/sources", 6),
     ("saltern-members", "cluster/members", 7),
+    ("saltern-automation", "cluster/automation", 7),
     ("saltern-drill", "ops/drill", 5),
     ("saltern-node", "cluster/node", 8),
     ("saltern-api", "cluster/api", 9),

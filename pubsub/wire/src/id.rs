@@ -81,6 +81,22 @@ impl<'de> Deserialize<'de> for MinionId {
     }
 }
 
+/// The unique name of an automation.
+///
+/// A reactor rule without a `name` is named after its tag pattern, such as `salt/minion/*/start`. A
+/// runner that is in progress is named `runner/<jid>`.
+#[derive(
+    Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(transparent)]
+pub struct AutomationId(pub String);
+
+impl fmt::Display for AutomationId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(&self.0)
+    }
+}
+
 /// A job id (jid): 20 digits in the form `YYYYMMDDhhmmssffffff` (UTC), which sort correctly as
 /// text. The last two digits identify the master that created the jid, so that two masters do not
 /// create the same one.

@@ -15,9 +15,8 @@
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
 use saltern_wire::Value;
+pub use saltern_wire::event::Cursor;
 use std::collections::VecDeque;
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
 /// The maximum number of buffered log entries. This covers some minutes in a busy cluster, and days
@@ -31,54 +30,6 @@ const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The estimated size in bytes of one effect (a change that a log entry made), without its
 /// variable-length content.
 const EFFECT_BYTES: usize = 256;
-
-/// The maximum length of a cursor as text: a `u64`, a dot and a `u32`.
-const CURSOR_CHARS_MAX: usize = 20 + 1 + 10;
-
-/// A position in the sequence of all log events, just after the given event of the given entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cursor {
-    /// The index of the log entry.
-    pub revision: u64,
-    /// The index of the event within the entry, starting at 0.
-    pub position: u32,
-}
-
-/// The error for text that is not a valid cursor.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "invalid event id {0:?}; specify the id of an event, for example 4711.0, or omit it to \
-     receive only new events"
-)]
-pub struct CursorError(String);
-
-impl Cursor {
-    /// Returns the cursor just after all events of the log entry `revision`.
-    pub fn after_entry(revision: u64) -> Self {
-        Self { revision, position: u32::MAX }
-    }
-}
-
-impl fmt::Display for Cursor {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}.{}", self.revision, self.position)
-    }
-}
-
-impl FromStr for Cursor {
-    type Err = CursorError;
-
-    fn from_str(text: &str) -> Result<Self, CursorError> {
-        let digits =
-            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        let halves = text.split_once('.').filter(|(entry, event)| digits(entry) && digits(event));
-        let parsed =
-            halves.filter(|_| text.len() <= CURSOR_CHARS_MAX).and_then(|(entry, event)| {
-                Some(Self { revision: entry.parse().ok()?, position: event.parse().ok()? })
-            });
-        parsed.ok_or_else(|| CursorError(text.chars().take(CURSOR_CHARS_MAX).collect()))
-    }
-}
 
 /// The error for a read of entries that are no longer buffered. The reader may resume after
 /// `floor`.

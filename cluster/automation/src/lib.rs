@@ -1,0 +1,1 @@
+//! Drives the cluster's automations, and runs runner and wheel functions.

@@ -1,0 +1,136 @@
+//! The definitions of automations, which admins push to the cluster.
+
+use super::AutomationId;
+use super::runner::StartedRunner;
+use crate::access::Grant;
+use crate::target::Target;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name, task and permissions of an automation.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Definition {
+    /// The automation's name. A definition that is pushed again under the same name keeps its
+    /// cursor.
+    pub id: AutomationId,
+    /// The automation's task.
+    pub kind: DefinitionKind,
+    /// The permissions under which the automation acts. The state machine checks them like those of
+    /// a token.
+    pub grant: Grant,
+}
+
+/// The task of an automation.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DefinitionKind {
+    /// Renders reaction files for each matching event.
+    Rule(Rule),
+    /// Moves between phases as events arrive and conditions hold.
+    Phases(PhasedRule),
+    /// Sends `salt/presence/change` when minions have come or gone.
+    Presence,
+    /// Finishes one runner call. The automation is deleted with its result.
+    Runner(Box<StartedRunner>),
+}
+
+/// One entry of Salt's `reactor` map.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Rule {
+    /// The glob that the tag of an event must match. A `*` also matches `/`.
+    pub tag: String,
+    /// The reaction files: `salt://` URLs, or paths in the reactor tree.
+    pub files: Vec<String>,
+    /// The minions whose events the rule handles. `None` means events from any sender.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Target>,
+    /// The time in milliseconds within which the rule reacts only once for each sender.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub once_within_ms: Option<u64>,
+    /// The age in milliseconds beyond which an event is skipped. `None` means ten minutes for
+    /// beacon events, and no limit for other events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_age_ms: Option<u64>,
+    /// Whether the rule also reacts to events that it caused itself.
+    #[serde(default)]
+    pub recursive: bool,
+    /// Whether free text from an event may reach actions other than a job for its sender.
+    #[serde(default)]
+    pub trust_data: bool,
+}
+
+/// A reactor rule with a state machine, which takes the place of Salt's Thorium.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PhasedRule {
+    /// The lists of numbers that conditions can use, by variable name.
+    pub values: BTreeMap<String, ValueSource>,
+    /// The phases. The rule starts in the first one.
+    pub phases: Vec<Phase>,
+    /// Whether free text from an event may reach actions other than a job for its sender.
+    #[serde(default)]
+    pub trust_data: bool,
+}
+
+/// The source of a list that holds the newest number from each sender.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ValueSource {
+    /// The glob that the tag of an event must match.
+    pub tag: String,
+    /// The minions whose events count. `None` means events from any sender.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Target>,
+    /// The path to the number in the event's data, with `:` between keys.
+    pub key: String,
+    /// The age in milliseconds beyond which a number no longer counts.
+    pub fresh_ms: u64,
+    /// The number of fresh values without which no condition on this list is true.
+    pub at_least: u32,
+}
+
+/// One phase of a [`PhasedRule`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Phase {
+    /// The name of the phase.
+    pub name: String,
+    /// The ways to leave the phase. If several are due, the first one is taken.
+    pub transitions: Vec<Transition>,
+}
+
+/// A change of phase. The change and its actions are committed in one log entry.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Transition {
+    /// The condition for the change.
+    pub trigger: Trigger,
+    /// The reaction files to render (`do`).
+    #[serde(default)]
+    pub files: Vec<String>,
+    /// The name of the next phase.
+    pub to: String,
+}
+
+/// The condition for a [`Transition`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Trigger {
+    /// A condition on the rule's values has held for some time.
+    When {
+        /// The condition, as a Jinja expression.
+        expression: String,
+        /// The time in milliseconds for which the condition must hold without a break.
+        for_ms: u64,
+    },
+    /// A matching event has arrived.
+    Event {
+        /// The glob that the tag must match.
+        tag: String,
+        /// The minions whose events count. `None` means events from any sender.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        from: Option<Target>,
+    },
+    /// The phase has lasted for some time.
+    After {
+        /// The time in milliseconds.
+        duration_ms: u64,
+    },
+}

@@ -1,0 +1,95 @@
+//! Calls of runner and wheel functions, which run on the masters.
+
+use crate::access::Actor;
+use crate::crypto::Fingerprint;
+use crate::event::Cause;
+use crate::{JobId, Map, MinionId, Value};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The family of a function that runs on the masters. Salt calls it the client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Client {
+    /// A runner, as `salt-run` calls it.
+    #[default]
+    Runner,
+    /// A wheel function, which manages minion keys.
+    Wheel,
+}
+
+/// A call of a runner or wheel function.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunnerCall {
+    /// The family of the function. The default is `runner`.
+    #[serde(default)]
+    pub client: Client,
+    /// The function, as `module.function`.
+    pub function: String,
+    /// Positional arguments.
+    #[serde(default)]
+    pub arguments: Vec<Value>,
+    /// Keyword arguments.
+    #[serde(default)]
+    pub keywords: Map,
+}
+
+/// A runner call in a log entry. The state machine sends its `new` and `ret` events.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunnerAction {
+    /// The id of the call, which appears in the tags of its events.
+    pub jid: JobId,
+    /// The function and its arguments.
+    pub call: RunnerCall,
+    /// The change that the call makes.
+    pub work: RunnerWork,
+}
+
+/// The change that a runner call makes to the replicated state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum RunnerWork {
+    /// Changes exactly the listed minion keys. A key that has since been replaced is skipped.
+    Keys {
+        /// The change to make.
+        change: KeyChange,
+        /// The minion id and fingerprint of each key.
+        keys: Vec<(MinionId, Fingerprint)>,
+    },
+    /// Sends an event.
+    SendEvent {
+        /// The event's tag.
+        tag: String,
+        /// The event's data.
+        data: Value,
+    },
+    /// Starts an automation that runs the function, so that the caller does not wait for it.
+    Start,
+}
+
+/// A decision on minion keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyChange {
+    /// Accepts the keys.
+    Accept,
+    /// Rejects the keys.
+    Reject,
+    /// Deletes the keys.
+    Delete,
+}
+
+/// A runner call that has been started and has no result yet.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StartedRunner {
+    /// The id of the call.
+    pub jid: JobId,
+    /// The function and its arguments.
+    pub call: RunnerCall,
+    /// The operator who made the call, or `None` if a rule did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub actor: Option<Actor>,
+    /// The event and rule that caused the call, or `None` if an operator made it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
+}
