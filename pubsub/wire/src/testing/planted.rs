@@ -67,6 +67,18 @@ pub enum Planted {
     /// A minion starts a batched job as soon as it is offered a slot in the batch, before the
     /// cluster has confirmed the slot.
     StartBeforeSlotConfirmed,
+    /// The state machine applies an automation's step although the row has changed since the step
+    /// was computed.
+    StepVersionNotChecked,
+    /// A rule's actions are committed in one log entry, and its cursor in a later one.
+    CursorInOwnEntry,
+    /// A rule reads events from the master's memory, so it misses those from before the master's
+    /// last restart or snapshot installation.
+    EventsFromMemory,
+    /// The state machine accepts a minion's event although it has already seen that event's number.
+    EventNumberNotChecked,
+    /// The leader starts an outside call before its claim on that call is applied.
+    CallBeforeClaim,
 }
 
 /// Returns `false`, because no bug can be enabled without the feature `planted`.
@@ -91,7 +103,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 17] = [
+    pub const ALL: [(Planted, &str); 22] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -109,6 +121,11 @@ mod chosen {
         (Planted::OldCopyVotes, "old-copy-votes"),
         (Planted::AnnounceBeforeMajority, "announce-before-majority"),
         (Planted::StartBeforeSlotConfirmed, "start-before-slot-confirmed"),
+        (Planted::StepVersionNotChecked, "step-version-not-checked"),
+        (Planted::CursorInOwnEntry, "cursor-in-own-entry"),
+        (Planted::EventsFromMemory, "events-from-memory"),
+        (Planted::EventNumberNotChecked, "event-number-not-checked"),
+        (Planted::CallBeforeClaim, "call-before-claim"),
     ];
 
     /// The environment variable that enables a planted bug for a whole process.
