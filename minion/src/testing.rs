@@ -170,6 +170,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         opened: time(number),
         ttl_ms: 60_000,
         batched: false,
+        cause: None,
         pillar_version: None,
         trace: None,
         nested: Vec::new(),

@@ -129,6 +129,7 @@ impl SingleMaster {
             opened: now,
             ttl_ms: 3_600_000,
             batched: false,
+            cause: None,
             pillar_version: None,
             trace: None,
             follow: false,

@@ -159,6 +159,7 @@ impl ThiefState {
             opened,
             ttl_ms: 600_000,
             batched: false,
+            cause: None,
             pillar_version: None,
             trace: None,
             nested: Vec::new(),

@@ -194,6 +194,7 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         opened: LogicalTime::ZERO,
         ttl_ms: 60_000,
         batched: false,
+        cause: None,
         pillar_version: None,
         trace: None,
         nested: Vec::new(),

@@ -77,6 +77,9 @@ pub struct Job {
     /// The W3C trace that the job belongs to, if the client supplied one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<TraceParent>,
+    /// The event and the rule that caused the job, or `None` if a user submitted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<crate::event::Cause>,
 }
 
 impl Encoded for Job {

@@ -55,6 +55,7 @@ fn job() -> Job {
         opened: LogicalTime::from_unix_micros(9),
         ttl_ms: 60_000,
         batched: false,
+        cause: None,
         pillar_version: None,
         trace: None,
         nested: Vec::new(),

@@ -279,12 +279,16 @@ fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
         return String::new();
     }
 
-    let runs = format!("{} on {}", grant.allowed_functions().join(", "), grant.targets.join(", "));
-    match (grant.targets.is_empty(), grant.push.join(", ")) {
-        (_, pushes) if pushes.is_empty() => format!(": {runs}"),
-        (true, pushes) => format!(": push to {pushes}"),
-        (false, pushes) => format!(": {runs}; push to {pushes}"),
+    let mut parts = Vec::new();
+    if !grant.targets.is_empty() {
+        let functions = grant.allowed_functions().join(", ");
+        parts.push(format!("{functions} on {}", grant.targets.join(", ")));
     }
+    if !grant.push.is_empty() {
+        parts.push(format!("push to {}", grant.push.join(", ")));
+    }
+    parts.extend(grant.master_permissions());
+    format!(": {}", parts.join("; "))
 }
 
 /// Describes minion keys for the audit log, naming at most [`KEYS_NAMED_MAX`] of them.

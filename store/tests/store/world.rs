@@ -244,6 +244,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         opened,
         ttl_ms,
         batched: false,
+        cause: None,
         pillar_version: None,
         trace: None,
         nested: Vec::new(),

@@ -55,6 +55,7 @@ impl InboxFixture {
             opened,
             ttl_ms: 60_000,
             batched: false,
+            cause: None,
             pillar_version: None,
             trace: None,
             nested: Vec::new(),

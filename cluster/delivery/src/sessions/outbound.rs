@@ -121,6 +121,7 @@ mod tests {
             opened: LogicalTime::ZERO,
             ttl_ms: 5_000,
             batched: false,
+            cause: None,
             pillar_version: None,
             trace: None,
             nested: Vec::new(),

@@ -341,6 +341,7 @@ impl Jobs {
             // is in the batch policy.
             ttl_ms: if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl_ms },
             batched: batch_policy.is_some(),
+            cause: None,
             trace,
             follow: submit.follow,
         };

@@ -271,6 +271,7 @@ impl FakeCluster {
             opened,
             ttl_ms: 3_600_000,
             batched: false,
+            cause: None,
             pillar_version: None,
             trace: None,
             nested: Vec::new(),

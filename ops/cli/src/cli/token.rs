@@ -42,6 +42,21 @@ pub enum TokenCommand {
         /// 'pillar/dev-*'; may be repeated. A leading + also allows forced pushes
         #[arg(long, value_name = "TREE/GLOB")]
         push: Vec<String>,
+        /// Allow an operator token to send events whose tags match this glob; may be repeated
+        #[arg(long = "event", value_name = "GLOB")]
+        events: Vec<String>,
+        /// Allow an operator token to accept, reject and delete the keys of matching minions with
+        /// wheel functions; may be repeated
+        #[arg(long = "minion-key", value_name = "GLOB")]
+        keys: Vec<String>,
+        /// Allow an operator token to request URLs with this prefix through the runner http.query;
+        /// may be repeated
+        #[arg(long = "url-prefix", value_name = "PREFIX")]
+        urls: Vec<String>,
+        /// Allow an operator token to start the runners that match this glob; may be repeated.
+        /// Runners that only read need no permission
+        #[arg(long = "runner", value_name = "GLOB")]
+        runners: Vec<String>,
         /// How long the token is valid, at most 366d
         #[arg(
             long,
@@ -70,7 +85,19 @@ pub enum TokenCommand {
 /// Fails if the request fails or output cannot be written.
 pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        TokenCommand::Create { name, role, functions, calls, targets, push, ttl } => {
+        TokenCommand::Create {
+            name,
+            role,
+            functions,
+            calls,
+            targets,
+            push,
+            events,
+            keys,
+            urls,
+            runners,
+            ttl,
+        } => {
             // The token is generated here, and only its public key is sent. The secret thus never
             // crosses the network, and a retry at another master creates no second token.
             let token = ApiToken::from_random(session.client.random_bytes());
@@ -82,6 +109,10 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
                 calls,
                 targets,
                 push,
+                events,
+                keys,
+                urls,
+                runners,
                 ttl_ms: cast::millis(ttl),
                 client_token,
             };
@@ -124,11 +155,12 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
     Ok(0)
 }
 
-/// Formats the functions that `grant` may run and the environments that it may push to, as one
-/// comma-separated table cell.
+/// Formats the functions that `grant` may run, the environments that it may push to and its
+/// permissions on the masters, as one comma-separated table cell.
 fn format_permissions(grant: &Grant) -> String {
     let pushes = grant.push.iter().map(|pattern| format!("push:{pattern}"));
-    grant.allowed_functions().into_iter().chain(pushes).collect::<Vec<_>>().join(",")
+    let others = pushes.chain(grant.master_permissions());
+    grant.allowed_functions().into_iter().chain(others).collect::<Vec<_>>().join(",")
 }
 
 /// Parses the YAML value of a `--call` option.

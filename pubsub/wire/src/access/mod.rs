@@ -16,6 +16,7 @@
 //! target expression with a pattern.
 
 mod call;
+mod masters;
 pub mod proof;
 mod push;
 
@@ -157,6 +158,12 @@ pub enum AccessError {
          environments, with a leading + to allow forced pushes"
     )]
     Push(String),
+    /// A URL prefix is malformed.
+    #[error(
+        "invalid URL prefix {0:?}; write it up to at least the slash after the host, as in \
+         https://example.com/, or use '*' to allow all"
+    )]
+    UrlPrefix(String),
 }
 
 /// Returns the first 80 characters of a client's input, for use in an error message.
@@ -183,6 +190,18 @@ pub struct Grant {
     /// `pillar/dev-*`. A leading `+` also allows force pushes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
+    /// For an operator, globs of the tags of the events that it may send.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<String>,
+    /// For an operator, globs of the minion ids whose keys it may change with wheel functions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+    /// For an operator, the prefixes of the URLs that it may request with the runner `http.query`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
+    /// For an operator, globs of the other runners that it may start. Reading runners need none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runners: Vec<String>,
 }
 
 /// The reason why a caller's grant does not allow a request. Each message also suggests a fix.
@@ -267,6 +286,21 @@ pub enum Denied {
         /// The caller's push patterns.
         has: String,
     },
+    /// None of the caller's patterns allows an action on the masters.
+    #[error(
+        "{who} is not allowed to {action} (allowed {kind}: {allowed}); ask an admin to add it to \
+         those permissions"
+    )]
+    Unlisted {
+        /// The name of the caller.
+        who: String,
+        /// The attempted action, such as "send the event deploy/web".
+        action: String,
+        /// The kind of pattern that would allow the action, such as `events`.
+        kind: &'static str,
+        /// The caller's patterns of that kind.
+        allowed: String,
+    },
     /// An operator submitted a job that targets no minion.
     #[error(
         "{who} is not allowed to submit a job that matches no minions; target at least one \
@@ -287,6 +321,10 @@ impl Grant {
             calls: Vec::new(),
             targets: Vec::new(),
             push: Vec::new(),
+            events: Vec::new(),
+            keys: Vec::new(),
+            urls: Vec::new(),
+            runners: Vec::new(),
         }
     }
 
@@ -305,12 +343,14 @@ impl Grant {
     ///
     /// Fails if a pattern is malformed, if the patterns are too many or too expensive to match, if
     /// the role does not use a kind of pattern that is given, or if an operator lacks function or
-    /// target patterns. An operator that only has push patterns is valid.
+    /// target patterns. An operator that runs no jobs, but has other permissions, is valid.
     pub fn check(&self) -> Result<(), AccessError> {
         self.check_push()?;
+        self.check_master_patterns()?;
 
-        // A grant that only allows pushing needs no function or target patterns.
-        if !self.push.is_empty() && self.allowed_functions().is_empty() && self.targets.is_empty() {
+        // A grant that allows something other than jobs needs no function or target patterns.
+        let allows_other_work = !self.push.is_empty() || !self.master_permissions().is_empty();
+        if allows_other_work && self.allowed_functions().is_empty() && self.targets.is_empty() {
             return Ok(());
         }
 
@@ -348,26 +388,7 @@ impl Grant {
                 }
             }
 
-            if patterns.len() > PATTERNS_MAX {
-                return Err(AccessError::TooManyPatterns(patterns.len(), kind));
-            }
-
-            let is_valid = |text: &&String| {
-                (1..=bytes_max).contains(&text.len())
-                    && !text
-                        .chars()
-                        .any(|character| character.is_whitespace() || character.is_control())
-            };
-            if let Some(invalid) = patterns.iter().find(|text| !is_valid(text)) {
-                return Err(AccessError::Pattern(excerpt(invalid), kind, bytes_max));
-            }
-
-            // Limit the worst-case cost of matching one name against all of these globs.
-            let steps: u64 =
-                patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
-            if steps > GLOB_STEPS_MAX {
-                return Err(AccessError::Cost(kind, OverBudget::Steps(GLOB_STEPS_MAX)));
-            }
+            check_globs(kind, patterns, bytes_max)?;
         }
 
         Ok(())
@@ -494,6 +515,35 @@ impl Grant {
 
         Ok(())
     }
+}
+
+/// Validates a grant's globs of the named `kind`, which match texts of up to `bytes_max` bytes.
+///
+/// Fails if the globs are too many, malformed or too expensive to match.
+fn check_globs(
+    kind: &'static str,
+    patterns: &[String],
+    bytes_max: usize,
+) -> Result<(), AccessError> {
+    if patterns.len() > PATTERNS_MAX {
+        return Err(AccessError::TooManyPatterns(patterns.len(), kind));
+    }
+
+    let is_valid = |text: &&String| {
+        (1..=bytes_max).contains(&text.len())
+            && !text.chars().any(|character| character.is_whitespace() || character.is_control())
+    };
+    if let Some(invalid) = patterns.iter().find(|text| !is_valid(text)) {
+        return Err(AccessError::Pattern(excerpt(invalid), kind, bytes_max));
+    }
+
+    // Limit the worst-case cost of matching one name against all of these globs.
+    let steps: u64 = patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
+    if steps > GLOB_STEPS_MAX {
+        return Err(AccessError::Cost(kind, OverBudget::Steps(GLOB_STEPS_MAX)));
+    }
+
+    Ok(())
 }
 
 /// Returns whether any of the lazily evaluated pattern matches in `results` is true.

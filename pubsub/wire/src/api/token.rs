@@ -28,6 +28,18 @@ pub struct TokenRequest {
     /// or `pillar/dev-*`. A leading `+` also allows force pushes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
+    /// For an operator, globs of the tags of the events that it may send.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<String>,
+    /// For an operator, globs of the minion ids whose keys it may change with wheel functions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+    /// For an operator, the prefixes of the URLs that it may request with the runner `http.query`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
+    /// For an operator, globs of the other runners that it may start. Reading runners need none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runners: Vec<String>,
     /// The lifetime of the token, in milliseconds. At most 366 days.
     pub ttl_ms: u64,
     /// The public part of a token that the client generated itself. With this, the secret is never
@@ -45,6 +57,10 @@ impl TokenRequest {
             calls: self.calls.clone(),
             targets: self.targets.clone(),
             push: self.push.clone(),
+            events: self.events.clone(),
+            keys: self.keys.clone(),
+            urls: self.urls.clone(),
+            runners: self.runners.clone(),
         }
     }
 }

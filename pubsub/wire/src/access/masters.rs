@@ -1,0 +1,193 @@
+//! The permissions for work on the masters: sending events, deciding on minion keys, requesting
+//! URLs and starting runners. Function patterns imply none of them, because they cover only jobs.
+
+use super::format_patterns;
+use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, check_globs, excerpt};
+use crate::MinionId;
+use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
+use crate::target::Glob;
+
+/// The maximum length in bytes of a glob of event tags, and of a URL prefix.
+const PATTERN_BYTES_MAX: usize = 255;
+
+impl Grant {
+    /// Checks that this grant allows sending an event with `tag`. `caller` is the name of the
+    /// grant's holder, for the error message.
+    ///
+    /// Fails unless the role is admin, or a pattern in `events` matches.
+    pub fn may_send_event(&self, caller: &str, tag: &str) -> Result<(), Denied> {
+        let is_listed = any_glob_matches(&self.events, tag);
+        self.require_listed(caller, is_listed, ("send the event", tag), ("events", &self.events))
+    }
+
+    /// Checks that this grant allows accepting, rejecting and deleting the keys of `minion`.
+    ///
+    /// Fails unless the role is admin, or a pattern in `keys` matches.
+    pub fn may_change_key(&self, caller: &str, minion: &MinionId) -> Result<(), Denied> {
+        let id = minion.as_str();
+        let is_listed = any_glob_matches(&self.keys, id);
+        self.require_listed(caller, is_listed, ("change the key of", id), ("keys", &self.keys))
+    }
+
+    /// Checks that this grant allows a master to send an HTTP request to `url`.
+    ///
+    /// Fails unless the role is admin, or `url` stays below one of the prefixes in `urls`.
+    pub fn may_request_url(&self, caller: &str, url: &str) -> Result<(), Denied> {
+        let is_listed = self.urls.iter().any(|prefix| prefix == "*" || is_below(prefix, url));
+
+        // The path and the user information of a URL often contain a password.
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let site = format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default());
+        self.require_listed(caller, is_listed, ("request this URL of", &site), ("urls", &self.urls))
+    }
+
+    /// Checks that this grant allows starting the runner `function`, such as `fileserver.update`.
+    ///
+    /// Fails unless the role is admin, or a pattern in `runners` matches.
+    pub fn may_start_runner(&self, caller: &str, function: &str) -> Result<(), Denied> {
+        let is_listed = any_glob_matches(&self.runners, function);
+        let action = ("start the runner", function);
+        self.require_listed(caller, is_listed, action, ("runners", &self.runners))
+    }
+
+    /// Returns the patterns for work on the masters, each like `events:deploy/*`, for display.
+    pub fn master_permissions(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for (kind, patterns) in self.master_patterns() {
+            all.extend(patterns.iter().map(|pattern| format!("{kind}:{pattern}")));
+        }
+        all
+    }
+
+    /// Validates the patterns for work on the masters. Fails if a role other than operator has any,
+    /// if there are too many, or if one is malformed.
+    pub(super) fn check_master_patterns(&self) -> Result<(), AccessError> {
+        for (kind, patterns) in self.master_patterns() {
+            if !patterns.is_empty() && self.role != Role::Operator {
+                return Err(AccessError::PatternsNotAllowed(self.role, kind));
+            }
+        }
+
+        check_globs("events", &self.events, PATTERN_BYTES_MAX)?;
+        check_globs("keys", &self.keys, MINION_ID_BYTES_MAX)?;
+        check_globs("runners", &self.runners, FUNCTION_NAME_BYTES_MAX)?;
+        if self.urls.len() > PATTERNS_MAX {
+            return Err(AccessError::TooManyPatterns(self.urls.len(), "urls"));
+        }
+        match self.urls.iter().find(|prefix| !is_url_prefix(prefix)) {
+            Some(invalid) => Err(AccessError::UrlPrefix(excerpt(invalid))),
+            None => Ok(()),
+        }
+    }
+
+    fn master_patterns(&self) -> [(&'static str, &[String]); 4] {
+        [
+            ("events", &self.events),
+            ("keys", &self.keys),
+            ("urls", &self.urls),
+            ("runners", &self.runners),
+        ]
+    }
+
+    /// Allows an action to admins, and to operators whose patterns list its object.
+    fn require_listed(
+        &self,
+        caller: &str,
+        is_listed: bool,
+        (verb, object): (&str, &str),
+        (kind, patterns): (&'static str, &[String]),
+    ) -> Result<(), Denied> {
+        self.require(caller, Role::Operator)?;
+        if self.role == Role::Admin || is_listed {
+            return Ok(());
+        }
+
+        Err(Denied::Unlisted {
+            who: caller.into(),
+            action: format!("{verb} {}", excerpt(object)),
+            kind,
+            allowed: format_patterns(patterns),
+        })
+    }
+}
+
+fn any_glob_matches(patterns: &[String], text: &str) -> bool {
+    patterns.iter().any(|pattern| Glob::new(pattern).matches(text))
+}
+
+/// Returns whether `prefix` is `*`, or a URL that includes the slash after its host. Without that
+/// slash, `https://example.com` would also allow `https://example.com.evil.org`.
+fn is_url_prefix(prefix: &str) -> bool {
+    let rest = prefix.strip_prefix("https://").or_else(|| prefix.strip_prefix("http://"));
+    let has_host = rest.and_then(|rest| rest.find('/')).is_some_and(|slash| slash > 0);
+    let is_plain = prefix.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'*');
+    prefix == "*" || (has_host && is_plain && prefix.len() <= PATTERN_BYTES_MAX)
+}
+
+/// Returns whether `url` begins with `prefix`, and has no `..` segment that leads out of it.
+fn is_below(prefix: &str, url: &str) -> bool {
+    let path = url.split(['?', '#']).next().unwrap_or_default().to_ascii_lowercase();
+    let path = path.replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
+    url.starts_with(prefix) && !path.split(['/', '\\', ';']).any(|segment| segment == "..")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_urls(prefix: &str) -> Grant {
+        Grant { urls: vec![prefix.into()], ..Grant::from_role(Role::Operator) }
+    }
+
+    #[test]
+    fn a_url_prefix_allows_only_the_urls_below_it() {
+        let grant = with_urls("https://example.com/hooks/");
+        assert_eq!(grant.check(), Ok(()));
+        for (url, is_allowed) in [
+            ("https://example.com/hooks/a?next=../b", true),
+            ("https://example.com/hooks/../admin", false),
+            ("https://example.com/hooks/%2E%2e/admin", false),
+            ("https://example.com.evil.org/hooks/", false),
+        ] {
+            assert_eq!(grant.may_request_url("ci", url).is_ok(), is_allowed, "{url}");
+        }
+
+        let denied = grant.may_request_url("ci", "https://a:password@evil.org/secret");
+        assert_eq!(
+            denied.expect_err("another host").to_string(),
+            "ci is not allowed to request this URL of https://evil.org (allowed urls: \
+             https://example.com/hooks/); ask an admin to add it to those permissions"
+        );
+    }
+
+    #[test]
+    fn a_url_prefix_must_end_its_host() {
+        assert_eq!(
+            with_urls("https://example.com").check().expect_err("no slash").to_string(),
+            "invalid URL prefix \"https://example.com\"; write it up to at least the slash after \
+             the host, as in https://example.com/, or use '*' to allow all"
+        );
+    }
+
+    #[test]
+    fn function_patterns_allow_nothing_on_the_masters() {
+        let all = vec!["*".to_owned()];
+        let jobs = Grant { functions: all.clone(), targets: all, ..with_urls("http://a/") };
+        let minion: MinionId = "web-1".parse().expect("an id");
+        assert!(jobs.may_send_event("ci", "deploy/web").is_err());
+        assert!(jobs.may_change_key("ci", &minion).is_err());
+        assert!(jobs.may_start_runner("ci", "fileserver.update").is_err());
+
+        let wider = Grant {
+            events: vec!["deploy/*".into()],
+            keys: vec!["web-*".into()],
+            runners: vec!["fileserver.*".into()],
+            ..jobs
+        };
+        assert_eq!(wider.may_send_event("ci", "deploy/web"), Ok(()));
+        assert_eq!(wider.may_change_key("ci", &minion), Ok(()));
+        assert_eq!(wider.may_start_runner("ci", "fileserver.update"), Ok(()));
+        assert!(Grant { role: Role::Viewer, ..wider }.check().is_err());
+    }
+}
