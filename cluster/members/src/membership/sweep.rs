@@ -18,7 +18,7 @@ use saltern_consensus::raft::LeaderState;
 use saltern_consensus::space::{DiskSpace, SpaceLevel};
 use saltern_fileserver::Files;
 use saltern_wire::MasterId;
-use saltern_wire::master::{MasterList, MasterState, majority};
+use saltern_wire::master::{MasterList, MasterState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -280,17 +280,14 @@ async fn responsive_masters(
         .collect()
 }
 
-/// Splits the CA's key into new shares for `new_voters` before they become the voters.
-///
-/// Does nothing if that would raise the number of shares needed for a signature; the key is then
-/// split again after the change. This order ensures that any majority of the voters can sign at all
-/// times.
+/// Splits the CA's key into new shares for `new_voters` before they become the voters, unless that
+/// is better done after the change.
 async fn reshare_before_voter_change(
     consensus: &Consensus,
     new_voters: &BTreeSet<MasterId>,
 ) -> Result<(), String> {
     let custody = signing::custody(consensus).map_err(|error| error.to_string())?;
-    if majority(new_voters.len()) > usize::from(custody.holders.threshold) {
+    if reconcile::reshares_after_change(&custody.holders, new_voters) {
         return Ok(());
     }
     sharing::reshare_among(consensus, new_voters).await.map_err(|error| error.to_string())

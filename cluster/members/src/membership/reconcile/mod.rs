@@ -4,6 +4,7 @@
 use super::LAG_MAX;
 use saltern_consensus::raft::LeaderState;
 use saltern_wire::MasterId;
+use saltern_wire::crypto::threshold::Holders;
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
 use std::collections::BTreeSet;
 
@@ -72,6 +73,17 @@ pub fn require_reachable_majority(
          quorum needs {needed}",
         voters.len()
     ))
+}
+
+/// Returns whether the CA's key is split again only after `new_voters` have become the voters.
+///
+/// A split that raises the number of shares needed for a signature waits, so that any majority of
+/// the voters can sign at all times. It cannot wait if too few of the current `holders` stay to
+/// sign, because the key would leave the cluster with the others.
+pub fn reshares_after_change(holders: &Holders, new_voters: &BTreeSet<MasterId>) -> bool {
+    let threshold = usize::from(holders.threshold);
+    let staying_holders = new_voters.iter().filter(|id| holders.contains(**id)).count();
+    majority(new_voters.len()) > threshold && staying_holders >= threshold
 }
 
 /// The leader's view of the desired and the actual membership, from which it decides the next step.

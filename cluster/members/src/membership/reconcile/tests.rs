@@ -172,3 +172,13 @@ fn a_step_reports_its_resulting_voters_so_that_they_can_be_probed_first() {
     assert_eq!(require_reachable_majority(&three, &two), Ok(()));
     assert!(require_reachable_majority(&ids(&[]), &three).is_err(), "no voters, no quorum");
 }
+
+#[test]
+fn the_ca_key_is_shared_before_its_only_holder_leaves() {
+    let key = saltern_wire::crypto::Identity::from_seed([7; 32]).public_key();
+    let founder_alone = Holders::single(1, MasterId(1), key);
+
+    assert!(reshares_after_change(&founder_alone, &ids(&[1, 2, 3])));
+    assert!(!reshares_after_change(&founder_alone, &ids(&[2, 3])));
+    assert!(!reshares_after_change(&founder_alone, &ids(&[2])));
+}
