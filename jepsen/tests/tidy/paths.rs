@@ -30,6 +30,7 @@ const ALLOWED: &[&str] = &[
     "minion/states/src/run/owed.rs",
     "minion/states/src/run/partial.rs",
     "minion/states/src/run/plan/applied.rs",
+    "minion/states/src/run/record_file.rs",
     "minion/states/src/run/plan/digest.rs",
     "minion/states/src/run/plan/inputs.rs",
     "minion/states/src/run/reboot/mod.rs",

@@ -39,6 +39,7 @@ mod plan;
 mod prefetch;
 mod push;
 mod reboot;
+mod record_file;
 mod requests;
 mod required_files;
 mod roots;

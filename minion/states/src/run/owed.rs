@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::cell::{OnceCell, RefCell};
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::rc::Rc;
@@ -522,11 +522,7 @@ fn update(data_dir: &Path, edit: impl FnOnce(&mut Vec<Entry>)) -> io::Result<()>
     if entries != before && entries.is_empty() {
         std::fs::remove_file(path)?;
     } else if entries != before {
-        let temp_path = data_dir.join(format!("{FILE}.new"));
-        let mut file = options.open(&temp_path)?;
-        file.write_all(&serde_json::to_vec(&entries)?)?;
-        file.sync_data()?;
-        std::fs::rename(temp_path, path)?;
+        super::record_file::replace(data_dir, FILE, &serde_json::to_vec(&entries)?)?;
     }
 
     // Sync an unchanged record too, because a run may have been killed right after its rename.

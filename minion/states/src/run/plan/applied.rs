@@ -20,8 +20,7 @@ use saltern_wire::plan::ChangeCause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 
 /// The name of the record's file in the data directory.
@@ -200,12 +199,8 @@ impl AppliedRecord {
 
     /// Replaces the record's file atomically, through a temporary file.
     fn save(&self, data_dir: &Path) -> io::Result<()> {
-        let temp_path = data_dir.join(format!("{FILE}.new"));
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-        file.write_all(&rmp_serde::to_vec(self).map_err(io::Error::other)?)?;
-        file.sync_data()?;
-        std::fs::rename(temp_path, data_dir.join(FILE))
+        let content = rmp_serde::to_vec(self).map_err(io::Error::other)?;
+        crate::run::record_file::replace(data_dir, FILE, &content)
     }
 }
 
