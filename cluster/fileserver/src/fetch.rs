@@ -151,7 +151,7 @@ impl Fetcher {
         offered.map(|(commit, _)| commit).chain(self.local.usable()).collect()
     }
 
-    /// Returns those of `revisions` that are current in an environment or that a push is waiting
+    /// Returns the `revisions` that are current in an environment or that a push is waiting
     /// for, or all of `revisions` if there are none. This keeps a large old revision from delaying
     /// the urgent ones.
     fn most_urgent(&self, revisions: BTreeSet<ObjectId>) -> Vec<ObjectId> {

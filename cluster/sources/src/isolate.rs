@@ -15,7 +15,7 @@ pub(crate) struct LayerUpdate {
     pub(crate) name: String,
     /// The source as it was last published, if its layer is still available.
     pub(crate) previous: Option<Source>,
-    /// The source with its new layer, or the reason why there is none.
+    /// The source as it has just been read, or the error that reading it produced.
     pub(crate) new: Result<Source, ApiError>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct PartialOutcome {
 }
 
 impl Sources {
-    /// Publishes those of `updates` that are sound. `change` has the published sources in
+    /// Publishes each update that passes the checks. `change` has the published sources in
     /// `expected`, and no new ones yet. Unless `republish` is set, nothing is done if the sources
     /// have not changed.
     ///

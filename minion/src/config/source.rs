@@ -156,7 +156,7 @@ impl Configured {
         if has_salt_files { Self::from_salt_files(dir).overridden_by(own) } else { own }
     }
 
-    /// Reads those of `main_file` and its drop-in files that `is_wanted` selects.
+    /// Reads `main_file` and its drop-in files, but skips each file for which `is_wanted` is false.
     fn from_files(main_file: &Path, is_wanted: impl Fn(&Path) -> bool) -> Self {
         let mut paths: Vec<PathBuf> =
             match saltern_config_loader::list_files::<MinionKeys>(Some(main_file)) {

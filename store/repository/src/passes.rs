@@ -42,7 +42,7 @@ pub enum Pass {
 }
 
 impl Pass {
-    /// Returns the indexes of those of `parts`, the layers of `environment`, in which this pass
+    /// Returns the indexes of the `parts` (the layers of `environment`) in which this pass
     /// looks for a file. The first that has it wins. `is_top` says whether it is the top file.
     ///
     /// Unless a repository `is_isolated`, it can use the files of the other repositories.
@@ -109,7 +109,7 @@ pub fn of_repositories<'a, L: PillarLayer + 'a>(
     ranked.into_iter().map(|(_, pass)| pass).collect()
 }
 
-/// Returns those of `passes` that apply to a run with `pillarenv` and `saltenv`, in order.
+/// Returns the `passes` that apply to a run with `pillarenv` and `saltenv`, in order.
 /// `is_allowed` says whether the top files of an environment may be used.
 pub fn select(
     mut passes: Vec<RepositoryPass<'_>>,

@@ -221,7 +221,8 @@ impl RefMapping {
         Some(Self { name, root, mountpoint, candidates, fallback, is_explicit })
     }
 
-    /// Returns whether `remote` also serves environments that other sources have created.
+    /// Returns whether `remote` sets `all_saltenvs` or `fallback`. Such a remote also serves
+    /// environments for which it has no branch, if another source has created them.
     pub fn serves_any(remote: &Remote) -> bool {
         remote.options.all_saltenvs.is_some() || remote.options.fallback.is_some()
     }

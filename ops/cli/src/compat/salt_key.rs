@@ -309,7 +309,7 @@ fn no_match_message(glob: &str, description: &str) -> String {
     format!("The key glob '{glob}' does not match any {description}.")
 }
 
-/// Accepts, rejects or deletes those of `keys` that the arguments select, after confirmation.
+/// Accepts, rejects or deletes the `keys` that the arguments select, after confirmation.
 ///
 /// Returns the exit code: `EXIT_NO_MATCH` if a glob other than `*` selects no key, 1 if some key
 /// could not be changed, and otherwise 0.

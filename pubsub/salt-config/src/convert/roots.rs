@@ -112,7 +112,7 @@ impl Converter<'_> {
         }
     }
 
-    /// Returns those of `dirs` that exist, or `None` if none does, and reports the others under
+    /// Returns the `dirs` that exist, or `None` if none does, and reports the others under
     /// `finding_key`. Salt skips a missing directory, but a master does not publish its
     /// environment.
     fn without_missing(&mut self, finding_key: &str, dirs: Vec<PathBuf>) -> Option<Vec<PathBuf>> {

@@ -75,7 +75,9 @@ pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     Ok(sections(host, DIR)?.into_iter().map(describe).collect())
 }
 
-/// Checks the URL of a new repository. Fails if it is missing or one of `others` has it.
+/// Checks the URL of a new repository.
+///
+/// Fails if the URL is missing, or if one of the repositories in `others` already uses it.
 fn check_new_url(url: Option<&str>, others: &[Section]) -> Result<(), ArgumentError> {
     if !url.is_some_and(|url| url.contains(':')) {
         return Err(ArgumentError(
