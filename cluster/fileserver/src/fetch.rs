@@ -114,7 +114,11 @@ impl Fetcher {
             // Prefer resuming an interrupted download to starting a new one.
             let download = match self.resume().await {
                 Some(download) => download,
-                None => self.start_download(missing, held).await?,
+                None => {
+                    // The source may have come back just after it failed to respond.
+                    let new = self.start_download(missing, held).await?;
+                    self.take_interrupted(new.from).unwrap_or(new)
+                }
             };
             let from = download.from;
             let want = download.want.clone();
@@ -163,11 +167,21 @@ impl Fetcher {
 
     /// Takes the interrupted download, if there is one and its source master responds again.
     async fn resume(&mut self) -> Option<Download> {
-        let (from, offset) =
-            self.interrupted.as_ref().map(|download| (download.from, download.received_bytes))?;
+        let from = self.interrupted.as_ref()?.from;
         peers::inventory(&self.local, from).await?;
-        tracing::info!(tree = %self.local.tree, %from, offset, "resuming an interrupted download of revisions from another master");
-        self.interrupted.take()
+        self.take_interrupted(from)
+    }
+
+    /// Takes the interrupted download, if there is one and its source is the master `from`.
+    fn take_interrupted(&mut self, from: MasterId) -> Option<Download> {
+        let download = self.interrupted.take_if(|download| download.from == from)?;
+        tracing::info!(
+            tree = %self.local.tree,
+            %from,
+            offset = download.received_bytes,
+            "resuming an interrupted download of revisions from another master"
+        );
+        Some(download)
     }
 
     /// Chooses a master that holds some of `missing` and prepares a download from it. `held` is the
