@@ -14,6 +14,7 @@
 //! wait.
 
 mod audit;
+pub mod automation;
 mod backup;
 pub mod changes;
 pub mod drill;

@@ -1,0 +1,108 @@
+//! What the driver of automations reports: their progress, the reasons for their decisions, and the
+//! results of dry runs.
+
+use crate::automation::AutomationId;
+use crate::automation::reaction::{ActionSource, ReactionRecord, Request, SkipReason};
+use crate::event::Event;
+use crate::{LogicalTime, MinionId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The maximum number of events in one dry run of a rule.
+pub const TRIAL_EVENTS_MAX: usize = 1_000;
+
+/// The progress of an automation.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AutomationStatus {
+    /// The number of matching events that the automation has not handled yet. For a long backlog,
+    /// this is a lower bound.
+    pub lag_events: u64,
+    /// The age in milliseconds of the first of these events, or 0 if there is none.
+    pub lag_ms: u64,
+    /// The reason why the automation cannot continue, such as `waiting for a free job slot`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<String>,
+    /// The current phase, for a rule with phases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<PhaseStatus>,
+}
+
+/// The current state of a rule with phases.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PhaseStatus {
+    /// The name of the phase.
+    pub name: String,
+    /// The cluster time at which the phase began.
+    pub since: LogicalTime,
+    /// The fresh numbers of each value, by sender.
+    pub values: BTreeMap<String, BTreeMap<String, f64>>,
+}
+
+/// What a rule would have done about one past event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Trial {
+    /// The event. If a condition or a timeout would have ended a phase, this is the event that the
+    /// rule would have sent itself, and its revision is 0.
+    pub event: Event,
+    /// The reason why the rule would have skipped the event, if it would have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkipReason>,
+    /// The phase that a rule with phases would have entered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<String>,
+    /// The actions, in order.
+    pub actions: Vec<TrialAction>,
+}
+
+/// One action of a [`Trial`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TrialAction {
+    /// The place that the action comes from.
+    pub source: ActionSource,
+    /// The job or runner call, unless the file or the call is invalid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<Request>,
+    /// The minions that a job's target matches now.
+    pub minions: Vec<MinionId>,
+    /// The reason why the action would have failed, if it would have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// The answer to why one rule did or did not react to an event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Explanation {
+    /// The rule.
+    pub rule: AutomationId,
+    /// The kind of answer.
+    pub verdict: Verdict,
+    /// The answer in words, such as `the tag does not match shop/*`.
+    pub reason: String,
+    /// The rule's record of the event, if it reacted to the event or skipped it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<ReactionRecord>,
+}
+
+/// The kind of an [`Explanation`].
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ReactionVerdict")]
+pub enum Verdict {
+    /// The rule rendered its files for the event. The record has the outcomes.
+    Reacted,
+    /// The rule matches the tag, but skipped the event.
+    Skipped,
+    /// The rule has not reached the event yet.
+    Pending,
+    /// The rule is paused, and has not reached the event.
+    Paused,
+    /// The rule has passed the event without a reaction, for example in another phase.
+    Passed,
+    /// The rule was defined after the event.
+    DefinedLater,
+    /// The rule does not match the tag.
+    NoMatch,
+}
