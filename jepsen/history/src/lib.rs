@@ -18,6 +18,7 @@
 pub mod edn;
 mod op;
 pub mod overlap;
+pub mod reactions;
 
 pub use op::{ExpectedJob, ObservedJob, Op, ReadMode, digest};
 

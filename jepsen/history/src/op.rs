@@ -6,6 +6,7 @@
 //! Saltern.
 
 use crate::overlap::Execution;
+use crate::reactions::Reaction;
 use saltern_wire::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -269,6 +270,35 @@ pub enum Op {
         #[serde(rename = "r")]
         executions: Vec<Execution>,
     },
+    /// An operator or a minion sent an event.
+    SendEvent {
+        /// The unique name of the event.
+        #[serde(rename = "k")]
+        event: String,
+        /// The reactions that the event must cause.
+        #[serde(rename = "v")]
+        expected: BTreeSet<Reaction>,
+    },
+    /// The number of times that a minion started a reaction, read from the minion's disk at the end
+    /// of the run.
+    Reacted {
+        /// The rule, the event and the minion.
+        #[serde(rename = "v")]
+        reaction: Reaction,
+        /// The number of starts.
+        #[serde(rename = "r")]
+        times: u64,
+    },
+    /// At the end of the run, a master reported that the job of a reaction had been opened, but was
+    /// interrupted or had expired.
+    ReactionCutShort {
+        /// The rule, the event and the minion.
+        #[serde(rename = "v")]
+        reaction: Reaction,
+        /// The job's state on the minion.
+        #[serde(rename = "r")]
+        state: String,
+    },
     /// A read of one job from one master at the end of the run.
     FinalJob {
         /// The id of the job that was read.
@@ -332,7 +362,7 @@ impl Op {
     }
 
     /// Returns whether the operation is a request whose response a workload client waits for.
-    /// Faults, observations, final reads and file operations are not.
+    /// Faults, observations, final reads, events and file operations are not.
     pub fn is_client_request(&self) -> bool {
         match self {
             Self::Submit { .. }
@@ -353,6 +383,9 @@ impl Op {
             | Self::Phase { .. }
             | Self::Started { .. }
             | Self::BatchRan { .. }
+            | Self::SendEvent { .. }
+            | Self::Reacted { .. }
+            | Self::ReactionCutShort { .. }
             | Self::FinalJob { .. }
             | Self::Push { .. }
             | Self::ReadRevision { .. }

@@ -22,6 +22,7 @@
 //! - `corrupt` (P9): no master runs on a log or a durable mark that differs from what was written.
 //! - `pushes` (P12): an acknowledged revision of files is complete wherever it is served, and is on
 //!   every master at the end.
+//! - `reactions` (P14): every event triggered each of its rules exactly once.
 //! - `batches` (P17): no batched job ran on more minions at once than its size allows.
 //! - `run`: every fault took effect, enough operations of every kind succeeded, and every process
 //!   that died came up again.
@@ -52,6 +53,7 @@ mod mine;
 mod mix_tests;
 mod pushes;
 mod reachability;
+mod reactions;
 mod reads;
 mod registers;
 mod returns;
@@ -63,6 +65,7 @@ mod starts;
 #[cfg(test)]
 mod tests;
 
+pub use reactions::ledger_of;
 pub use reads::FRESH_WITHIN;
 pub use run::{has_enough_successes, phases};
 
@@ -70,6 +73,7 @@ use jobs::JobIndex;
 use linearizability::{Action, Call};
 use revisions::KnownRevisions;
 use saltern_history::overlap::Overlap;
+use saltern_history::reactions::Breach;
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -116,6 +120,8 @@ pub enum Violation {
     },
     /// A batched job ran on more minions at once than its batch size allows.
     Overlap(Overlap),
+    /// A reaction was lost or doubled, or no event caused it.
+    Reaction(Breach),
     /// A job shows a wrong return or status for one of its targeted minions.
     Outcome {
         /// The id of the job.
@@ -246,6 +252,7 @@ impl fmt::Display for Violation {
                 write!(f, "{minion} started {token}, which was not meant for it")
             }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
+            Self::Reaction(breach) => write!(f, "{breach}"),
             Self::Outcome { jid, minion, at, cause } => {
                 write!(f, "{minion} in {jid} at {at}: {cause}")
             }
@@ -297,6 +304,7 @@ impl Violation {
                 vec![token, minion]
             }
             Self::Overlap(overlap) => vec![&overlap.job],
+            Self::Reaction(breach) => vec![&breach.reaction().event],
             Self::Outcome { jid, minion, .. } => vec![jid, minion],
             Self::Key { minion, .. }
             | Self::Mine { minion, .. }
@@ -456,6 +464,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     append::check(&history, &mut violations);
     events::check(&history, &mut violations);
     pushes::check(&history, &mut violations);
+    reactions::check(&history, &mut violations);
     mine::check(&history, &mut violations);
     revisions::check(&history, &mut violations);
     corrupt::check(&history, &mut violations);

@@ -22,7 +22,8 @@ use super::net::LinkKind;
 use super::net::grudge::PartitionShape;
 use super::net::impairments::LinkConditions;
 use super::workload::Workload::{
-    self, Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms,
+    self, Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Set, Starts,
+    Storms,
 };
 use std::ops::Range;
 
@@ -313,6 +314,27 @@ pub fn all() -> Vec<Mix> {
             ..DEFAULT_MIX
         },
         Mix {
+            name: "reactor",
+            about: "leaders die, freeze and are cut off, masters need snapshots and minions die, \
+                    under reactions that are counted on disk",
+            workloads: &[Registers, Reactor],
+            nemeses: || {
+                vec![
+                    Box::new(Kill::new(&[VictimGroup::Leader], 150..800)),
+                    Box::new(Pause::new(&[VictimGroup::Leader], 800..3_000)),
+                    Box::new(Partition::new(
+                        &[PartitionShape::Alone, PartitionShape::OneWay],
+                        1_500..3_000,
+                    )),
+                    Box::new(LaggingFollower::new(5 * SNAPSHOT_ENTRIES_LOW)),
+                    Box::new(Kill::new(&[VictimGroup::All, VictimGroup::Leader], 150..800)),
+                    Box::new(KillMinion::new(/* with_jobs */ false)),
+                ]
+            },
+            snapshot_entries: SNAPSHOT_ENTRIES_LOW,
+            ..DEFAULT_MIX
+        },
+        Mix {
             name: "weather",
             about: "delay, loss, copies and packets out of order, with partitions and kills on top",
             workloads: &[Registers, Append, Reads, Revoke],
@@ -388,7 +410,8 @@ mod tests {
         let used: BTreeSet<Workload> =
             all().iter().flat_map(|mix| mix.workloads.iter().copied()).collect();
         for workload in [
-            Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms,
+            Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Set,
+            Starts, Storms,
         ] {
             assert!(used.contains(&workload), "{}", workload.name());
         }

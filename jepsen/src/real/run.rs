@@ -17,7 +17,7 @@ use super::nemesis::{InjectedFault, Nemesis};
 use super::report::{FaultCounts, Report};
 use super::settle;
 use super::testbed::{Layout, MasterDown, Testbed};
-use super::workload::{WorkloadContext, evidence, failover, reads};
+use super::workload::{Workload, WorkloadContext, evidence, failover, reactor, reads};
 use crate::check::{self, Verdict, Violation};
 use crate::real::client_context::OpOutcome;
 use crate::real::disks::PowerError;
@@ -178,6 +178,11 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         workloads.client_context.history.note("setup", op, 0, workloads.client_context.now());
     }
 
+    let has_reactor = mix.workloads.contains(&Workload::Reactor);
+    if has_reactor {
+        reactor::set_up(&workloads.client_context).await?;
+    }
+
     // Run the workloads and the faults.
     let came_up = workloads.client_context.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
@@ -202,6 +207,9 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
 
     // Let open jobs finish, then record what every master and disk holds.
     settle::wait_until_settled(&workloads.client_context).await;
+    if has_reactor {
+        reactor::read_all(&workloads.client_context).await?;
+    }
     settle::read_all(&workloads).await?;
 
     let history = workloads.client_context.history.operations();

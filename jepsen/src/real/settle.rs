@@ -108,7 +108,10 @@ fn is_workload_job(job: &JobSummary) -> bool {
 }
 
 /// Returns all jobs that the master with index `number` lists, using consistent reads.
-async fn list_jobs(context: &ClientContext, number: usize) -> anyhow::Result<Vec<JobSummary>> {
+pub(super) async fn list_jobs(
+    context: &ClientContext,
+    number: usize,
+) -> anyhow::Result<Vec<JobSummary>> {
     let mut jobs = Vec::new();
     let mut before = String::new();
     loop {
@@ -187,7 +190,7 @@ async fn read_master(
 
 /// Reads the job `jid` from the master with index `number`, retrying on errors. Returns the jid and
 /// the job, or `None` for a job that the master does not have.
-async fn read_job(
+pub(super) async fn read_job(
     context: &ClientContext,
     number: usize,
     jid: JobId,

@@ -14,6 +14,7 @@ impl Workload {
             | (Self::Set, Op::Enrol { .. })
             | (Self::Mine, Op::MineSend { .. })
             | (Self::Pushes, Op::Push { .. })
+            | (Self::Reactor, Op::Reacted { .. })
             | (Self::Append, Op::Append { .. }) => true,
             (Self::Reads, Op::ReadRegisters { .. }) => {
                 from_client("reads-") || from_client("session-")

@@ -199,7 +199,7 @@ pub fn to_history_job(view: &JobView) -> Option<ObservedJob> {
 }
 
 /// Returns the name that the API uses for a minion's progress in a job, such as `returned`.
-fn progress_name(state: Progress) -> String {
+pub(super) fn progress_name(state: Progress) -> String {
     serde_json::to_value(state)
         .ok()
         .and_then(|value| value.as_str().map(str::to_owned))

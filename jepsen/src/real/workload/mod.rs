@@ -15,6 +15,7 @@
 //! | [`revoke`] | accept and reject a key, and authenticate with it in between | P1, P10 |
 //! | [`storms`] | submit bursts of jobs to the whole swarm | P2, P5 |
 //! | [`pushes`] | push directories concurrently, and read the resulting revisions | P12 |
+//! | [`reactor`] | send events, whose reactions append a line to a file | P14 |
 //! | [`failover`] | record the leader, and the master of each swarm minion | P7 |
 //!
 //! Every key, register and mine value has exactly one writer, so the checkers know which values a
@@ -31,6 +32,7 @@ pub mod keys;
 pub mod mine;
 pub mod phantom;
 pub mod pushes;
+pub mod reactor;
 pub mod reads;
 pub mod registers;
 pub mod revoke;
@@ -81,6 +83,8 @@ pub enum Workload {
     Storms,
     /// Pushes directories of files concurrently ([`pushes`]).
     Pushes,
+    /// Sends events whose reactions record each of their starts on disk ([`reactor`]).
+    Reactor,
 }
 
 impl Workload {
@@ -99,6 +103,7 @@ impl Workload {
             Self::Revoke => "revoke",
             Self::Storms => "storms",
             Self::Pushes => "pushes",
+            Self::Reactor => "reactor",
         }
     }
 }
@@ -221,6 +226,7 @@ impl WorkloadContext {
                 Workload::Mine => drop(clients.spawn(mine::run(self.clone()))),
                 Workload::Append => append::start(self, clients),
                 Workload::Pushes => pushes::start(self, clients),
+                Workload::Reactor => reactor::start(self, clients),
                 Workload::Events => {
                     for number in 0..self.client_context.masters() {
                         clients.spawn(events::run(self.clone(), number));
@@ -257,4 +263,5 @@ pub(super) mod stream {
     pub const REVOKE: u64 = 900;
     pub const STORMS: u64 = 1_000;
     pub const PUSHES: u64 = 1_100;
+    pub const REACTOR: u64 = 1_200;
 }

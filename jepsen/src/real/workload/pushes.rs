@@ -12,6 +12,7 @@ use saltern_history::Op;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::api::files::PushResult;
 use saltern_wire::environment::REVISIONS_KEPT;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -108,8 +109,19 @@ async fn push(
         std::fs::write(tree.path().join(file), format!("{file} {number}"))?;
     }
 
+    push_directory(client_context, master, &environment(number), tree.path()).await
+}
+
+/// Pushes `directory` into `environment` through one master. Returns the git commit of the new
+/// revision, or an error if the push was not acknowledged.
+pub(super) async fn push_directory(
+    client_context: &ClientContext,
+    master: usize,
+    environment: &str,
+    directory: &Path,
+) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::new(Binaries::find()?.cli);
-    command.args(["files", "push", "-o", "json", "--env", &environment(number)]).arg(tree.path());
+    command.args(["files", "push", "-o", "json", "--env", environment]).arg(directory);
     command
         .env("SALTERN_SERVER", format!("unix://{}", client_context.socket(master).display()))
         .kill_on_drop(true);

@@ -74,6 +74,11 @@ mod on_hosts_of_their_own {
     }
 
     #[test]
+    fn reactions_run_once_while_masters_fail() {
+        assert_mix_passes("reactor", 10, &["--masters", "3"]);
+    }
+
+    #[test]
     fn keys_have_their_decided_state_at_every_master() {
         assert_mix_passes("keys", 4, &[]);
     }
