@@ -57,6 +57,7 @@ pub mod catalog;
 pub mod codec;
 pub mod config;
 pub mod crypto;
+pub mod duration;
 pub mod enrolment;
 pub mod environment;
 pub mod event;

@@ -22,6 +22,14 @@ pub struct LogicalTime(u64);
 /// 9999-12-31T23:59:59.999999Z, so that the year always has four digits.
 const MICROS_END: u64 = 253_402_300_800_000_000;
 
+/// The error for a text that is not a time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid time {0:?}; use a duration such as 12h, a date such as 2026-11-23, or '2026-11-23 \
+     18:00'"
+)]
+pub struct InvalidTime(String);
+
 impl LogicalTime {
     /// The Unix epoch, which is earlier than the time of every log entry.
     pub const ZERO: Self = Self(0);
@@ -46,6 +54,41 @@ impl LogicalTime {
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is actually later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
+    }
+
+    /// Parses a time that an operator wrote: a duration before `now` (`12h`), an ISO 8601 date or
+    /// time, or Salt's `StartTime` (`2026, Nov 23 18:00`). A time without an offset is in UTC, as
+    /// job ids are.
+    ///
+    /// Fails if `text` has none of these forms, or is before 1970.
+    pub fn parse(text: &str, now: Self) -> Result<Self, InvalidTime> {
+        if let Ok(ago) = crate::duration::parse(text) {
+            return Ok(Self(now.0.saturating_sub(cast::micros(ago))));
+        }
+
+        let in_salt_format = || {
+            ["%Y, %b %d %H:%M:%S%.f", "%Y, %b %d %H:%M", "%Y, %b %d"]
+                .iter()
+                .find_map(|form| jiff::civil::DateTime::strptime(form, text).ok())
+        };
+        let in_utc =
+            || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok().or_else(in_salt_format)?).ok();
+
+        // A timestamp with an explicit offset is tried first, then the forms without one.
+        let micros = text
+            .parse::<jiff::Timestamp>()
+            .ok()
+            .or_else(in_utc)
+            .and_then(|time| u64::try_from(time.as_microsecond()).ok());
+        micros.map(Self::from_unix_micros).ok_or_else(|| InvalidTime(text.into()))
+    }
+
+    /// Formats the time as Salt's `StartTime`, such as `2026, Nov 23 00:04:56.337738`.
+    pub fn to_salt_start_time(self) -> String {
+        match jiff::Timestamp::from_microsecond(self.0.cast_signed()) {
+            Ok(stamp) => stamp.strftime("%Y, %b %d %H:%M:%S%.6f").to_string(),
+            Err(_) => self.to_string(),
+        }
     }
 
     /// Returns the UTC date as a number with the decimal digits `YYYYMMDD`.

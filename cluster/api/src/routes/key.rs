@@ -14,6 +14,7 @@ use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::MinionId;
 use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_wire::automation::runner::KeyChange;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
 use std::sync::Arc;
@@ -38,20 +39,13 @@ pub enum Decision {
 
 impl Decision {
     /// Returns whether this decision can be applied to a key in `state`.
-    ///
-    /// `include_decided` extends the decision to keys that are no longer pending. `is_exact` means
-    /// that the key was selected by fingerprint. A denied key, which is a second key for the same
-    /// minion id, can only be accepted that way.
     fn applies_to(self, state: KeyState, include_decided: bool, is_exact: bool) -> bool {
-        match (self, state) {
-            (Self::Delete, _) | (Self::Accept | Self::Reject, KeyState::Pending) => true,
-            (Self::Accept, KeyState::Rejected) | (Self::Reject, KeyState::Accepted) => {
-                include_decided
-            }
-            (Self::Accept, KeyState::Denied) => include_decided && is_exact,
-            (Self::Accept, KeyState::Accepted)
-            | (Self::Reject, KeyState::Rejected | KeyState::Denied) => false,
-        }
+        let change = match self {
+            Self::Accept => KeyChange::Accept,
+            Self::Reject => KeyChange::Reject,
+            Self::Delete => KeyChange::Delete,
+        };
+        change.applies_to(state, include_decided, is_exact)
     }
 
     /// Builds the log command that applies this decision to `keys` on behalf of the operator named

@@ -5,8 +5,7 @@
 //! arrives within the client's deadline.
 
 use super::tally::Tally;
-use super::{CliError, EXIT_MISSING, Session, duration};
-use jiff::civil::DateTime;
+use super::{CliError, EXIT_MISSING, Session};
 use saltern_client::query;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, MissingMinion};
@@ -47,40 +46,10 @@ pub struct JobFilter {
     pub until: Option<LogicalTime>,
 }
 
-/// Parses a point in time from the command line.
-///
-/// Accepts a duration before now (`12h`), an ISO 8601 date or time, or the format in which Salt
-/// prints `StartTime` (`2026, Nov 23 18:00`). A time without an offset is in UTC, as job ids are.
-///
-/// Fails with a message for the user if `text` has none of these forms or is before 1970.
+/// Parses a point in time from the command line, as [`LogicalTime::parse`] describes.
 pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
-    if let Ok(span) = duration::parse(text) {
-        let ago_micros = cast::millis(span).saturating_mul(1000);
-        return Ok(LogicalTime::from_unix_micros(
-            SystemClock::new().wall_unix_micros().saturating_sub(ago_micros),
-        ));
-    }
-
-    let in_salt_format = || {
-        ["%Y, %b %d %H:%M:%S%.f", "%Y, %b %d %H:%M", "%Y, %b %d"]
-            .iter()
-            .find_map(|form| DateTime::strptime(form, text).ok())
-    };
-    let in_utc =
-        || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok().or_else(in_salt_format)?).ok();
-
-    // A timestamp with an explicit offset is tried first, then the forms without one.
-    let micros = text
-        .parse::<jiff::Timestamp>()
-        .ok()
-        .or_else(in_utc)
-        .and_then(|time| u64::try_from(time.as_microsecond()).ok());
-    micros.map(LogicalTime::from_unix_micros).ok_or_else(|| {
-        format!(
-            "invalid time {text:?}; use a duration such as 12h, a date such as 2026-11-23, or \
-             '2026-11-23 18:00'"
-        )
-    })
+    let now = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros());
+    LogicalTime::parse(text, now).map_err(|error| error.to_string())
 }
 
 /// Fetches up to `count` jobs, newest first, that pass both `filter` and `predicate`.

@@ -27,6 +27,7 @@ mod kill;
 pub mod member;
 pub mod moves;
 mod region;
+pub mod runner;
 mod token;
 
 pub use crate::submission::SubmitJobRequest;

@@ -13,6 +13,7 @@
 //! The version is the only fence. Every step, pause and edit changes it, so of two steps that were
 //! computed from the same row, at most one has any effect.
 
+pub mod catalog;
 pub mod definition;
 pub mod reaction;
 pub mod runner;

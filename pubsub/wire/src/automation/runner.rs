@@ -3,6 +3,7 @@
 use crate::access::Actor;
 use crate::crypto::Fingerprint;
 use crate::event::Cause;
+use crate::key::KeyState;
 use crate::{JobId, Map, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,25 @@ pub enum KeyChange {
     Reject,
     /// Deletes the keys.
     Delete,
+}
+
+impl KeyChange {
+    /// Returns whether this change can be applied to a key in `state`.
+    ///
+    /// `include_decided` extends the change to keys that are no longer pending. `is_exact` means
+    /// that the key was selected by fingerprint. A denied key, which is a second key for the same
+    /// minion id, can only be accepted that way.
+    pub fn applies_to(self, state: KeyState, include_decided: bool, is_exact: bool) -> bool {
+        match (self, state) {
+            (Self::Delete, _) | (Self::Accept | Self::Reject, KeyState::Pending) => true,
+            (Self::Accept, KeyState::Rejected) | (Self::Reject, KeyState::Accepted) => {
+                include_decided
+            }
+            (Self::Accept, KeyState::Denied) => include_decided && is_exact,
+            (Self::Accept, KeyState::Accepted)
+            | (Self::Reject, KeyState::Rejected | KeyState::Denied) => false,
+        }
+    }
 }
 
 /// A runner call that has been started and has no result yet.

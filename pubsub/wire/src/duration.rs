@@ -1,4 +1,4 @@
-//! Parses durations on the command line, such as `90`, `90s`, `5m`, `12h`, `7d`, `2w` and `250ms`.
+//! Parses the durations that operators write, such as `90`, `90s`, `5m`, `12h`, `7d`, `2w` and `250ms`.
 
 use std::time::Duration;
 
