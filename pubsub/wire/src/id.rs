@@ -91,6 +91,16 @@ impl<'de> Deserialize<'de> for MinionId {
 #[serde(transparent)]
 pub struct AutomationId(pub String);
 
+impl AutomationId {
+    /// The start of the name of every runner call in progress.
+    pub const RUNNER_PREFIX: &str = "runner/";
+
+    /// Returns the name of the automation that finishes the runner call `jid`.
+    pub fn of_runner(jid: JobId) -> Self {
+        Self(format!("{}{jid}", Self::RUNNER_PREFIX))
+    }
+}
+
 impl fmt::Display for AutomationId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.pad(&self.0)

@@ -7,6 +7,7 @@
 //!   access              authorization: roles, grants and tokens
 //!   agent               the status of a running minion, and clone detection
 //!   config              the syntax of lists in configuration files
+//!   duration            the syntax of durations, such as `5m`
 //!   trace               W3C trace context
 //!   files               revisions of files and pillar, as git objects
 //!   catalog             the execution functions, with their parameters and flags

@@ -14,12 +14,16 @@
 //! computed from the same row, at most one has any effect.
 
 pub mod catalog;
+mod check;
+mod config;
 pub mod definition;
 pub mod reaction;
 pub mod runner;
 pub mod step;
 
 pub use crate::id::AutomationId;
+pub use check::{DEFINITIONS_MAX, DefinitionError, check_definitions};
+pub use config::{CONFIG_KEYS, PRESENCE, default_grant, parse, to_config};
 pub use definition::{Definition, DefinitionKind};
 pub use step::Step;
 
@@ -29,6 +33,9 @@ use reaction::SkipReason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The user name of the jobs and runner calls that rules cause, as in Salt.
+pub const REACTOR_USER: &str = "Reactor";
 
 /// An automation as the replicated state stores it, without its memory.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
