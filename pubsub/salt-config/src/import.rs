@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 /// The directory in which Saltern's programs look for their configuration.
 pub const OUTPUT_DIR_DEFAULT: &str = "/etc/saltern";
 
+/// The name of the file with the definitions of automations.
+const AUTOMATION_FILE: &str = "automation.yaml";
+
 /// The keys of a master whose values may contain passwords.
 const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
 
@@ -45,7 +48,8 @@ pub struct ImportReport {
     pub role: String,
     /// Salt's configuration directory.
     pub source: PathBuf,
-    /// The new files. The first is the configuration, and the others hold secrets.
+    /// The new files. The first is the configuration, and the others hold reactor rules or
+    /// secrets.
     pub files: Vec<PathBuf>,
     /// Whether the files were written. False for a dry run.
     pub written: bool,
@@ -236,7 +240,7 @@ impl OutputFile {
     }
 }
 
-/// Returns the configuration file, followed by a file for each password.
+/// Returns the configuration file, followed by the reactor's rules and a file for each password.
 fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<OutputFile> {
     let role = salt.role;
     let mut text = format!("# Imported from the configuration of a Salt {role}.\n");
@@ -253,6 +257,11 @@ fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<O
         || SENSITIVE_KEYS.iter().any(|key| conversion.keys.contains_key(*key))
         || text.contains("proxy:");
     let mut files = vec![OutputFile { path: dir.join(format!("{role}.yaml")), text, is_private }];
+
+    if let Some(rules) = conversion.automation_yaml() {
+        let text = format!("# Imported from Salt, for `saltern automation push`.\n{rules}");
+        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private: false });
+    }
 
     for secret in &conversion.secrets {
         if let SecretValue::Text(text) = &secret.value {
@@ -306,6 +315,13 @@ fn master_steps(
                 .into(),
         );
     }
+    if has("reactor_roots") {
+        steps.push(
+            "Keep `reactor_roots` on one master only, or push its files with `saltern files push \
+             --reactor`."
+                .into(),
+        );
+    }
     if !has("gpg_keydir") && salt.dir.join("gpgkeys").is_dir() {
         steps.push(format!(
             "Copy {source}/gpgkeys to /var/lib/saltern/gpgkeys on every master, owned by the user \
@@ -331,6 +347,13 @@ fn master_steps(
                 path.display()
             ),
         });
+    }
+
+    if !conversion.automation.is_empty() {
+        steps.push(format!(
+            "Once the cluster has the reaction files, start the rules: saltern automation push {}",
+            output_dir.join(AUTOMATION_FILE).display()
+        ));
     }
 
     steps.push(

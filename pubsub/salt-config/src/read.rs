@@ -179,9 +179,7 @@ pub(crate) fn items(value: &Value) -> &[Value] {
 fn read_file(path: &Path) -> Result<Layer, ReadError> {
     let invalid = |cause: String| ReadError::Invalid { path: path.into(), cause };
 
-    let text = read_text(path)?;
-    let document = data::load(&text, true).map_err(|error| invalid(error.to_string()))?;
-    let document = data::to_json(&document);
+    let document = read_yaml(path)?;
     if !document.is_null() && !document.is_object() {
         return Err(invalid("it is not a mapping; write one `KEY: VALUE` on each line".into()));
     }
@@ -189,6 +187,13 @@ fn read_file(path: &Path) -> Result<Layer, ReadError> {
     let options = document.as_object().cloned().unwrap_or_default();
     let origins = options.keys().map(|key| (key.clone(), path.to_path_buf())).collect();
     Ok(Layer { options, origins })
+}
+
+/// Returns the content of a YAML file. It is null if the file is missing or empty.
+pub(crate) fn read_yaml(path: &Path) -> Result<Value, ReadError> {
+    let document = data::load(&read_text(path)?, true)
+        .map_err(|error| ReadError::Invalid { path: path.into(), cause: error.to_string() })?;
+    Ok(data::to_json(&document))
 }
 
 /// Returns the id that Salt saved when the minion first started, unless Salt would ignore it.
@@ -208,7 +213,7 @@ fn read_cached_id(config: &SaltConfig) -> Result<Option<String>, ReadError> {
 }
 
 /// Returns the text of a file without a byte order mark, or no text if the file does not exist.
-fn read_text(path: &Path) -> Result<String, ReadError> {
+pub(crate) fn read_text(path: &Path) -> Result<String, ReadError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(String::new()),

@@ -296,3 +296,66 @@ fn a_missing_directory_does_not_keep_a_master_from_serving_the_others() {
     assert!(findings.contains("run the import on the Salt master, or remove the entry"));
     assert!(findings.contains("because there is no such directory"));
 }
+
+#[test]
+fn reactor_rules_get_the_permissions_that_their_files_need() {
+    let master = "file_roots: {base: [TMP/salt]}\npresence_events: true\nreactor: TMP/map.yaml";
+    let map = "- start: TMP/salt/start.sls\n- salt/auth: [TMP/rules/accept.sls]\n\
+               - page: [salt://page.sls]\n- start: [salt://start.sls]";
+    let dir = directory(&[
+        ("etc/master", master),
+        ("map.yaml", map),
+        ("salt/start.sls", "# wheel.key.delete\nsync: {local.saltutil.sync_all: [tgt: a]}"),
+        ("salt/page.sls", "page: {runner.http.query: [url: 'https://pager.test/hook/{{ a }}']}"),
+        ("rules/accept.sls", "accept: {wheel.key.accept: [match: {{ data.id }}]}"),
+    ]);
+
+    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
+
+    assert_eq!(
+        Value::from(conversion.automation.clone()),
+        json!({
+            "reactor": [
+                {"start": ["salt://start.sls", "salt://start.sls"]},
+                {"salt/auth": {"files": ["accept.sls"], "allow": {"keys": ["*"]}}},
+                {"page": {
+                    "files": ["salt://page.sls"],
+                    "allow": {"urls": ["https://pager.test/"]},
+                }},
+            ],
+            "presence_events": true,
+        })
+    );
+    assert_eq!(conversion.keys["reactor_roots"], json!({"base": [dir.path().join("rules")]}));
+    assert!(!conversion.keys.contains_key("reactor"));
+    assert_eq!(class_of(&conversion, "reactor"), Some(Class::Converted));
+    assert!(conversion.security_warnings.concat().contains("may change the key of any minion"));
+}
+
+#[test]
+fn reactions_that_would_not_work_are_reported() {
+    let master = "file_roots: {base: [TMP/salt]}\nreactor:\n- a: [salt://orchestrate.sls, \
+                  salt://caller.sls, salt://absent.sls, TMP/etc/own.sls]\n\
+                  - salt/presence/present: [salt://caller.sls]\n- not an entry";
+    let dir = directory(&[
+        ("etc/master", master),
+        ("etc/own.sls", ""),
+        ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}"),
+        ("salt/caller.sls", "a: {caller.cmd.run: [args: [cmd: id]]}"),
+    ]);
+
+    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
+
+    let obstacles: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
+    for expected in [
+        "state.orchestrate",
+        "caller.cmd.run is not supported; use local.cmd.run",
+        "`reactor:salt://absent.sls`: this host has no such file",
+        "own.sls`: its directory cannot become a part of the reactor tree",
+        "`reactor:salt/presence/present`: the rule was left out",
+        "`reactor`: it is neither a list with one tag in each entry",
+    ] {
+        assert!(obstacles.iter().any(|each| each.contains(expected)), "{expected}: {obstacles:?}");
+    }
+    assert!(!conversion.keys.contains_key("reactor_roots"));
+}

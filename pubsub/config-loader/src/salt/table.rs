@@ -600,10 +600,23 @@ pub static ROWS: &[Row] = &[
         "beacons do not run, so their events are not sent",
     ),
     row(
-        BOTH,
+        MASTER,
+        Rewritten,
+        "reactor presence_events",
+        "it moves to automation.yaml, which `saltern automation push` stores in the cluster",
+    ),
+    row(
+        MINION,
         Unsupported,
         "reactor",
-        "reactors do not run; a program can follow `saltern event watch` instead",
+        "a minion runs no reactor; move its rules to the masters, with `saltern automation push`",
+    ),
+    row(MINION, NotNeeded, "presence_events", "only masters track the presence of minions"),
+    row(
+        BOTH,
+        Unsupported,
+        "thorium_interval thorium_roots thorium_top thoriumenv",
+        "Thorium does not run; write reactor rules with phases instead",
     ),
     row(
         BOTH,
@@ -614,7 +627,7 @@ pub static ROWS: &[Row] = &[
     row(
         BOTH,
         Unsupported,
-        "engines ext_processes thorium_interval thorium_roots thorium_top thoriumenv",
+        "engines ext_processes",
         "engines do not run; run them as separate services",
     ),
     row(
@@ -626,7 +639,7 @@ pub static ROWS: &[Row] = &[
     row(
         BOTH,
         NotNeeded,
-        "auth_events auth_events_pend_autosign_grains minion_data_cache_events presence_events \
+        "auth_events auth_events_pend_autosign_grains minion_data_cache_events \
          enable_legacy_startup_events event_match_type",
         "masters always send the same types of events",
     ),

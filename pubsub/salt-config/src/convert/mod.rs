@@ -5,6 +5,7 @@
 
 mod master;
 mod minion;
+mod reactor;
 mod roots;
 mod security;
 
@@ -26,6 +27,8 @@ pub type Check<'a> = &'a dyn Fn(&str) -> Result<(), String>;
 pub struct Conversion {
     /// The keys of Saltern's configuration.
     pub keys: Map,
+    /// The definitions of a master's automations, as `saltern automation push` takes them.
+    pub automation: Map,
     /// What became of each of Salt's keys, sorted by class and name.
     pub findings: Vec<Finding>,
     /// The secrets to which `keys` refer by name.
@@ -105,7 +108,8 @@ struct Entry {
 /// Converts `salt`, and keeps only what `check` accepts.
 ///
 /// Reads the directories in `file_roots` and `pillar_roots`, to expand globs, to find the
-/// targets of symbolic links, and to see whether pillar templates use the master's host.
+/// targets of symbolic links, and to see whether pillar templates use the master's host. Also reads
+/// the reaction files, to find the permissions that they need.
 pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     let mut converter =
         Converter { salt, check, entries: Vec::new(), findings: Vec::new(), secrets: Vec::new() };
@@ -118,12 +122,17 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
         Role::Minion => converter.complete_minion(),
     }
     converter.convert_roots();
+    let reactor = match salt.role {
+        Role::Master => converter.convert_reactor(),
+        Role::Minion => reactor::ConvertedReactor::default(),
+    };
 
     let keys = converter.accepted_keys();
-    let security_warnings = converter.security_warnings(&keys);
+    let mut security_warnings = converter.security_warnings(&keys);
+    security_warnings.extend(reactor.security_warnings);
     let Converter { mut findings, secrets, .. } = converter;
     findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
-    Conversion { keys, findings, secrets, security_warnings }
+    Conversion { keys, automation: reactor.config, findings, secrets, security_warnings }
 }
 
 impl Conversion {
@@ -140,6 +149,11 @@ impl Conversion {
     /// Returns the text of Saltern's configuration file.
     pub fn to_yaml(&self) -> String {
         to_yaml(&self.keys)
+    }
+
+    /// Returns the text of the file for `saltern automation push`, or `None` if it would be empty.
+    pub fn automation_yaml(&self) -> Option<String> {
+        (!self.automation.is_empty()).then(|| to_yaml(&self.automation))
     }
 }
 
@@ -272,7 +286,7 @@ impl Converter<'_> {
                 self.report(key, Class::Unsupported, consequence);
                 None
             }
-            ("file_roots" | "pillar_roots", _) => None,
+            ("file_roots" | "pillar_roots" | "reactor" | "presence_events", _) => None,
             ("log_level", role) => Some(log_level(&value, role)),
             ("nodegroups", _) => Some(to_mapping(&value).into()),
             (_, Role::Master) => self.rewrite_for_master(key, value),

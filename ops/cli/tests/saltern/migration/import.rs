@@ -17,7 +17,7 @@ keep_jobs: 2
 log_level: warning
 worker_threads: 20
 -- etc/master.d/reactor.conf
-reactor: ['salt/minion/*/start': [/srv/reactor/start.sls]]
+reactor: ['salt/minion/*/start': [TMP/reactor/start.sls]]
 jinja_env: {line_statement_prefix: '%'}
 -- etc/minion
 file_client: local
@@ -32,6 +32,8 @@ role: web
 primary: yes
 answer: 'no'
 python: '3.10'
+-- reactor/start.sls
+sync: {local.saltutil.sync_all: [tgt: web1]}
 -- salt/a.sls
 a: test.nop";
 
@@ -73,7 +75,7 @@ fn the_imported_master_loads_and_every_loss_is_reported() {
 
     let keys = reports[0]["keys"].as_array().expect("keys");
     let lost = keys.iter().filter(|key| key["class"] == "unsupported");
-    assert_eq!(lost.map(|key| &key["key"]).collect::<Vec<_>>(), ["jinja_env", "reactor"]);
+    assert_eq!(lost.map(|key| &key["key"]).collect::<Vec<_>>(), ["jinja_env"]);
     assert_eq!(reports[1]["role"], "minion");
     assert!(!reports.to_string().contains("hunter2"));
 
@@ -81,6 +83,14 @@ fn the_imported_master_loads_and_every_loss_is_reported() {
     let config = Config::load(&flags, [], "m1").expect("the master accepts the file");
     assert_eq!(config.seeds.keep_jobs_seconds, 7200);
     assert_eq!(config.seeds.top_file_merging_strategy, "same");
+
+    // The reactor's rules are in a file of their own, because a master refuses them.
+    sandbox.assert_shell("cat out/automation.yaml", 0, &["salt/minion/*/start", "start.sls"]);
+    assert!(reports[0]["next_steps"].to_string().contains("automation push out/automation.yaml"));
+    sandbox.assert_shell("cp out/automation.yaml wrong.yaml", 0, &[]);
+    let flags = Flags { config: Some(sandbox.path().join("wrong.yaml")), ..Flags::default() };
+    let refusal = Config::load(&flags, [], "m1").map(drop).expect_err("not a master's key");
+    assert!(refusal.to_string().contains("`saltern automation push`"), "{refusal}");
 
     // The password is only in a private file, and Salt's directory is as it was.
     let line = "diff -r etc before; grep -rl hunter2 out | xargs stat -c '%a %n'";
@@ -100,7 +110,7 @@ fn import_replaces_no_configuration_unless_it_is_told_to() {
     sandbox.assert_shell("cat out/*", 0, &["# Only comments\nid: a\n"]);
 
     // The file of the package is replaced, and repeating an import is harmless.
-    let summary = "Decide about 2 unsupported keys before you switch.";
+    let summary = "Decide about 1 unsupported key before you switch.";
     for flags in ["--role master", "--force", ""] {
         sandbox.assert_shell(&format!("{import} {flags}"), 1, &[summary]);
     }

@@ -1,0 +1,305 @@
+//! Converts a master's `reactor` and `presence_events` into definitions of automations.
+//!
+//! Salt's reactor may do everything, but a rule needs a permission for minion keys and for URLs.
+//! The conversion therefore reads the reaction files. It does not render them, so it finds only the
+//! functions whose names are written out.
+
+use super::{Class, Converter, to_text};
+use crate::glob;
+use crate::read::{items, read_text, read_yaml};
+use saltern_config_loader::salt::is_true;
+use saltern_wire::automation::catalog::{self, CallError, Callee};
+use saltern_wire::automation::runner::{Client, RunnerCall};
+use saltern_wire::{Map, Value, automation};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// The directory that the root of the reactor tree stands for.
+const REACTOR_DIR: &str = "/srv/reactor";
+
+/// The functions that need the permission `keys`, without their client.
+const KEY_FUNCTIONS: [&str; 3] = ["key.accept", "key.reject", "key.delete"];
+
+/// The converted reactor of a master.
+#[derive(Default)]
+pub(super) struct ConvertedReactor {
+    /// The content of the file for `saltern automation push`.
+    pub(super) config: Map,
+    /// The permissions that are wider than the rules probably need.
+    pub(super) security_warnings: Vec<String>,
+    /// The directories of the reactor tree.
+    roots: Vec<PathBuf>,
+}
+
+/// The permissions that the reaction files of one rule need.
+#[derive(Default)]
+struct Needs {
+    changes_keys: bool,
+    url_prefixes: BTreeSet<String>,
+}
+
+impl Converter<'_> {
+    /// Converts a master's reactor, and sets the keys that it needs. Call this after the roots have
+    /// been converted.
+    pub(super) fn convert_reactor(&mut self) -> ConvertedReactor {
+        let mut converted = ConvertedReactor::default();
+        let has_presence = is_true(self.salt.get("presence_events"));
+
+        let mut rules = Vec::new();
+        for (tag, files) in self.reactor_map() {
+            let mut needs = Needs::default();
+            let mut names = Vec::new();
+            for file in items(&files).iter().map(to_text) {
+                self.scan_reaction_files(&file, &mut needs);
+                names.push(self.name_in_tree(file, &mut converted.roots));
+            }
+
+            let rule = json!({ &tag: needs.to_rule(&names) });
+            let alone = json!({ "reactor": [&rule], "presence_events": has_presence });
+            if let Err(error) = automation::parse(&alone) {
+                let consequence = format!("the rule was left out: {}", error.problem);
+                self.report(&format!("reactor:{tag}"), Class::Unsupported, consequence);
+                continue;
+            }
+
+            converted.security_warnings.extend(needs.warnings(&tag));
+            rules.push(rule);
+        }
+
+        if !rules.is_empty() {
+            converted.config.insert("reactor".into(), rules.into());
+        }
+        if has_presence {
+            converted.config.insert("presence_events".into(), true.into());
+        }
+        if !converted.roots.is_empty() {
+            let dirs: Vec<_> = converted.roots.iter().map(|dir| dir.to_string_lossy()).collect();
+            let reason = "the reaction files in these directories form the reactor tree";
+            self.add("reactor_roots", json!({ "base": dirs }), reason);
+        }
+        converted
+    }
+
+    /// Returns the list of reaction files for each tag, and reports a map that cannot be used.
+    fn reactor_map(&mut self) -> Map {
+        // The key may name a file that holds the map.
+        let mut entries = self.salt.get("reactor").clone();
+        if let Some(file) = entries.as_str().filter(|file| !file.is_empty()) {
+            let path = self.local_paths(file).into_iter().next();
+            entries = path.and_then(|path| read_yaml(&path).ok()).unwrap_or(Value::Bool(true));
+        }
+        if !is_true(&entries) {
+            return Map::new();
+        }
+
+        let has_one_tag = |entry: &Value| entry.as_object().is_some_and(|entry| entry.len() == 1);
+        if !entries.as_array().is_some_and(|entries| entries.iter().all(has_one_tag)) {
+            let consequence = "it is neither a list with one tag in each entry, nor a readable \
+                               file with such a list; write the rules into automation.yaml";
+            self.report("reactor", Class::Unsupported, consequence);
+        }
+
+        // As in Salt, an entry of another shape does nothing, and a tag may be repeated.
+        let mut map = Map::new();
+        let usable = entries.as_array().into_iter().flatten().filter(|entry| has_one_tag(entry));
+        for (tag, files) in usable.filter_map(Value::as_object).flatten() {
+            let known = map.entry(tag).or_insert(Value::Null);
+            *known = [items(known), items(files)].concat().into();
+        }
+        map
+    }
+
+    /// Returns the directories of the environment `base` in the converted `file_roots`.
+    fn base_roots(&self) -> Vec<PathBuf> {
+        let roots = self.entries.iter().filter(|entry| entry.name == "file_roots");
+        roots.flat_map(|entry| items(&entry.value["base"])).map(|dir| to_text(dir).into()).collect()
+    }
+
+    /// Returns the files on this host that `file`, a `salt://` URL or a path, stands for. Both may
+    /// contain wildcards.
+    fn local_paths(&self, file: &str) -> Vec<PathBuf> {
+        let Some(name) = file.strip_prefix("salt://") else {
+            return glob::expand(Path::new("/"), file).unwrap_or_default();
+        };
+        let mut found = self
+            .base_roots()
+            .into_iter()
+            .filter_map(|root| glob::expand(&root, name).ok().filter(|paths| !paths.is_empty()));
+        found.next().unwrap_or_default()
+    }
+
+    /// Returns the name that the reaction file `file` has in Saltern, and adds its directory to
+    /// `roots` if it belongs to the reactor tree.
+    fn name_in_tree(&mut self, file: String, roots: &mut Vec<PathBuf>) -> String {
+        let path = Path::new(&file);
+        if !path.is_absolute() {
+            return file;
+        }
+        if let Some(name) = self.base_roots().iter().find_map(|root| path.strip_prefix(root).ok()) {
+            return format!("salt://{}", name.display());
+        }
+
+        // Paths below the usual directory keep working. Any other file is named relative to the
+        // deepest directory that has no wildcard.
+        let is_usual = path.starts_with(REACTOR_DIR);
+        let mut dirs = path.ancestors().skip(1);
+        let dir = dirs.find(|dir| !glob::has_wildcard(&dir.to_string_lossy()));
+        let dir = dir.filter(|_| !is_usual).unwrap_or(Path::new(REACTOR_DIR));
+        let name = path.strip_prefix(dir).unwrap_or(path).to_string_lossy().into_owned();
+
+        // The tree must not take in Salt's keys, and an earlier directory hides a later one.
+        let mut earlier_roots = roots.iter().take_while(|root| root.as_path() != dir);
+        let is_hidden = earlier_roots
+            .any(|root| glob::expand(root, &name).is_ok_and(|paths| !paths.is_empty()));
+        if is_hidden || self.salt.dir.starts_with(dir) {
+            let consequence = format!(
+                "its directory cannot become a part of the reactor tree; move the file to \
+                 {REACTOR_DIR}, under a name of its own"
+            );
+            self.report(&format!("reactor:{file}"), Class::Unsupported, consequence);
+            return file;
+        }
+
+        if dir.is_dir() && !roots.iter().any(|root| root == dir) {
+            roots.push(dir.to_owned());
+        }
+        if is_usual { file } else { name }
+    }
+
+    /// Reads the reaction files that `file` stands for, adds the permissions that they need to
+    /// `needs`, and reports the calls that will be refused.
+    fn scan_reaction_files(&mut self, file: &str, needs: &mut Needs) {
+        let key = format!("reactor:{file}");
+        let paths = self.local_paths(file);
+        let texts: Vec<String> = paths.iter().filter_map(|path| read_text(path).ok()).collect();
+        if texts.is_empty() {
+            let is_remote =
+                file.starts_with("salt://") && (self.has_backend("gitfs") || file.contains('?'));
+            let (class, consequence) = if is_remote {
+                let consequence = "the import has not read it; if it changes keys or requests \
+                                   URLs, add that to the rule's `allow`";
+                (Class::Converted, consequence)
+            } else {
+                let consequence = "this host has no such file; run the import on the Salt master, \
+                                   or remove the file from its rule";
+                (Class::Unsupported, consequence)
+            };
+            return self.report(&key, class, consequence);
+        }
+
+        let mut refusals = BTreeSet::new();
+        for text in &texts {
+            if text.lines().next().is_some_and(|line| line.trim_end() == "#!py") {
+                let reason = format!("{file} is written in Python");
+                self.add("salt_bridge", true.into(), &reason);
+                self.add("pillar_host_access", true.into(), &reason);
+            }
+
+            for (client, function) in written_calls(text) {
+                needs.add_call(function, text);
+                refusals.extend(self.check_call(file, client, function));
+            }
+        }
+
+        if !refusals.is_empty() {
+            self.report(&key, Class::Unsupported, Vec::from_iter(refusals).join(". "));
+        }
+    }
+
+    /// Returns why a call in the reaction file `file` will be refused, if it will. Enables the
+    /// bridge for a runner that only Python has.
+    fn check_call(&mut self, file: &str, client: &str, function: &str) -> Option<String> {
+        let client = match client {
+            "runner" => Client::Runner,
+            "wheel" => Client::Wheel,
+            _ => {
+                return Some(format!(
+                    "caller.{function} is not supported; use local.{function} with a target"
+                ));
+            }
+        };
+
+        let call = RunnerCall { client, function: function.into(), ..RunnerCall::default() };
+        match catalog::classify(&call) {
+            Ok(Callee::Python) => {
+                let reason = format!("{file} calls the Python runner {function}");
+                self.add("salt_bridge", true.into(), &reason);
+                None
+            }
+            Err(refused @ (CallError::Refused(..) | CallError::Unknown(_))) => {
+                Some(refused.to_string())
+            }
+            // Any other error is about the arguments, which the call here does not have.
+            Ok(Callee::Builtin(..)) | Err(_) => None,
+        }
+    }
+}
+
+impl Needs {
+    /// Adds the permissions for a call of `function` in a file with the content `text`.
+    fn add_call(&mut self, function: &str, text: &str) {
+        self.changes_keys |= KEY_FUNCTIONS.iter().any(|known| function.starts_with(known));
+        if function == "http.query" {
+            self.url_prefixes.extend(written_sites(text));
+        }
+    }
+
+    /// Returns the body of a rule with these permissions and the reaction files `names`.
+    fn to_rule(&self, names: &[String]) -> Value {
+        let mut allow = Map::new();
+        if self.changes_keys {
+            allow.insert("keys".into(), json!(["*"]));
+        }
+        if !self.url_prefixes.is_empty() {
+            allow.insert("urls".into(), json!(self.url_prefixes));
+        }
+        if allow.is_empty() { json!(names) } else { json!({ "files": names, "allow": allow }) }
+    }
+
+    fn warnings(&self, tag: &str) -> Vec<String> {
+        let wide = [
+            (self.changes_keys, "change the key of any minion", "keys"),
+            (self.url_prefixes.contains("*"), "request any URL", "urls"),
+        ];
+        let warn = |(_, action, key): (bool, &str, &str)| {
+            format!(
+                "The rule for {tag:?} may {action}, as in Salt. Narrow its `{key}` in \
+                 automation.yaml."
+            )
+        };
+        wide.into_iter().filter(|(is_wide, _, _)| *is_wide).map(warn).collect()
+    }
+}
+
+/// Returns the client and the function of each `runner`, `wheel` and `caller` call in `text`.
+fn written_calls(text: &str) -> Vec<(&str, &str)> {
+    let is_name = |character: char| character.is_ascii_alphanumeric() || "._".contains(character);
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let words = lines.flat_map(|line| line.split(move |character| !is_name(character)));
+    words
+        .filter_map(|word| word.split_once('.'))
+        .filter(|(client, function)| {
+            ["runner", "wheel", "caller"].contains(client)
+                && function.split_once('.').is_some_and(|(_, name)| !name.is_empty())
+        })
+        .collect()
+}
+
+/// Returns the start of each HTTP URL in `text`, up to the slash after its host. Returns `*` if a
+/// template computes a host, or if no URL is written out.
+fn written_sites(text: &str) -> Vec<String> {
+    let is_host = |character: char| character.is_ascii_alphanumeric() || ".-:".contains(character);
+    let mut sites = Vec::new();
+    for scheme in ["http://", "https://"] {
+        for rest in text.split(scheme).skip(1) {
+            let end = rest.find(|character| !is_host(character)).unwrap_or(rest.len());
+            let (host, after) = rest.split_at(end);
+            if host.is_empty() || !after.starts_with('/') {
+                return vec!["*".into()];
+            }
+            sites.push(format!("{scheme}{host}/"));
+        }
+    }
+    if sites.is_empty() { vec!["*".into()] } else { sites }
+}
