@@ -13,10 +13,14 @@
 mod batch;
 mod kill;
 mod plan;
+mod reaction;
 mod resolve;
+
+pub use reaction::{PreparedJob, REACTOR_USER};
 
 use crate::target::explain_unmatched;
 use parking_lot::Mutex;
+use resolve::Caller;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
@@ -218,14 +222,13 @@ impl Jobs {
     /// minions. `request` makes a retry idempotent.
     async fn submit_for(
         &self,
-        Submitter { actor, trace, user, explicit_targets: chosen }: Submitter<'_>,
+        submitter: Submitter<'_>,
         submit: SubmitJobRequest,
         request: RequestId,
         timeout: Duration,
     ) -> Result<(SubmittedJob, LogIndex), ApiError> {
-        check(&submit, user)?;
-        let mut call = invocation(&submit)?;
-        let tables = self.replica.tables();
+        check(&submit, submitter.user)?;
+        let call = invocation(&submit)?;
 
         // Catch up with the majority, so that the target includes every key that any master
         // accepted before this call.
@@ -246,11 +249,44 @@ impl Jobs {
             return Ok(first);
         }
 
+        let actor = submitter.actor.clone();
+        let caller = Caller::of(self.replica.tables(), actor.as_ref());
+        let (mut job, batch_policy) = self.build(submitter, caller, submit, call, request).await?;
+
+        // Sign and propose the job, and try a later jid if this one is taken.
+        for attempt in 0..JID_ATTEMPTS {
+            let signed = self.sign(&mut job, attempt)?;
+            let proposal = JobProposal { job: signed, batch_policy, actor: actor.clone() };
+            if let Some(opened) =
+                self.open(proposal, request_id_for_attempt(request, attempt), timeout).await?
+            {
+                return Ok(opened);
+            }
+        }
+
+        let message = format!(
+            "cannot find a free job id after {JID_ATTEMPTS} attempts; submit the job again"
+        );
+        Err(ApiError::new(ApiErrorCode::Busy, message))
+    }
+
+    /// Resolves the target of a validated submission with the permissions of `caller`, and builds
+    /// the job without its jid. `request` decides which minions a subset selects.
+    async fn build(
+        &self,
+        Submitter { actor, trace, user, explicit_targets: chosen }: Submitter<'_>,
+        caller: Caller,
+        submit: SubmitJobRequest,
+        mut call: Invocation,
+        request: RequestId,
+    ) -> Result<(Job, Option<BatchPolicy>), ApiError> {
+        let tables = self.replica.tables();
+
         // Determine the targeted minions. A job that applies a plan (an earlier, reviewed dry run)
         // also takes its arguments from the plan.
         let (mut targets, unmatched) = match chosen {
             Some(chosen) => (chosen, Vec::new()),
-            None => self.resolve(actor.as_ref(), &submit.target).await?,
+            None => self.resolve_for(caller, &submit.target).await?,
         };
         let matched = targets.clone();
         let planned = match plan::fill_in_from_plan(tables, &mut call, &mut targets) {
@@ -307,7 +343,7 @@ impl Jobs {
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
 
-        // Build the job. Its jid and opening time are filled in below. A job that applies a plan
+        // Build the job. Its jid and opening time are filled in later. A job that applies a plan
         // inherits `by_admin` and the Git revisions of files and pillar from the plan. Any other
         // job that needs revisions gets the current ones.
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
@@ -319,7 +355,7 @@ impl Jobs {
         let pillar_version = self.pillar.as_ref().and_then(saltern_pillar::Pillars::version);
         let pillar_version = pillar_version
             .map(|version| if batch_policy.is_some() { PillarVersion::UNKNOWN } else { version });
-        let mut job = Job {
+        let job = Job {
             cluster: self.cluster,
             generation: master_list.generation,
             jid: JobId::mint(LogicalTime::ZERO, 0),
@@ -346,31 +382,28 @@ impl Jobs {
             follow: submit.follow,
         };
 
-        // Sign and propose the job, and try a later jid if this one is taken.
-        for attempt in 0..JID_ATTEMPTS {
-            (job.jid, job.opened) = self.generate_jid(attempt);
-            let signed = Signed::new(&job, &self.identity);
-            if signed.len() > JOB_BYTES_MAX {
-                let message = format!(
-                    "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass \
-                     smaller arguments",
-                    signed.len()
-                );
-                return Err(ApiError::new(ApiErrorCode::Invalid, message));
-            }
+        Ok((job, batch_policy))
+    }
 
-            let proposal = JobProposal { job: signed, batch_policy, actor: actor.clone() };
-            if let Some(opened) =
-                self.open(proposal, request_id_for_attempt(request, attempt), timeout).await?
-            {
-                return Ok(opened);
-            }
+    /// Gives `job` a new jid and signs it. Fails with `Invalid` if the job is too large.
+    fn sign(&self, job: &mut Job, attempt: u8) -> Result<Signed<Job>, ApiError> {
+        (job.jid, job.opened) = self.generate_jid(attempt);
+        let signed = Signed::new(&*job, &self.identity);
+        if signed.len() > JOB_BYTES_MAX {
+            let message = format!(
+                "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass \
+                     smaller arguments",
+                signed.len()
+            );
+            return Err(ApiError::new(ApiErrorCode::Invalid, message));
         }
 
-        let message = format!(
-            "cannot find a free job id after {JID_ATTEMPTS} attempts; submit the job again"
-        );
-        Err(ApiError::new(ApiErrorCode::Busy, message))
+        Ok(signed)
+    }
+
+    /// Returns a jid that no job or runner call of this master has had.
+    pub fn new_jid(&self) -> JobId {
+        self.generate_jid(0).0
     }
 
     /// Returns the job that `request` has already opened, with its log index, or `None` if the

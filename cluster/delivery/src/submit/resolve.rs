@@ -27,6 +27,14 @@ use std::sync::Arc;
 /// match no minion.
 type Resolved = (RoaringBitmap, Vec<MinionId>);
 
+/// The operator or rule for whom a target is resolved.
+pub(super) struct Caller {
+    pub(super) name: String,
+    pub(super) grant: Grant,
+    /// The minions whose data the caller may read.
+    pub(super) scope: ReadScope,
+}
+
 /// A target to resolve, with the permissions of the caller who submitted it.
 struct ResolveRequest {
     tables: Arc<Tables>,
@@ -60,7 +68,16 @@ impl Jobs {
         actor: Option<&Actor>,
         target: &Target,
     ) -> Result<Resolved, ApiError> {
-        let request = Arc::new(ResolveRequest::new(self.replica.tables(), actor, target));
+        self.resolve_for(Caller::of(self.replica.tables(), actor), target).await
+    }
+
+    /// Resolves `target` like [`Self::resolve`], with the permissions of `caller`.
+    pub(super) async fn resolve_for(
+        &self,
+        caller: Caller,
+        target: &Target,
+    ) -> Result<Resolved, ApiError> {
+        let request = Arc::new(ResolveRequest::new(self.replica.tables(), caller, target));
         if let Some(resolved) = request.resolve_quickly() {
             return Ok(resolved);
         }
@@ -104,8 +121,9 @@ impl Jobs {
     }
 }
 
-impl ResolveRequest {
-    fn new(tables: &Arc<Tables>, actor: Option<&Actor>, target: &Target) -> Self {
+impl Caller {
+    /// Returns the permissions of `actor`, or those of an admin if there is none.
+    pub(super) fn of(tables: &Tables, actor: Option<&Actor>) -> Self {
         let token = actor.and_then(|actor| tables.token(actor.token?));
         let scope = token.as_ref().map(|token| token.record.grant.read_scope()).unwrap_or_default();
 
@@ -117,7 +135,14 @@ impl ResolveRequest {
             None => Grant::admin(),
         };
 
-        let caller = actor.map(|actor| actor.name.clone()).unwrap_or_default();
+        let name = actor.map(|actor| actor.name.clone()).unwrap_or_default();
+        Self { name, grant, scope }
+    }
+}
+
+impl ResolveRequest {
+    fn new(tables: &Arc<Tables>, caller: Caller, target: &Target) -> Self {
+        let Caller { name: caller, grant, scope } = caller;
         Self {
             tables: Arc::clone(tables),
             target: target.clone(),

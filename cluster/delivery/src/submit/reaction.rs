@@ -1,0 +1,61 @@
+//! The jobs of reactions. They are built and signed like any other job, but the rule's step
+//! proposes them, so that they open in the same log entry that moves the rule's cursor.
+
+use super::resolve::Caller;
+use super::{Jobs, Submitter, check, invocation};
+use saltern_wire::RequestId;
+use saltern_wire::access::Grant;
+use saltern_wire::api::{ApiError, SubmitJobRequest};
+use saltern_wire::batch::BatchPolicy;
+use saltern_wire::crypto::Signed;
+use saltern_wire::event::Cause;
+use saltern_wire::job::Job;
+
+/// The user of every job that a rule opens, as in Salt.
+pub const REACTOR_USER: &str = "Reactor";
+
+/// A signed job that has not been proposed.
+#[derive(Debug, Clone)]
+pub struct PreparedJob {
+    /// The job, with its jid and its resolved targets.
+    pub job: Job,
+    /// The same job with this master's signature.
+    pub signed: Signed<Job>,
+    /// The rules for a batch job.
+    pub batch: Option<BatchPolicy>,
+}
+
+impl Jobs {
+    /// Builds and signs the job that a rule with the permissions `grant` asks for because of
+    /// `cause`. Nothing is written. `seed` decides which minions a subset selects.
+    ///
+    /// The target is resolved against the local tables, which include everything up to the event.
+    /// The state machine checks the function and the minions against `grant` when it opens the job.
+    ///
+    /// Fails with `Invalid` for a malformed or oversized job, `NoMatch` if no minion matches, and
+    /// `Forbidden` if the target needs data that the rule may not read. `Busy` and `NoQuorum` may
+    /// pass.
+    pub async fn prepare(
+        &self,
+        submit: SubmitJobRequest,
+        grant: &Grant,
+        cause: &Cause,
+        seed: RequestId,
+    ) -> Result<PreparedJob, ApiError> {
+        check(&submit, REACTOR_USER)?;
+        let call = invocation(&submit)?;
+
+        let submitter =
+            Submitter { actor: None, trace: None, user: REACTOR_USER, explicit_targets: None };
+        let caller = Caller {
+            name: format!("rule {}", cause.rule),
+            grant: grant.clone(),
+            scope: grant.read_scope(),
+        };
+        let (mut job, batch) = self.build(submitter, caller, submit, call, seed).await?;
+
+        job.cause = Some(cause.clone());
+        let signed = self.sign(&mut job, 0)?;
+        Ok(PreparedJob { job, signed, batch })
+    }
+}
