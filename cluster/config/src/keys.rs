@@ -280,7 +280,14 @@ saltern_config_loader::keys! {
             #[key(Mapping, default = "{}", example = "{base: [/srv/pillar]}")]
             pillar_roots: Roots,
 
-            /// Globs of paths in `file_roots` and `pillar_roots` that are not published.
+            /// The directories whose reaction files the master watches and publishes. Minions
+            /// cannot read them. The only environment is `base`. Paths must be absolute. Set this
+            /// key on one master only.
+            #[key(Mapping, default = "{}", example = "{base: [/srv/reactor]}")]
+            reactor_roots: Roots,
+
+            /// Globs of paths in `file_roots`, `pillar_roots` and `reactor_roots` that are not
+            /// published.
             #[key(List, default = "[]", example = "['*.swp']")]
             file_ignore_glob: Vec<String>,
 
@@ -293,6 +300,11 @@ saltern_config_loader::keys! {
             /// point to.
             #[key(List, default = "[]", example = "[/srv/shared]")]
             pillar_link_targets: Vec<PathBuf>,
+
+            /// Absolute paths outside `reactor_roots` that symbolic links in `reactor_roots` may
+            /// point to.
+            #[key(List, default = "[]", example = "[/srv/shared]")]
+            reactor_link_targets: Vec<PathBuf>,
 
             /// The order of `roots` (the key `file_roots`) and `gitfs` (the key `gitfs_remotes`).
             /// If both have a file, the first one wins.

@@ -33,6 +33,7 @@ fn table(tree: TreeKind) -> &'static str {
     match tree {
         TreeKind::Files => "files.pack",
         TreeKind::Pillar => "pillar.pack",
+        TreeKind::Reactor => "reactor.pack",
     }
 }
 
@@ -46,7 +47,7 @@ pub fn tree_of(name: &str) -> Option<TreeKind> {
 /// garbage-collected from the git repositories while this value exists. All methods block.
 pub struct Export<'a> {
     files: &'a Files,
-    _no_release: [RwLockReadGuard<'a, ()>; 2],
+    _no_release: [RwLockReadGuard<'a, ()>; 3],
 }
 
 impl<'a> Export<'a> {

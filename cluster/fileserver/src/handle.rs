@@ -56,8 +56,8 @@ impl From<RevisionUnavailable> for ApiError {
 #[derive(Clone)]
 pub struct Files {
     consensus: Consensus,
-    /// The repositories of the two trees, in the order of [`TreeKind::ALL`].
-    trees: [Arc<LocalTree>; 2],
+    /// The repositories of the trees, in the order of [`TreeKind::ALL`].
+    trees: [Arc<LocalTree>; 3],
     packs: Arc<Packs>,
 }
 
@@ -319,10 +319,11 @@ impl Files {
 
     /// Returns this master's repository and bookkeeping for `tree`.
     pub(crate) fn local(&self, tree: TreeKind) -> &Arc<LocalTree> {
-        let [files, pillar] = &self.trees;
+        let [files, pillar, reactor] = &self.trees;
         match tree {
             TreeKind::Files => files,
             TreeKind::Pillar => pillar,
+            TreeKind::Reactor => reactor,
         }
     }
 

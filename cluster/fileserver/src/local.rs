@@ -22,13 +22,15 @@ const SPOOL_MEMORY_BYTES: usize = 1024 * 1024;
 /// The maximum number of problems with file sources that a master reports to other masters.
 const PROBLEMS_MAX: usize = 20;
 
-/// The two git repositories of a master: one for state files and one for pillar files.
+/// The git repositories of a master: one for each tree.
 #[derive(Clone)]
 pub struct Repositories {
     /// The repository of the file tree, which is served as `salt://`.
     pub files: Arc<dyn Repository>,
     /// The repository of the pillar tree.
     pub pillar: Arc<dyn Repository>,
+    /// The repository of the reactor tree.
+    pub reactor: Arc<dyn Repository>,
 }
 
 impl Repositories {
@@ -38,7 +40,11 @@ impl Repositories {
     /// Opens the repositories in `data_dir`. Nothing is created on disk before the first write.
     pub fn on_disk(data_dir: &Path) -> Self {
         let open = |tree| Arc::new(GitRepository::open(Self::path(data_dir, tree)));
-        Self { files: open(TreeKind::Files), pillar: open(TreeKind::Pillar) }
+        Self {
+            files: open(TreeKind::Files),
+            pillar: open(TreeKind::Pillar),
+            reactor: open(TreeKind::Reactor),
+        }
     }
 
     /// Returns the path of the git repository of `tree` in `data_dir`.
@@ -51,6 +57,7 @@ impl Repositories {
         match tree {
             TreeKind::Files => &self.files,
             TreeKind::Pillar => &self.pillar,
+            TreeKind::Reactor => &self.reactor,
         }
     }
 }
@@ -231,7 +238,7 @@ impl LocalTree {
 
     /// Returns the current revision of each environment in this tree.
     pub(crate) fn current(&self) -> BTreeSet<ObjectId> {
-        self.consensus.tables().revisions().for_tree(self.tree).values().copied().collect()
+        self.consensus.tables().current_revisions(self.tree).into_values().collect()
     }
 
     /// Returns the revisions whose loss requires action by an operator: the current ones, and those

@@ -46,7 +46,7 @@ fn is_intact(repository: &dyn Repository) -> Result<bool, RepositoryError> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExpectedRevisions {
     usable: RevisionSet,
-    /// All environments of both trees.
+    /// All environments of all trees.
     pub environments: Vec<EnvironmentRecord>,
 }
 

@@ -46,7 +46,7 @@ impl Survey {
 
         let mut current = BTreeMap::new();
         for local in trees {
-            for (name, commit) in local.consensus.tables().revisions().for_tree(local.tree) {
+            for (name, commit) in &local.consensus.tables().current_revisions(local.tree) {
                 current.insert(format!("{}/{name}", local.tree), (local.tree, *commit));
             }
         }

@@ -23,6 +23,7 @@ pub struct TestCluster {
     pub data_dir: TempDir,
     files_repository: Arc<MemoryRepository>,
     pillar_repository: Arc<MemoryRepository>,
+    reactor_repository: Arc<MemoryRepository>,
 }
 
 impl TestCluster {
@@ -33,13 +34,17 @@ impl TestCluster {
 
         let files_repository = Arc::new(MemoryRepository::default());
         let pillar_repository = Arc::new(MemoryRepository::default());
-        let repositories =
-            Repositories { files: files_repository.clone(), pillar: pillar_repository.clone() };
+        let reactor_repository = Arc::new(MemoryRepository::default());
+        let repositories = Repositories {
+            files: files_repository.clone(),
+            pillar: pillar_repository.clone(),
+            reactor: reactor_repository.clone(),
+        };
 
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let files = Files::start(&master.consensus, &repositories, data_dir.path(), &tasks, &stop);
-        Self { master, files, data_dir, files_repository, pillar_repository }
+        Self { master, files, data_dir, files_repository, pillar_repository, reactor_repository }
     }
 
     /// Returns the repository of `tree`, so that a test can inspect or damage it.
@@ -47,6 +52,7 @@ impl TestCluster {
         match tree {
             TreeKind::Files => &self.files_repository,
             TreeKind::Pillar => &self.pillar_repository,
+            TreeKind::Reactor => &self.reactor_repository,
         }
     }
 
@@ -102,6 +108,6 @@ impl TestCluster {
     /// Returns the id of the current revision of `environment`, or `None` if it does not exist.
     pub fn current(&self, tree: TreeKind, environment: &str) -> Option<ObjectId> {
         let environment = Environment::new(environment).expect("a valid name");
-        self.master.consensus.tables().revisions().for_tree(tree).get(&environment).copied()
+        self.master.consensus.tables().current_revisions(tree).get(&environment).copied()
     }
 }

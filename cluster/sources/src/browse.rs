@@ -43,7 +43,7 @@ pub struct Browser<'a> {
     pub sources: &'a Arc<Sources>,
     /// The operator who is reading, with their permissions.
     pub reader: Pusher,
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to browse.
     pub environment: Environment,

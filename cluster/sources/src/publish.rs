@@ -235,6 +235,14 @@ impl Sources {
             }
         }
 
+        if tree == TreeKind::Reactor && environment != Environment::base() {
+            let message = format!(
+                "the reactor tree has no environment {environment}, because no rule could use it; \
+                 push to base"
+            );
+            return Err(ApiError::new(ApiErrorCode::Invalid, message));
+        }
+
         // Build the revision and check its files.
         let (commit, warnings, hidden) = self.build(change, sources.clone(), held_current).await?;
         let mut pushed =
@@ -289,7 +297,7 @@ impl Sources {
             changed: change.kind,
             current,
             unchecked: self.config.sls_check_ignore.clone(),
-            is_confidential: tree == TreeKind::Pillar && actor.is_none(),
+            is_confidential: tree.is_confidential() && actor.is_none(),
             pillars: self.pillars.clone(),
             clock: Arc::clone(self.consensus().clock()),
         };
@@ -388,6 +396,7 @@ impl Sources {
                 "only admins and those who publish pillar can read it, so ask one of them for the \
                  data that you need"
             }
+            TreeKind::Reactor => "reaction files may hold passwords, so ask an admin",
         };
         let message = format!("{who} is not allowed to read the {tree} tree; {remedy}");
         self.consensus()

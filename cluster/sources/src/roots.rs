@@ -268,15 +268,11 @@ impl RootsWatcher {
 
         let mut dir = self.dirs[index].clone();
         if tree == TreeKind::Files {
-            // Exclude the pillar directories, because every minion can read the file tree. Resolve
-            // them each time, because a root may be a symbolic link whose target changes.
+            // Exclude the pillar and reactor directories, because every minion can read the file
+            // tree. Resolve them each time, because a root may be a symbolic link whose target
+            // changes.
             dir.private.extend(
-                sources
-                    .config
-                    .pillar_roots
-                    .values()
-                    .flatten()
-                    .filter_map(|path| path.canonicalize().ok()),
+                sources.config.confidential_roots().filter_map(|path| path.canonicalize().ok()),
             );
         }
 
@@ -325,7 +321,7 @@ pub(crate) fn removal_command(
     environment: &Environment,
     kind: SourceKind,
 ) -> String {
-    let flag = if tree == TreeKind::Pillar { " --pillar" } else { "" };
+    let flag = if tree == TreeKind::Files { String::new() } else { format!(" --{tree}") };
     format!("saltern files remove --env {environment} --source {}{flag}", kind.as_str())
 }
 
@@ -334,6 +330,7 @@ pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
     match tree {
         TreeKind::Files => "file_roots",
         TreeKind::Pillar => "pillar_roots",
+        TreeKind::Reactor => "reactor_roots",
     }
 }
 

@@ -20,7 +20,7 @@ const OBJECTS_MAX: usize = 2 * TREE_FILES_MAX + 2;
 /// The metadata that accompanies the git objects of a pushed directory.
 #[derive(Debug, Clone)]
 pub struct Upload {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to push to.
     pub environment: Environment,

@@ -16,7 +16,7 @@ const LABELS: [(&str, &str); 9] = [
     ("peer", "The name of another master."),
     ("queue", "The queue in which a request was waiting when its deadline passed."),
     ("reason", "Why a request was rejected, or why a minion moved."),
-    ("tree", "`files` or `pillar`."),
+    ("tree", "`files`, `pillar` or `reactor`."),
     ("version", "The version of Saltern."),
 ];
 

@@ -31,7 +31,7 @@ pub const HIDDEN_FILES_MAX: usize = 20;
 /// A Salt environment of the state tree or the pillar tree, with its usable revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentRecord {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The name of the environment.
     pub name: Environment,
@@ -182,7 +182,7 @@ impl SourceKind {
 /// environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to update.
     pub environment: Environment,
@@ -222,7 +222,7 @@ pub enum FilesCommand {
     /// Removes an environment. Its revisions stay usable while unfinished work, such as an open
     /// job, refers to them.
     Remove {
-        /// The tree that the environment belongs to: files or pillar.
+        /// The tree that the environment belongs to: files, pillar or reactor.
         tree: TreeKind,
         /// The environment to remove.
         environment: Environment,
@@ -232,7 +232,7 @@ pub enum FilesCommand {
     /// Replaces an environment's stale sources of one kind. A source that was already stale keeps
     /// its time, so a repetition changes nothing. Does nothing if the environment does not exist.
     SetStale {
-        /// The tree that the environment belongs to: files or pillar.
+        /// The tree that the environment belongs to: files, pillar or reactor.
         tree: TreeKind,
         /// The environment to update.
         environment: Environment,
@@ -250,7 +250,7 @@ pub enum FilesCommand {
     /// Ends the hold that a rollback has put on an environment. Its files stay as they are until a
     /// source next changes them.
     Resume {
-        /// The tree that the environment belongs to: files or pillar.
+        /// The tree that the environment belongs to: files, pillar or reactor.
         tree: TreeKind,
         /// The environment to resume.
         environment: Environment,

@@ -237,7 +237,7 @@ pub const EVENT_TYPES: &[EventType] = &[
         source: Source::Log,
         description: "An environment of files or pillar changed or was removed.",
         fields: &[
-            ("tree", "`files` or `pillar`."),
+            ("tree", "`files`, `pillar` or `reactor`."),
             ("saltenv", "The name of the environment."),
             (
                 "commit",

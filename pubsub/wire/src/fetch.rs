@@ -39,11 +39,14 @@ pub struct Revisions {
 }
 
 impl Revisions {
-    /// Returns the revision of each environment of `tree`.
+    /// Returns the revision of each environment of `tree`. Jobs never use the reactor tree, so it
+    /// has none.
     pub fn for_tree(&self, tree: TreeKind) -> &BTreeMap<Environment, ObjectId> {
+        static NONE: BTreeMap<Environment, ObjectId> = BTreeMap::new();
         match tree {
             TreeKind::Files => &self.files,
             TreeKind::Pillar => &self.pillar,
+            TreeKind::Reactor => &NONE,
         }
     }
 

@@ -100,8 +100,8 @@ pub fn hold_notice(tree: TreeKind, environment: &Environment, current: &FileRevi
 /// Returns the command line of `saltern files <subcommand>` for an environment.
 pub fn files_command(subcommand: &str, tree: TreeKind, environment: &Environment) -> String {
     let mut command = format!("saltern files {subcommand}");
-    if tree == TreeKind::Pillar {
-        command += " --pillar";
+    if tree != TreeKind::Files {
+        command += &format!(" --{tree}");
     }
     if *environment != Environment::base() {
         command += &format!(" --env {environment}");

@@ -23,7 +23,7 @@ const PROBLEMS_MAX: usize = 16;
 /// A problem with one source, and the environments that are stale because of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Staleness {
-    /// The tree that the environments belong to: files or pillar.
+    /// The tree that the environments belong to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The names of the stale environments.
     pub environments: Vec<Environment>,
@@ -71,9 +71,9 @@ impl Staleness {
             }
         }
 
-        if tree == TreeKind::Pillar {
+        if tree.is_confidential() {
             for group in &mut groups {
-                group.source = "a source of the pillar".into();
+                group.source = format!("a source of the {tree}");
                 group.reason = "see `saltern files environments` for the reason".into();
             }
         }

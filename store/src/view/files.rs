@@ -6,7 +6,7 @@ use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::stale::Staleness;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Tables {
     /// Returns all environments, sorted by tree (files or pillar) and name.
@@ -40,6 +40,13 @@ impl Tables {
             nodegroups: live.index.settings.nodegroups.clone(),
             options: saltern_wire::master_options::of(&live.index.settings),
         }
+    }
+
+    /// Returns the current git commit of every environment of `tree`.
+    pub fn current_revisions(&self, tree: TreeKind) -> BTreeMap<Environment, ObjectId> {
+        let live = self.live();
+        let rows = live.index.environments.values().filter(|row| row.tree == tree);
+        rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
     }
 
     /// Returns the git commits of files and pillar that open jobs refer to.

@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The query parameters of the page.
 #[derive(Debug, Deserialize)]
 pub struct Parameters {
-    /// The tree that `environment` belongs to: files or pillar.
+    /// The tree that `environment` belongs to: files, pillar or reactor.
     #[serde(default)]
     tree: TreeKind,
     /// The environment to show in detail. Without it, the page lists all environments.

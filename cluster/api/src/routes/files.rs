@@ -32,7 +32,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EnvironmentQuery {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     tree: TreeKind,
     /// The name of the environment.
     environment: Environment,

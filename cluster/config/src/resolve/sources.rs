@@ -58,6 +58,8 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         fileserver_backend: keys.fileserver_backend.unwrap_or_default(),
         file_roots: keys.file_roots.unwrap_or_default(),
         pillar_roots: keys.pillar_roots.unwrap_or_default(),
+        reactor_roots: keys.reactor_roots.unwrap_or_default(),
+        reactor_link_targets: keys.reactor_link_targets.unwrap_or_default(),
         file_ignore_glob: keys.file_ignore_glob.unwrap_or_default(),
         file_link_targets: keys.file_link_targets.unwrap_or_default(),
         pillar_link_targets: keys.pillar_link_targets.unwrap_or_default(),

@@ -42,12 +42,16 @@ pub struct SourcesConfig {
     pub file_roots: Roots,
     /// The watched directories of pillar files.
     pub pillar_roots: Roots,
+    /// The watched directories of reaction files.
+    pub reactor_roots: Roots,
     /// Globs of paths in the watched directories that are not published.
     pub file_ignore_glob: Vec<String>,
     /// The files and directories outside `file_roots` that symbolic links in it may point to.
     pub file_link_targets: Vec<PathBuf>,
     /// The files and directories outside `pillar_roots` that symbolic links in it may point to.
     pub pillar_link_targets: Vec<PathBuf>,
+    /// The files and directories outside `reactor_roots` that symbolic links in it may point to.
+    pub reactor_link_targets: Vec<PathBuf>,
     /// The size in bytes above which a repository accepts only small pushes. It applies separately
     /// to the repositories of state files and of pillar.
     pub repository_bytes_max: u64,
@@ -87,12 +91,19 @@ impl SourcesConfig {
             }
         }
 
-        let mut dirs = self.file_roots.values().chain(self.pillar_roots.values()).flatten();
+        if let Some(name) = self.reactor_roots.keys().find(|name| **name != Environment::base()) {
+            return Err(format!(
+                "`reactor_roots` names the environment {name}, which no rule can use; list the \
+                 directories under base"
+            ));
+        }
+
+        let mut dirs = self.file_roots.values().flatten().chain(self.confidential_roots());
         if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*'))
         {
             return Err(format!(
-                "cannot watch {}: a directory in file_roots or pillar_roots must be an absolute \
-                 path without `*`",
+                "cannot watch {}: a directory in file_roots, pillar_roots or reactor_roots must be \
+                 an absolute path without `*`",
                 dir.display()
             ));
         }
@@ -133,7 +144,13 @@ impl SourcesConfig {
         match tree {
             TreeKind::Files => &self.file_roots,
             TreeKind::Pillar => &self.pillar_roots,
+            TreeKind::Reactor => &self.reactor_roots,
         }
+    }
+
+    /// Returns the watched directories whose files minions must not read.
+    pub fn confidential_roots(&self) -> impl Iterator<Item = &PathBuf> {
+        self.pillar_roots.values().chain(self.reactor_roots.values()).flatten()
     }
 
     /// Returns the paths that symbolic links in the watched directories of `tree` may point to.
@@ -141,6 +158,7 @@ impl SourcesConfig {
         let (targets, option) = match tree {
             TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
             TreeKind::Pillar => (&self.pillar_link_targets, "pillar_link_targets"),
+            TreeKind::Reactor => (&self.reactor_link_targets, "reactor_link_targets"),
         };
         LinkPolicy {
             roots: self.roots(tree).values().flatten().cloned().collect(),
@@ -154,13 +172,14 @@ impl SourcesConfig {
         match tree {
             TreeKind::Files => &self.gitfs_remotes,
             TreeKind::Pillar => &self.git_pillar,
+            TreeKind::Reactor => &[],
         }
     }
 
     /// Returns the interval at which the leader polls the git remotes of `tree`.
     pub fn interval(&self, tree: TreeKind) -> Duration {
         match tree {
-            TreeKind::Files => self.update_interval,
+            TreeKind::Files | TreeKind::Reactor => self.update_interval,
             TreeKind::Pillar => self.pillar_update_interval,
         }
     }

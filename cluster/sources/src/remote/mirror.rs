@@ -333,7 +333,7 @@ impl Mirror {
         }
 
         let remotes = sources.config.remotes(TreeKind::Pillar).iter();
-        let dirs = sources.config.pillar_roots.values().flatten();
+        let dirs = sources.config.confidential_roots();
         let dirs = dirs.map(|dir| dir.display().to_string());
         remotes.map(|remote| remote.url.clone()).chain(dirs).collect()
     }

@@ -104,7 +104,7 @@ impl Remotes {
             let is_wanted = if record.tree == tree {
                 has_other_source || is_unsure
             } else {
-                tree == TreeKind::Pillar
+                tree == TreeKind::Pillar && record.tree == TreeKind::Files
             };
             wanted.extend(is_wanted.then(|| record.name.clone()));
         }

@@ -58,10 +58,12 @@ async fn the_first_upload_above_other_sources_needs_the_permission_to_force() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_viewer_reads_files_but_not_pillar() {
-    for (tree, expected) in
-        [(TreeKind::Files, Ok(1)), (TreeKind::Pillar, Err(ApiErrorCode::Forbidden))]
-    {
+async fn a_viewer_reads_files_but_neither_pillar_nor_reactions() {
+    for (tree, expected) in [
+        (TreeKind::Files, Ok(1)),
+        (TreeKind::Pillar, Err(ApiErrorCode::Forbidden)),
+        (TreeKind::Reactor, Err(ApiErrorCode::Forbidden)),
+    ] {
         let fixture = Fixture::with_config(tree, SourcesConfig::default()).await;
         fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
         let reader = pusher_with(Grant::viewer());
@@ -127,4 +129,29 @@ async fn an_environment_follows_one_branch() {
     let report = delete_branch(&fixture, &pusher_with(Grant::admin()), "master", TIP).await;
 
     assert!(report.contains("files/base is updated from branch main"), "{report}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reactor_tree_is_for_admins_and_has_one_environment() {
+    let fixture = Fixture::with_config(TreeKind::Reactor, SourcesConfig::default()).await;
+    let base = Environment::base();
+    let pusher = operator("reactor/base");
+    assert!(pusher.grant.check().is_err());
+    assert!(pusher.grant.may_push("ada", TreeKind::Reactor, &base, false).is_err());
+    assert!(Grant::admin().may_push("ada", TreeKind::Reactor, &base, false).is_ok());
+
+    let Err(denied) = fixture.sources.acquire_read_slot(&pusher, TreeKind::Reactor).await else {
+        panic!("an operator may read the reactor tree");
+    };
+    assert!(denied.message.contains("reaction files may hold passwords, so ask an admin"));
+
+    let dev = Environment::new("dev").unwrap();
+    let mut change = fixture.change(SourceKind::Push, &[("a.sls", "")]);
+    change.environment = dev.clone();
+    let refused = fixture.sources.publish(change).await.unwrap_err();
+    assert!(refused.message.contains("has no environment dev, because no rule could use it"));
+
+    let reactor_roots = [(dev, vec!["/srv/reactor".into()])].into();
+    let refused = SourcesConfig { reactor_roots, ..SourcesConfig::default() }.check().unwrap_err();
+    assert!(refused.contains("which no rule can use; list the directories under base"));
 }

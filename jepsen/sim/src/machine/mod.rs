@@ -174,6 +174,8 @@ pub struct Master {
     pub files: Arc<MemoryRepository>,
     /// The git repository of the pillar.
     pub pillar: Arc<MemoryRepository>,
+    /// The git repository of the reactor tree.
+    pub reactor: Arc<MemoryRepository>,
     /// Whether a fault has destroyed this master's pushed files. The client that checks pushes
     /// resets it once it has noticed.
     pub lost_files: Cell<bool>,
@@ -204,6 +206,7 @@ impl Master {
             engine: MemoryEngine::new(),
             files: Arc::default(),
             pillar: Arc::default(),
+            reactor: Arc::default(),
             lost_files: Cell::new(false),
             copy: RefCell::new(None),
             wall: WallClock::ahead(wall_skew_micros),
@@ -242,6 +245,7 @@ impl Master {
         self.engine.crash_torn(keep);
         self.files.lose_power();
         self.pillar.lose_power();
+        self.reactor.lose_power();
     }
 
     /// Drops the handles to the running master, which must not outlive its boot.
@@ -308,7 +312,7 @@ impl Master {
     /// Erases the master's repositories of files and pillar.
     pub fn lose_files(&self) {
         // Resetting an in-memory repository cannot fail.
-        let _ = (self.files.reset(), self.pillar.reset());
+        let _ = (self.files.reset(), self.pillar.reset(), self.reactor.reset());
         self.lost_files.set(true);
     }
 
@@ -372,7 +376,11 @@ impl Master {
             mesh: Arc::new(SimTransport::new(Some(credentials.master), switch.connections.clone())),
             io,
             engine: Arc::new(self.engine.clone()),
-            repositories: Repositories { files: self.files.clone(), pillar: self.pillar.clone() },
+            repositories: Repositories {
+                files: self.files.clone(),
+                pillar: self.pillar.clone(),
+                reactor: self.reactor.clone(),
+            },
             flush: FlushBy::Caller,
             disk_work: DiskWork::InPlace,
             raft_runtime: None,

@@ -131,6 +131,7 @@ impl RemoteFiles {
         Staleness::of_used(&revisions.stale, |tree, name| match tree {
             TreeKind::Files => used.contains(name.as_str()),
             TreeKind::Pillar => pillar.iter().any(|used| used == name.as_str()),
+            TreeKind::Reactor => false,
         })
     }
 

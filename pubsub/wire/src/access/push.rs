@@ -16,14 +16,17 @@ struct PushPattern<'a> {
 }
 
 impl<'a> PushPattern<'a> {
-    /// Parses `[+]TREE/GLOB`. Returns `None` if the tree is unknown, or if the glob is empty, too
-    /// long or not printable ASCII.
+    /// Parses `[+]TREE/GLOB`. Returns `None` if the tree is unknown or only for admins, or if the
+    /// glob is empty, too long or not printable ASCII.
     fn parse(text: &'a str) -> Option<Self> {
         let (tree, environments) = text.strip_prefix('+').unwrap_or(text).split_once('/')?;
         let has_valid_length = (1..=NAME_BYTES_MAX).contains(&environments.len());
         let pattern = Self { force: text.starts_with('+'), tree: tree.parse().ok()?, environments };
-        (has_valid_length && environments.bytes().all(|byte| byte.is_ascii_graphic()))
-            .then_some(pattern)
+        let is_for_admins = pattern.tree == TreeKind::Reactor;
+        (!is_for_admins
+            && has_valid_length
+            && environments.bytes().all(|byte| byte.is_ascii_graphic()))
+        .then_some(pattern)
     }
 }
 
@@ -42,7 +45,7 @@ impl Grant {
         let forced = true;
         match tree {
             TreeKind::Files => self.may_push(caller, tree, environment, forced),
-            TreeKind::Pillar => self.require(caller, Role::Admin),
+            TreeKind::Pillar | TreeKind::Reactor => self.require(caller, Role::Admin),
         }
     }
 
@@ -58,6 +61,11 @@ impl Grant {
         environment: &Environment,
         force: bool,
     ) -> Result<(), Denied> {
+        // A reaction acts with its rule's permissions, so its author gains those.
+        if tree == TreeKind::Reactor {
+            return self.require(caller, Role::Admin);
+        }
+
         let allows = |pattern: PushPattern| {
             (pattern.force || !force)
                 && Glob::new(pattern.environments).matches(environment.as_str())

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A Salt environment with its current revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentView {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The name of the environment.
     pub name: Environment,
@@ -63,7 +63,7 @@ pub struct FileChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PushOffer {
-    /// The tree to push to: files or pillar.
+    /// The tree to push to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to push to.
     pub environment: Environment,
@@ -86,7 +86,7 @@ pub struct PushNeeds {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveSources {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to change. Removing its last source removes the environment.
     pub environment: Environment,
@@ -98,7 +98,7 @@ pub struct RemoveSources {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to roll back.
     pub environment: Environment,
@@ -116,7 +116,7 @@ pub struct RollbackRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResumeRequest {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The environment to resume.
     pub environment: Environment,
@@ -125,7 +125,7 @@ pub struct ResumeRequest {
 /// The result of pushing files to an environment, or of removing its sources.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PushResult {
-    /// The tree that the environment belongs to: files or pillar.
+    /// The tree that the environment belongs to: files, pillar or reactor.
     pub tree: TreeKind,
     /// The affected environment.
     pub environment: Environment,

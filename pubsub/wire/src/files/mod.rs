@@ -30,7 +30,7 @@ pub enum FormatError {
     #[error("invalid revision or object id {0:?}; use all 40 hexadecimal digits")]
     Id(String),
     /// The string is neither `files` nor `pillar`.
-    #[error("invalid tree {0:?}; use files or pillar")]
+    #[error("invalid tree {0:?}; use files, pillar or reactor")]
     TreeKind(String),
     /// The string is not a valid name for an environment.
     #[error(

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// One of the two file trees: state files or pillar. Each has its own repository, so a pillar file
-/// cannot be fetched by its id as if it were a state file.
+/// One of the file trees: state files, pillar or reaction files. Each has its own repository, so a
+/// pillar file cannot be fetched by its id as if it were a state file.
 #[derive(
     Debug,
     Clone,
@@ -31,18 +31,26 @@ pub enum TreeKind {
     Files,
     /// The pillar files. Only masters read them.
     Pillar,
+    /// The reaction files that are not under `salt://`. Only masters and admins read them.
+    Reactor,
 }
 
 impl TreeKind {
-    /// Both kinds of tree.
-    pub const ALL: [Self; 2] = [Self::Files, Self::Pillar];
+    /// All kinds of tree.
+    pub const ALL: [Self; 3] = [Self::Files, Self::Pillar, Self::Reactor];
 
-    /// Returns the tree's name, `files` or `pillar`.
+    /// Returns the tree's name: `files`, `pillar` or `reactor`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Files => "files",
             Self::Pillar => "pillar",
+            Self::Reactor => "reactor",
         }
+    }
+
+    /// Returns whether the tree may hold passwords, so that minions and viewers must not read it.
+    pub fn is_confidential(self) -> bool {
+        self != Self::Files
     }
 }
 

@@ -28,7 +28,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The subcommands of `saltern files`, which work on file and pillar trees.
 #[derive(Debug, clap::Subcommand)]
 pub enum FilesCommand {
-    /// Upload a directory of states or pillar as a new revision
+    /// Upload a directory of states, pillar or reaction files as a new revision
     ///
     /// The directory replaces the one that was last pushed to the environment, and is replicated to
     /// every master.
@@ -126,7 +126,7 @@ pub enum FilesCommand {
     },
 }
 
-/// Options that select an environment of the file tree or the pillar tree.
+/// Options that select an environment of the file tree, the pillar tree or the reactor tree.
 #[derive(Debug, clap::Args)]
 pub struct EnvironmentOptions {
     /// The name of the environment
@@ -135,6 +135,9 @@ pub struct EnvironmentOptions {
     /// Use the pillar tree instead of the file tree
     #[arg(long)]
     pillar: bool,
+    /// Use the reactor tree, which holds the reaction files that minions must not read
+    #[arg(long, conflicts_with = "pillar")]
+    reactor: bool,
 }
 
 impl FilesCommand {
@@ -153,7 +156,13 @@ impl FilesCommand {
 
 impl EnvironmentOptions {
     fn tree(&self) -> TreeKind {
-        if self.pillar { TreeKind::Pillar } else { TreeKind::Files }
+        if self.pillar {
+            TreeKind::Pillar
+        } else if self.reactor {
+            TreeKind::Reactor
+        } else {
+            TreeKind::Files
+        }
     }
 
     /// Returns the query string that selects this tree and environment, plus those parameters in
@@ -245,7 +254,7 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
     Ok(0)
 }
 
-/// Fetches the environments of both the file tree and the pillar tree. Fails if the request fails.
+/// Fetches the environments of all trees. Fails if the request fails.
 pub(crate) async fn fetch_environments(
     session: &mut Session,
 ) -> Result<Vec<EnvironmentView>, CliError> {
