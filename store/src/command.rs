@@ -88,6 +88,10 @@ pub enum Command {
     Pillar(crate::pillar::PillarCommand),
     /// A change to the freezes, which stop state runs on minions.
     Freeze(FreezeCommand),
+    /// An event that an operator sends.
+    Event(EventCommand),
+    /// A change to the webhooks, or an event that one of them sends.
+    Webhook(crate::webhook::WebhookCommand),
 }
 
 /// A command that changes minion keys.
@@ -396,6 +400,19 @@ pub enum FreezeAction {
     },
 }
 
+/// A command that sends an event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum EventCommand {
+    /// Sends an event in the name of [`Proposal::actor`], and replies with [`Reply::Sent`]. Refused
+    /// if the tag is reserved for the cluster.
+    Send {
+        /// The event's tag.
+        tag: String,
+        /// The event's data, which must be a mapping.
+        data: Value,
+    },
+}
+
 /// A command that changes the replicated settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SettingsCommand {
@@ -544,6 +561,13 @@ pub enum Reply {
     },
     /// The outcome for each submitted part of a return, in the order of submission.
     Recorded(Vec<saltern_wire::job::ReturnVerdict>),
+    /// An event was stored.
+    Sent {
+        /// The event's id.
+        event: saltern_wire::event::Cursor,
+        /// Whether an earlier request with the same delivery id had already stored the event.
+        repeated: bool,
+    },
     /// A joining master was assigned an id.
     Joined {
         /// The assigned master id.
@@ -694,6 +718,8 @@ pub enum Effect {
         /// The name of the operator, or `None` if the freeze expired.
         by: Option<String>,
     },
+    /// An event was sent. The state machine stores it with the other events of the log entry.
+    Event(Box<saltern_wire::event::SentEvent>),
     /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
     /// details, so subscribers must read the tables again.
     SnapshotInstalled,

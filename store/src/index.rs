@@ -11,6 +11,7 @@ use crate::kv::Kv;
 use crate::table::access::{self, ApiTokenRow};
 use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
+use crate::table::event::EventBounds;
 use crate::table::freeze::{self, Freezes};
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Horizons, TimerKind};
@@ -187,6 +188,8 @@ pub(crate) struct Index {
     pub(crate) horizons: Horizons,
     /// The positions at which the audit log begins and ends.
     pub(crate) audit: AuditHead,
+    /// The bounds of the stored events.
+    pub(crate) events: EventBounds,
     /// The environments of files and pillar.
     pub(crate) environments: Environments,
     /// The freezes of minions.
@@ -233,6 +236,7 @@ impl Index {
             access: access::all(kv)?.into_iter().collect(),
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
+            events: EventBounds::load(kv)?,
             environments: environment::all(kv)?,
             freezes: freeze::all(kv)?,
         };
@@ -273,6 +277,14 @@ impl Index {
     pub(crate) fn usable_revisions(&self, tree: TreeKind) -> impl Iterator<Item = ObjectId> {
         let rows = self.environments.values().filter(move |row| row.tree == tree);
         rows.flat_map(|row| &row.revisions).map(|revision| revision.commit)
+    }
+
+    /// Returns the ids of the minions `ordinals`, sorted.
+    pub(crate) fn sorted_names(&self, ordinals: &RoaringBitmap) -> Vec<MinionId> {
+        let names = ordinals.iter().filter_map(|ordinal| self.names.get(&Ordinal(ordinal)));
+        let mut names: Vec<MinionId> = names.cloned().collect();
+        names.sort();
+        names
     }
 
     /// Adds an open job, and counts it against the API token that opened it.

@@ -58,6 +58,7 @@ pub mod snapshot;
 mod table;
 pub mod tables;
 pub mod view;
+pub mod webhook;
 
 pub use check::{CheckItem, CheckReport, CheckVerdict, check};
 pub use dir::Stores;

@@ -25,6 +25,7 @@
 use saltern_store::command::{
     AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
 };
+use saltern_store::webhook::WebhookCommand;
 use saltern_wire::MasterId;
 use saltern_wire::enrolment::EnrolmentCommand;
 use serde::{Deserialize, Serialize};
@@ -110,6 +111,11 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => SpaceLevel::Normal,
         // New jobs are refused next, because they cause more data to be written.
         Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. }) => SpaceLevel::Low,
+        // Events are refused together with the jobs that they would cause.
+        Command::Event(_) | Command::Webhook(WebhookCommand::Deliver { .. }) => SpaceLevel::Low,
+        Command::Webhook(WebhookCommand::Create { .. } | WebhookCommand::Delete { .. }) => {
+            SpaceLevel::Full
+        }
         Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => SpaceLevel::Full,
         // Small administrative changes are accepted longer.
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))

@@ -5,19 +5,46 @@
 
 use crate::Value;
 use crate::id::{AutomationId, LogIndex, MinionId};
+use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
 use crate::time::LogicalTime;
+use crate::value::{TooDeep, check_depth, is_hidden};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
+/// The field in which most events repeat their time, as text in Salt's format.
+pub const STAMP_FIELD: &str = "_stamp";
+
+/// The tags that only the cluster and minions may send, together with all tags below them. Rules
+/// rely on these events, so an operator's token or a webhook must not be able to imitate one.
+const RESERVED_TAGS: [&str; 19] = [
+    "minion_start",
+    "salt/auth",
+    "salt/beacon",
+    "salt/config",
+    "salt/fileserver",
+    "salt/freeze",
+    "salt/gap",
+    "salt/job",
+    "salt/key",
+    "salt/lag",
+    "salt/master",
+    "salt/mine",
+    "salt/minion",
+    "salt/presence",
+    "salt/reactor",
+    "salt/run",
+    "salt/state_result",
+    "salt/wheel",
+    "saltern",
+];
+
 /// An event on the cluster's event stream, with a tag in Salt's style.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
-    /// The type of the event. One of `salt/job/<jid>/new`, `salt/job/<jid>/ret/<id>`,
-    /// `salt/job/<jid>/done`, `salt/key`, `salt/minion/<id>/start`, `salt/minion/<id>/refresh`,
-    /// `salt/presence/change`, `salt/minion/connected|disconnected|moved`, `salt/mine/<id>`,
-    /// `salt/master/<name>`, `salt/config`, `salt/gap` and `salt/lag`.
+    /// The type of the event, such as `salt/job/<jid>/new`. The reference of events lists the tags
+    /// that the cluster sends. Minions, operators and webhooks can send others.
     ///
     /// `salt/gap` means that events from the Raft log were discarded before the client received
     /// them. `salt/lag` means that the client missed events that are never written to the log.
@@ -42,6 +69,23 @@ pub struct Event {
 }
 
 impl Event {
+    /// Builds an event of one master, which is not in the log and therefore has no id.
+    pub fn unlogged(tag: impl Into<String>, mut data: Value, time: LogicalTime) -> Self {
+        if let Value::Object(fields) = &mut data {
+            fields.insert(STAMP_FIELD.into(), time.salt_stamp().into());
+        }
+
+        Self {
+            tag: tag.into(),
+            revision: LogIndex(0),
+            position: 0,
+            time,
+            data,
+            origin: Origin::Cluster,
+            cause: None,
+        }
+    }
+
     /// Returns the event's position in the log. Its revision is zero if the event is not in the
     /// log.
     pub fn cursor(&self) -> Cursor {
@@ -70,6 +114,18 @@ impl Origin {
     /// Returns whether the cluster itself is the sender.
     pub fn is_cluster(&self) -> bool {
         *self == Self::Cluster
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster => write!(out, "cluster"),
+            Self::Minion(minion) => write!(out, "minion {minion}"),
+            Self::User(name) => write!(out, "user {name}"),
+            Self::Webhook(name) => write!(out, "webhook {name}"),
+            Self::Automation(id) => write!(out, "rule {id}"),
+        }
     }
 }
 
@@ -104,6 +160,72 @@ pub struct SentEvent {
     /// is that much earlier than the entry's.
     #[serde(default)]
     pub age_ms: u64,
+}
+
+/// The reason why an event cannot be sent.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EventError {
+    /// The tag is empty, too long or has hidden characters. The field is its beginning.
+    #[error(
+        "invalid event tag {0:?}; use 1 to {EVENT_TAG_BYTES_MAX} bytes without control characters"
+    )]
+    Tag(String),
+    /// Only the cluster and minions may send the tag.
+    #[error(
+        "the tag {0:?} is reserved for events of the cluster and its minions; choose a tag of your \
+         own, such as `deploy/finished`"
+    )]
+    Reserved(String),
+    /// The data is not a mapping.
+    #[error("the data of an event must be a mapping; put the value under a key, such as `data`")]
+    NotMapping,
+    /// The data has this many bytes of JSON, which is too many.
+    #[error(
+        "the event's data has {0} bytes, which exceeds the limit of {EVENT_BYTES_MAX}; send a \
+         reference to the data instead"
+    )]
+    Large(usize),
+    /// The data nests too deeply.
+    #[error(transparent)]
+    Deep(#[from] TooDeep),
+}
+
+/// Checks the form and the size of an event. It does not check who may use the tag.
+///
+/// Fails if the tag is malformed, or if `data` is not a mapping, too deep or too large.
+pub fn check_event(tag: &str, data: &Value) -> Result<(), EventError> {
+    check_tag(tag)?;
+    if !data.is_object() {
+        return Err(EventError::NotMapping);
+    }
+
+    check_depth([data])?;
+    match data.to_string().len() {
+        bytes if bytes > EVENT_BYTES_MAX => Err(EventError::Large(bytes)),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a tag that an operator, a webhook or a reaction file chose.
+///
+/// Fails if the tag is malformed, or is reserved for the cluster and its minions.
+pub fn check_custom_tag(tag: &str) -> Result<(), EventError> {
+    check_tag(tag)?;
+    let is_below = |reserved: &&str| {
+        tag.strip_prefix(*reserved).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    if RESERVED_TAGS.iter().any(is_below) {
+        return Err(EventError::Reserved(tag.to_owned()));
+    }
+    Ok(())
+}
+
+fn check_tag(tag: &str) -> Result<(), EventError> {
+    let is_visible = !tag.chars().any(|character| character.is_control() || is_hidden(character));
+    if is_visible && (1..=EVENT_TAG_BYTES_MAX).contains(&tag.len()) {
+        return Ok(());
+    }
+    Err(EventError::Tag(tag.chars().take(80).collect()))
 }
 
 /// The maximum length of a cursor as text: a `u64`, a dot and a `u32`.
@@ -165,5 +287,59 @@ impl Serialize for Cursor {
 impl<'de> Deserialize<'de> for Cursor {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn an_event_with_a_bad_tag_or_bad_data_is_refused_with_a_remedy() {
+        let large = json!({ "text": "x".repeat(EVENT_BYTES_MAX) });
+        for (result, expected) in [
+            (check_event("", &json!({})), "invalid event tag \"\"; use 1 to 255 bytes"),
+            (check_event("a\nb", &json!({})), "bytes without control characters"),
+            (check_event(&"x".repeat(256), &json!({})), "invalid event tag"),
+            (check_event("a", &json!([])), "the data of an event must be a mapping; put the value"),
+            (check_event("a", &large), "65536; send a reference to the data instead"),
+            (check_custom_tag("salt/key"), "is reserved for events of the cluster and its minions"),
+            (check_custom_tag("salt/job/1/ret/web-1"), "choose a tag of your own"),
+        ] {
+            let message = result.expect_err(expected).to_string();
+            assert!(message.contains(expected), "{message}");
+        }
+
+        assert_eq!(check_custom_tag("salt/keystone/ready"), Ok(()));
+    }
+
+    #[test]
+    fn a_cursor_is_two_numbers() {
+        for good in [
+            Cursor { revision: 0, position: 0 },
+            Cursor::after_entry(u64::MAX),
+            Cursor { revision: 4711, position: 2 },
+        ] {
+            assert_eq!(good.to_string().parse(), Ok(good));
+        }
+
+        for wrong in [
+            "",
+            "5",
+            ".",
+            "5.",
+            ".5",
+            "+5.0",
+            "-1.0",
+            "5.0 ",
+            "1.2.3",
+            "18446744073709551616.0",
+            "1.4294967296",
+            "x.y",
+        ] {
+            let error = wrong.parse::<Cursor>().expect_err(wrong).to_string();
+            assert!(error.contains("4711.0"), "{error}");
+        }
     }
 }

@@ -3,7 +3,9 @@
 //! `ops/docs/reference/events.md` is generated from [`EVENT_TYPES`], so write the texts for an
 //! operator. In debug builds, a master checks each event that it streams with [`is_documented`].
 
-use crate::event::Event;
+use crate::event::{Event, Origin, check_custom_tag};
+
+pub use crate::event::STAMP_FIELD;
 
 /// The description of one type of event.
 #[derive(Debug)]
@@ -32,9 +34,6 @@ pub enum Source {
 /// The name and the description of a field in an event's `data`.
 pub type Field = (&'static str, &'static str);
 
-/// The field in which most events repeat their time.
-pub const STAMP_FIELD: &str = "_stamp";
-
 const JID: Field = ("jid", "The id of the job.");
 const MINION: Field = ("id", "The id of the minion.");
 const FUNCTION: Field = ("fun", "The name of the function.");
@@ -44,6 +43,12 @@ const NOTICE_KIND: Field = ("kind", "The last part of the tag.");
 const THIS_MASTER: Field = ("who", "The word `master` and the numeric id of the master.");
 const SUPPRESSED: Field =
     ("suppressed", "The number of similar events that were left out since the last one, if any.");
+
+const ARGUMENTS: &str = "The positional arguments. As in Salt, the keyword arguments follow in a \
+                         mapping that also has the key `__kwarg__`.";
+const PUBLIC_KEY: Field = ("pub", "The minion's public key.");
+const FINGERPRINT: Field = ("finger", "The fingerprint of the key.");
+const DECIDER: Field = ("user", "The user or token that accepted or rejected the key, or null.");
 
 /// The fields of the events about a freeze.
 const FREEZE_FIELDS: &[(&str, &str)] = &[
@@ -64,7 +69,7 @@ pub const EVENT_TYPES: &[EventType] = &[
         fields: &[
             JID,
             FUNCTION,
-            ("arg", "The positional arguments."),
+            ("arg", ARGUMENTS),
             ("kwarg", "The keyword arguments."),
             ("tgt", "The target expression."),
             ("tgt_type", "The type of the target, such as `glob`."),
@@ -79,12 +84,12 @@ pub const EVENT_TYPES: &[EventType] = &[
         salt_tag: Some("salt/job/<jid>/ret/<id>"),
         source: Source::Log,
         description: "The cluster has stored a minion's return. If the job has already been \
-                      deleted, `fun`, `fun_args` and `user` are null.",
+                      deleted, the fields that come from the job and the return are null.",
         fields: &[
             JID,
             MINION,
             FUNCTION,
-            ("fun_args", "The positional arguments."),
+            ("fun_args", ARGUMENTS),
             ("return", "The value that the function returned."),
             ("success", "Whether the function succeeded."),
             ("retcode", "The exit code of the function, which is 0 on success."),
@@ -147,19 +152,39 @@ pub const EVENT_TYPES: &[EventType] = &[
         tag: "salt/key",
         salt_tag: Some("salt/key"),
         source: Source::Log,
-        description: "A minion submitted a new key, or the state of a key changed. Salt reports \
-                      new keys under the tag `salt/auth`, which Saltern does not use.",
+        description: "A minion's key was accepted, rejected or deleted, or was found on two \
+                      machines. A new key is reported by `salt/auth`.",
         fields: &[
             MINION,
             (
                 "act",
-                "`pend`, `accept`, `reject` or `delete`. `denied` means that the id already has \
-                 another key. `cloned` means that two minion processes used the key at the same \
-                 time.",
+                "`accept`, `reject`, `delete` or `cloned`. `cloned` means that two minion \
+                 processes used the key at the same time.",
             ),
-            ("result", "`false` for a denied key, and otherwise `true`."),
-            ("finger", "The fingerprint of the key."),
-            ("user", "The user or token that last decided on the key, or null."),
+            ("result", "Always `true`, as in Salt."),
+            PUBLIC_KEY,
+            FINGERPRINT,
+            DECIDER,
+        ],
+    },
+    EventType {
+        tag: "salt/auth",
+        salt_tag: Some("salt/auth"),
+        source: Source::Log,
+        description: "A minion's key became pending, or was accepted, rejected or denied. The \
+                      event is sent once for each change. Salt repeats it whenever the minion \
+                      tries to connect.",
+        fields: &[
+            MINION,
+            (
+                "act",
+                "`pend`, `accept`, `reject` or `denied`. `denied` means that the id already has \
+                 another key.",
+            ),
+            ("result", "`false` for a rejected or denied key, and otherwise `true`."),
+            PUBLIC_KEY,
+            FINGERPRINT,
+            DECIDER,
         ],
     },
     EventType {
@@ -293,11 +318,25 @@ pub const EVENT_TYPES: &[EventType] = &[
         fields: &[("settings", "All cluster settings, with their values after the change.")],
     },
     EventType {
+        tag: "salt/netapi/hook/<name>",
+        salt_tag: Some("salt/netapi/hook/<path>"),
+        source: Source::Log,
+        description: "A webhook received a request. This is the default tag. A webhook can have \
+                      another prefix, and the rest of the request's path is appended to it.",
+        fields: &[
+            ("post", "The body, if it is JSON or a form. Otherwise an empty mapping."),
+            ("body", "The body as text, if it is neither JSON nor a form. Otherwise empty."),
+            ("get", "The parameters in the URL."),
+            ("headers", "The request's headers, without those that can carry credentials."),
+        ],
+    },
+    EventType {
         tag: "salt/gap",
         salt_tag: None,
         source: Source::Master,
-        description: "The client asked for events from the Raft log that this master no longer \
-                      has. The stream continues after the gap.",
+        description: "The client asked for events that the cluster has already deleted, because of \
+                      `keep_events_seconds` or `keep_events_bytes`. The stream continues after \
+                      the gap.",
         fields: &[
             ("after", "The id of the last event before the gap."),
             ("upto", "The last log index whose events are missing."),
@@ -358,11 +397,17 @@ pub const EVENT_TYPES: &[EventType] = &[
     },
 ];
 
-/// Returns whether [`EVENT_TYPES`] describes the tag of `event` and every field of its data.
+/// Returns whether [`EVENT_TYPES`] describes the tag of `event` and every field of its data. An
+/// event with a tag of the sender's own choice needs no description.
 pub fn is_documented(event: &Event) -> bool {
+    if !event.origin.is_cluster() && check_custom_tag(&event.tag).is_ok() {
+        return true;
+    }
+
     let Some(event_type) = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, &event.tag))
     else {
-        return false;
+        // A minion can be allowed any tag, and some of its own have further segments.
+        return matches!(event.origin, Origin::Minion(_));
     };
 
     let mut names = event.data.as_object().into_iter().flat_map(|fields| fields.keys());

@@ -20,6 +20,7 @@
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
 //!   freeze              bans on state runs, for maintenance
+//!   webhook             HTTP requests from other systems that become events
 //!   rollback            the selection of earlier revisions, and the hold after a rollback
 //!   state_result        the result of one state, in Salt's format
 //!   profile             timing profiles for the latency between masters
@@ -99,6 +100,7 @@ pub mod text;
 pub mod time;
 pub mod trace;
 pub mod value;
+pub mod webhook;
 mod word;
 
 pub use codec::{CodecError, decode, encode};

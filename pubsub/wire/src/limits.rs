@@ -187,3 +187,10 @@ pub const FETCH_PART_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of git objects that a minion may request in one message. With paths of the
 /// maximum length, the request is then as large as the largest response.
 pub const OBJECTS_PER_READ_MAX: usize = 256;
+
+/// The maximum size of the data of an event that a minion, an operator or a rule sends, in bytes of
+/// JSON. Every master stores every event, and the reactor renders templates with it.
+pub const EVENT_BYTES_MAX: usize = 64 * 1024;
+
+/// The maximum length of an event's tag, in bytes. Every tag is matched against every rule.
+pub const EVENT_TAG_BYTES_MAX: usize = 255;

@@ -56,6 +56,11 @@ impl LogicalTime {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 
+    /// Formats the time like the `_stamp` of Salt's events: `2026-11-23T00:06:30.290718+00:00`.
+    pub fn salt_stamp(self) -> String {
+        format!("{}+00:00", self.to_string().trim_end_matches('Z'))
+    }
+
     /// Parses a time that an operator wrote: a duration before `now` (`12h`), an ISO 8601 date or
     /// time, or Salt's `StartTime` (`2026, Nov 23 18:00`). A time without an offset is in UTC, as
     /// job ids are.

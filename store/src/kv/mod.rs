@@ -92,6 +92,10 @@ pub enum Table {
     /// Minion ordinal (its number) → the minion's labels, secret name → the encrypted secret, and
     /// freeze id → the freeze and its minions.
     Pillar,
+    /// Log index → the events of that log entry.
+    Events,
+    /// Webhook name → the webhook with its encrypted secret, and the delivery ids that it has seen.
+    Webhooks,
 }
 
 impl Table {
@@ -99,7 +103,7 @@ impl Table {
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
     /// The tables of the database that holds the replicated state.
-    pub const OF_STATE: [Self; 20] = [
+    pub const OF_STATE: [Self; 22] = [
         Self::Meta,
         Self::Keys,
         Self::Denied,
@@ -120,6 +124,8 @@ impl Table {
         Self::Timeline,
         Self::Environments,
         Self::Pillar,
+        Self::Events,
+        Self::Webhooks,
     ];
 
     /// Returns the name of the table's column family.
@@ -147,6 +153,8 @@ impl Table {
             Self::Timeline => "timeline",
             Self::Environments => "environments",
             Self::Pillar => "pillar",
+            Self::Events => "events",
+            Self::Webhooks => "webhooks",
         }
     }
 }

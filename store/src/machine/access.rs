@@ -247,6 +247,10 @@ pub(crate) fn authorize(
         | Command::Secret(_)
         | Command::Pillar(_)
         | Command::Access(_) => require_admin(),
+        Command::Webhook(_) => require_admin(),
+        Command::Event(crate::command::EventCommand::Send { tag, .. }) => {
+            granted.may_send_event(&actor.name, tag)
+        }
         Command::Freeze(command) => super::freeze::authorize(index, &granted, &actor.name, command),
         Command::Files(command) => super::files::authorize(&granted, &actor.name, command),
         // A master uses this command to report what an actor did or attempted. That is recorded

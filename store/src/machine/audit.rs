@@ -18,6 +18,7 @@ use crate::command::{
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::{audit, meta};
+use crate::webhook::WebhookCommand;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::audit::{AuditEntry, DONE, truncate_audit_text};
@@ -81,6 +82,9 @@ fn is_routine(command: &Command) -> bool {
         Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::MasterList { .. })
         | Command::Secret(SecretCommand::Shared { .. }) => true,
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
+        // The event of a delivery names its webhook, and deliveries can be frequent.
+        Command::Webhook(command) => matches!(command, WebhookCommand::Deliver { .. }),
+        Command::Event(_) => false,
         Command::Files(_) => false,
         Command::Pillar(_) | Command::Freeze(_) => false,
         Command::Key(_)
@@ -194,6 +198,10 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Job(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
         ) => ("job.record", String::new()),
+        Command::Event(crate::command::EventCommand::Send { tag, .. }) => {
+            ("event.send", tag.clone())
+        }
+        Command::Webhook(command) => super::webhook::describe(command),
         Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),

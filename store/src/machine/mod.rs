@@ -28,6 +28,7 @@ pub(crate) mod audit;
 mod batch;
 mod deployment;
 mod enrolment;
+mod event;
 mod files;
 mod force_new_cluster;
 mod freeze;
@@ -45,6 +46,7 @@ mod scrub;
 mod secret;
 mod settings;
 mod tick;
+mod webhook;
 
 use crate::command::{Applied, Command, CommandError, Effect, JobCommand, Proposal, Reply};
 use crate::error::StoreError;
@@ -83,6 +85,8 @@ pub(crate) struct Transaction<'a> {
     pub(crate) proposer: MasterId,
     /// The notifications that the current command has produced for the rest of the master.
     pub(crate) effects: Vec<Effect>,
+    /// The reactions that caused some of `effects`. The events of those effects name them.
+    effect_causes: event::EffectCauses,
     /// The range of jids that retention has purged in this transaction, if any.
     pub(crate) freed: PurgedJobRange,
     /// A cache of the targeted minions of jobs that are no longer open, so that each job's row is
@@ -123,6 +127,7 @@ impl<'a> Transaction<'a> {
             time,
             proposer: MasterId(0),
             effects: Vec::new(),
+            effect_causes: Vec::new(),
             freed: None,
             closed_jobs,
         }
@@ -171,6 +176,7 @@ pub(crate) fn apply(
         Err(ApplyError::Store(error)) => return Err(error),
     };
 
+    event::record(tx)?;
     audit::record_proposal(tx, proposal, &applied)?;
     if let Some(request) = proposal.request {
         store_response(tx, request, &applied);
@@ -230,6 +236,8 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Access(command) => access::apply(tx, command, proposal.actor.as_ref()),
         Command::Audit(command) => audit::apply(command),
         Command::Files(command) => files::apply(tx, command, proposal.actor.as_ref()),
+        Command::Event(command) => event::apply(tx, command, proposal.actor.as_ref()),
+        Command::Webhook(command) => webhook::apply(tx, command, proposal.actor.as_ref()),
         Command::Freeze(command) => freeze::apply(tx, command, proposal.actor.as_ref()),
         Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
     }
@@ -257,6 +265,7 @@ fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applie
             Reply::Done
             | Reply::Keys(_)
             | Reply::Recorded(_)
+            | Reply::Sent { .. }
             | Reply::Joined { .. }
             | Reply::Token { .. },
         )

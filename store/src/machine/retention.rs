@@ -52,7 +52,7 @@ const BUCKET_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the length, in microseconds, of the time spans whose finished jobs all expire together,
 /// for the retention period `retention`.
-fn bucket_micros(retention: Duration) -> u64 {
+pub(super) fn bucket_micros(retention: Duration) -> u64 {
     let length = Duration::from_secs(retention.as_secs() / BUCKETS).clamp(BUCKET_MIN, BUCKET_MAX);
     cast::micros(length)
 }

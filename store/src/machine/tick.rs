@@ -82,10 +82,11 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
     }
 
     // Do the routine maintenance: note where scans for timers may start (the horizons), delete old
-    // audit entries and file revisions, and add some rows to the hash that replicas compare (the
-    // scrub).
+    // audit entries, events and file revisions, and add some rows to the hash that replicas compare
+    // (the scrub).
     update_horizons(tx)?;
     audit::delete_expired(tx)?;
+    super::event::delete_expired(tx)?;
     super::files::prune(tx)?;
     scrub::scrub_next_rows(tx)?;
     Ok(Reply::Done)

@@ -110,6 +110,10 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Environments => {
             check_key_matches(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
         }
+        Table::Events => {
+            super::event::log_index_of(row_key).and_then(|_| super::event::parse(row).map(drop))
+        }
+        Table::Webhooks => super::webhook::check(key_subject, row),
         Table::Log | Table::LogMeta => Err(StoreError::corrupt(
             "the cluster state",
             "it contains a table that belongs to the Raft log",

@@ -4,6 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::{Key, Table};
 use crate::table::chain;
+use crate::table::event::PurgedEvents;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::AuditHead;
 use saltern_wire::codec::Encoded;
@@ -49,6 +50,7 @@ const SECRETS: &str = "secrets";
 const AUDIT: &str = "audit";
 const CA_CUSTODY: &str = "ca_custody";
 const PLAN: &str = "plan";
+const PURGED_EVENTS: &str = "purged_events";
 
 /// The cluster's id and the public data of its certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,6 +131,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         SECRETS => super::decode::<SecretsRow>(Table::Meta, row).map(drop),
         AUDIT => super::decode::<AuditHead>(Table::Meta, row).map(drop),
         CA_CUSTODY => super::decode::<Custody>(Table::Meta, row).map(drop),
+        PURGED_EVENTS => super::decode::<PurgedEvents>(Table::Meta, row).map(drop),
         PLAN => super::decode::<PlanRow>(Table::Meta, row).map(drop),
         _ => Err(super::bad_key(Table::Meta)),
     }
@@ -265,4 +268,15 @@ pub(crate) fn audit(read: &impl Read) -> Result<Option<AuditHead>, StoreError> {
 
 pub(crate) fn put_audit(overlay: &mut Overlay, head: &AuditHead) {
     overlay.put(Table::Meta, key(AUDIT), saltern_wire::encode(head));
+}
+
+/// Returns the record of the events that retention has deleted.
+///
+/// Fails if the row cannot be read or decoded.
+pub(crate) fn purged_events(read: &impl Read) -> Result<PurgedEvents, StoreError> {
+    Ok(super::get(read, Table::Meta, &key(PURGED_EVENTS))?.unwrap_or_default())
+}
+
+pub(crate) fn put_purged_events(overlay: &mut Overlay, purged: &PurgedEvents) {
+    overlay.put(Table::Meta, key(PURGED_EVENTS), saltern_wire::encode(purged));
 }

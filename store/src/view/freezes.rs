@@ -1,7 +1,6 @@
 //! Reads the freezes, which stop state runs on minions.
 
 use crate::error::StoreError;
-use crate::index::Index;
 use crate::table::freeze::FreezeRow;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
@@ -27,7 +26,7 @@ impl Tables {
             (!ordinals.is_empty()).then(|| FreezeView {
                 freeze: row.freeze.clone(),
                 age_ms: cast::millis(live.index.time.since(row.freeze.since)),
-                minions: sorted_names(&live.index, &ordinals),
+                minions: live.index.sorted_names(&ordinals),
             })
         };
         live.index.freezes.values().filter_map(view).collect()
@@ -47,7 +46,7 @@ impl Tables {
 
     /// Returns the sorted ids of the minions with these `ordinals`.
     pub fn sorted_names(&self, ordinals: &RoaringBitmap) -> Vec<MinionId> {
-        sorted_names(&self.live().index, ordinals)
+        self.live().index.sorted_names(ordinals)
     }
 
     /// Returns the open jobs that run states, and that one of `minions` has not accepted yet.
@@ -73,11 +72,4 @@ impl Tables {
         }
         Ok(state_jobs)
     }
-}
-
-fn sorted_names(index: &Index, ordinals: &RoaringBitmap) -> Vec<MinionId> {
-    let names = ordinals.iter().filter_map(|ordinal| index.names.get(&Ordinal(ordinal)));
-    let mut names: Vec<MinionId> = names.cloned().collect();
-    names.sort();
-    names
 }

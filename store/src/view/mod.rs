@@ -9,6 +9,7 @@ mod audit;
 mod batch;
 mod cluster;
 mod enrolment;
+pub mod events;
 mod files;
 mod freezes;
 mod jobs;
@@ -17,6 +18,7 @@ mod minions;
 mod notices;
 mod pillar;
 mod targets;
+mod webhooks;
 
 pub use access::StoredToken;
 pub use audit::AuditScanPage;

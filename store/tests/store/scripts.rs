@@ -90,6 +90,7 @@ impl ScriptRunner {
                 format!("opened {} for {minions:?}", self.job_name(*jid))
             }
             Reply::Recorded(verdicts) => format!("{verdicts:?}"),
+            Reply::Sent { event, repeated } => format!("event {event}, repeated {repeated}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Token { expires } => {
                 format!("until +{}s", expires.since(self.start_time).as_secs())
@@ -170,6 +171,7 @@ impl ScriptRunner {
                 let names = self.replicas[0].tables.sorted_names(minions);
                 format!("freeze of {} {} for {}", freeze.by, change.as_str(), name_some(&names))
             }
+            Effect::Event(event) => format!("event {} from {}", event.tag, event.origin),
             Effect::SnapshotInstalled => "everything".into(),
         }
     }

@@ -162,6 +162,8 @@ mod tests {
                 position: 0,
                 time: LogicalTime::ZERO,
                 data,
+                origin: saltern_wire::event::Origin::Cluster,
+                cause: None,
             };
             operator(targets).filter_event(event).map(|event| event.data)
         };

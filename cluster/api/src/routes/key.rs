@@ -212,6 +212,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
         Reply::Done
         | Reply::Opened { .. }
         | Reply::Recorded(_)
+        | Reply::Sent { .. }
         | Reply::Joined { .. }
         | Reply::Token { .. } => Err(HttpError::new(
             ApiErrorCode::Conflict,

@@ -136,7 +136,11 @@ impl BatchKind for Deliveries {
                 verdicts.into_iter()
             }
             Reply::Done => Vec::new().into_iter(),
-            Reply::Keys(_) | Reply::Opened { .. } | Reply::Joined { .. } | Reply::Token { .. } => {
+            Reply::Keys(_)
+            | Reply::Opened { .. }
+            | Reply::Sent { .. }
+            | Reply::Joined { .. }
+            | Reply::Token { .. } => {
                 return None;
             }
         };

@@ -93,6 +93,8 @@ impl InboxFixture {
                 | Command::Access(_)
                 | Command::Files(_)
                 | Command::Pillar(_)
+                | Command::Event(_)
+                | Command::Webhook(_)
                 | Command::Freeze(_)
                 | Command::Audit(_) => None,
             });

@@ -267,7 +267,7 @@ impl PublishTask {
                     // The snapshot may include the revocation of a minion's key.
                     self.rekey_due = true;
                 }
-                Effect::Files { .. } | Effect::Freeze { .. } => {}
+                Effect::Files { .. } | Effect::Event(_) | Effect::Freeze { .. } => {}
 
                 // These minions of a batch or a deployment may now run the job.
                 Effect::Released { jid, ordinals } => self.handle_released(*jid, ordinals),

@@ -424,6 +424,7 @@ impl Jobs {
                 Reply::Done
                 | Reply::Keys(_)
                 | Reply::Recorded(_)
+                | Reply::Sent { .. }
                 | Reply::Joined { .. }
                 | Reply::Token { .. },
             )
@@ -488,6 +489,7 @@ impl Jobs {
                 Reply::Done
                 | Reply::Keys(_)
                 | Reply::Recorded(_)
+                | Reply::Sent { .. }
                 | Reply::Joined { .. }
                 | Reply::Token { .. },
             ) => {

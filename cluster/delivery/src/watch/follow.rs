@@ -202,6 +202,7 @@ impl JobFollower {
                 | Effect::Mine { .. }
                 | Effect::MasterList { .. }
                 | Effect::Files { .. }
+                | Effect::Event(_)
                 | Effect::Freeze { .. }
                 | Effect::Settings { .. } => {}
             }

@@ -3,28 +3,24 @@
 //! * [`view`] combines a job's records with presence, and gives a reason for each missing return.
 //! * [`history`] lists the steps of one minion's part in a job.
 //! * [`follow`] replays a job's recorded returns and then continues live, with each return once.
-//! * [`ring`] buffers the newest applied log entries, so that a stream that broke off at one master
-//!   can resume at another.
-//! * [`events`] turns those entries into events with Salt's tags. `presence` adds events for
-//!   minions that connect, disconnect or move.
+//! * [`events`] streams the stored events, so a stream that broke off at one master can resume at
+//!   another. `presence` adds events for minions that connect, disconnect or move.
 //!
-//! This module stores nothing but those entries. A job's stream is built from the tables and from
-//! newly applied entries. A stream that falls behind reads the tables again.
+//! This module stores nothing. A job's stream is built from the tables and from newly applied
+//! entries. A stream that falls behind reads the tables again.
 
 pub mod changes;
 pub mod events;
 pub mod follow;
 pub mod history;
 mod presence;
-pub mod ring;
 pub mod view;
 
 pub use events::event_id;
-pub use ring::Cursor;
+pub use saltern_wire::event::Cursor;
 pub use view::{Returns, ViewError, job_view};
 
 use crate::presence::Presence;
-use crate::watch::events::RecentEntries;
 use futures::Stream;
 use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::replica::Replica;
@@ -33,6 +29,7 @@ use saltern_wire::JobId;
 use saltern_wire::api::JobEvent;
 use saltern_wire::event::Event;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// A handle for opening streams of job returns and cluster events. Cheap to clone.
 #[derive(Clone)]
@@ -40,18 +37,19 @@ pub struct Watch {
     replica: Arc<dyn Replica>,
     presence: Presence,
     rejections: Arc<RejectionLog>,
-    newest: RecentEntries,
+    /// The signal that wakes the event streams when log entries have been applied.
+    applied: watch::Receiver<()>,
 }
 
 impl Watch {
     /// Creates the handle from this master's replica, its view of connected minions and its log of
-    /// refused requests. From now on, the newest log entries are buffered for event streams.
+    /// refused requests.
     pub fn new(
         replica: Arc<dyn Replica>,
         presence: Presence,
         rejections: Arc<RejectionLog>,
     ) -> Self {
-        Self { newest: RecentEntries::observing(&*replica), replica, presence, rejections }
+        Self { applied: events::signal_applied(&*replica), replica, presence, rejections }
     }
 
     /// Streams the returns of the job `jid`: first the recorded ones, then new ones as they arrive,
@@ -72,7 +70,7 @@ impl Watch {
     pub fn events(&self, from: Option<Cursor>) -> impl Stream<Item = Event> + Send + 'static {
         events::events(
             Arc::clone(&self.replica),
-            self.newest.clone(),
+            self.applied.clone(),
             &self.presence,
             &self.rejections,
             from,

@@ -16,7 +16,7 @@ use crate::presence::PresenceChange;
 use saltern_store::Tables;
 use saltern_wire::event::Event;
 use saltern_wire::master::master_name;
-use saltern_wire::{LogIndex, LogicalTime, MasterId, MinionId, Value};
+use saltern_wire::{LogicalTime, MasterId, MinionId, Value};
 use serde_json::json;
 
 /// The maximum number of minions listed in one event. This makes a line of about 50 KiB, which any
@@ -41,15 +41,7 @@ pub(super) fn presence_events(
     let master_list = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
     let name = |master| master_name(master_list.as_ref(), master);
 
-    // These events do not come from the Raft log, so they have no revision or position.
-    let event = |tag: &str, data: Value| Event {
-        tag: tag.to_owned(),
-        revision: LogIndex(0),
-        position: 0,
-        time,
-        data,
-    };
-
+    let event = |tag: &str, data: Value| Event::unlogged(tag, data, time);
     let mut events = Vec::new();
 
     // Salt's event lists new and lost minions, but not moves. The flag is `true` for a new minion.
@@ -63,7 +55,7 @@ pub(super) fn presence_events(
         let ids_where = |is_new| {
             chunk.iter().filter(|(_, new)| *new == is_new).map(|(id, _)| *id).collect::<Vec<_>>()
         };
-        let data = json!({ "new": ids_where(true), "lost": ids_where(false), "_stamp": time });
+        let data = json!({ "new": ids_where(true), "lost": ids_where(false) });
         events.push(event("salt/presence/change", data));
     }
 
@@ -83,7 +75,7 @@ pub(super) fn presence_events(
         ("salt/minion/moved", &moved),
     ] {
         for chunk in minions.chunks(MINIONS_PER_EVENT_MAX) {
-            events.push(event(tag, json!({ "minions": chunk, "_stamp": time })));
+            events.push(event(tag, json!({ "minions": chunk })));
         }
     }
 
@@ -96,7 +88,6 @@ pub(super) fn presence_events(
                 "cmd": "_minion_event",
                 "pretag": null,
                 "data": text,
-                "_stamp": time,
             });
             events.push(event(&format!("salt/minion/{minion}/start"), data));
         }
@@ -109,6 +100,7 @@ pub(super) fn presence_events(
 mod tests {
     use super::*;
     use saltern_consensus::replica::memory::MemoryReplica;
+    use saltern_wire::LogIndex;
     use std::collections::{BTreeMap, BTreeSet};
 
     /// Builds a change of presence from tuples of a minion's number, its old master and its new

@@ -388,7 +388,7 @@ fn new_cluster(
         authority,
         sharing,
         state_secret: Zeroizing::new(draw(entropy)),
-        secrets: tables.sealed_secrets()?,
+        secrets: tables.all_sealed_secrets()?,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     })
 }

@@ -267,6 +267,18 @@ impl MemberAdmin<'_> {
                     names.join(", ")
                 ));
             }
+
+            let webhooks = self.consensus.tables().webhooks();
+            let webhooks = webhooks
+                .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
+            let names: Vec<String> = webhooks.into_iter().map(|row| row.webhook.name).collect();
+            if !names.is_empty() {
+                plan.view.warnings.push(format!(
+                    "the removed master could read the secrets of these webhooks, so consider \
+                     changing them with `saltern webhook create --replace`: {}",
+                    names.join(", ")
+                ));
+            }
         }
 
         Ok(plan)

@@ -165,7 +165,7 @@ async fn draw_next(
         make_secret_check(&secret, entropy)
     } else {
         // Wrap the data keys with the new secret, so that the stored values remain readable.
-        let sealed = consensus.tables().sealed_secrets().map_err(|error| error.to_string())?;
+        let sealed = consensus.tables().all_sealed_secrets().map_err(|error| error.to_string())?;
         let keys = DataKeys::load(consensus.tables(), &credentials.ring)
             .map_err(|error| error.to_string())?;
         keys.into_secret_check(&sealed, &secret, entropy)

@@ -249,6 +249,8 @@ mod tests {
             position,
             time: LogicalTime::from_unix_micros(1_795_392_390_290_718),
             data: json!({"jid": "20261123000630290128"}),
+            origin: saltern_wire::event::Origin::Cluster,
+            cause: None,
         }
     }
 

@@ -37,6 +37,9 @@ const RANGES: &[(&str, RangeInclusive<u64>)] = &[
     ("file_recv_bytes_max", 0..=u64::MAX),
     // Seven days is also the limit of `--ttl`.
     ("job_ttl_ms", 1_000..=7 * 24 * HOUR_MS),
+    // The lower limit leaves room for the largest log entry.
+    ("keep_events_bytes", 1 << 20..=u64::MAX),
+    ("keep_events_seconds", 60..=SECONDS_MAX),
     ("keep_jobs_seconds", 60..=SECONDS_MAX),
     ("keepalive_interval_ms", 100..=HOUR_MS),
     ("min_voters", 1..=crate::limits::MASTERS_MAX as u64),
@@ -65,6 +68,19 @@ pub struct Settings {
     /// A change takes effect immediately, also for jobs that have already ended. If you lower the
     /// value, older jobs are deleted.
     pub keep_jobs_seconds: u64,
+
+    /// How long the cluster keeps an event, in seconds. A client or a reactor rule that falls
+    /// further behind misses events. Events name jobs and returns, so they are never kept for
+    /// longer than `keep_jobs_seconds`.
+    ///
+    /// A change takes effect within a minute, also for existing events.
+    pub keep_events_seconds: u64,
+
+    /// The maximum size of the stored events on each master, in bytes. Beyond it, the oldest events
+    /// are deleted before `keep_events_seconds` has passed. Jobs and returns do not count.
+    ///
+    /// A change takes effect immediately.
+    pub keep_events_bytes: u64,
 
     /// How long a minion can still accept a job that was submitted without `--ttl`, in
     /// milliseconds. A minion that is offline for longer does not run the job.
@@ -357,6 +373,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             keep_jobs_seconds: 24 * 3600,
+            keep_events_seconds: 24 * 3600,
+            keep_events_bytes: 1 << 30,
             job_ttl_ms: 60_000,
             pending_keys_max: crate::limits::PENDING_KEYS_MAX,
             pending_keys_seconds: 7 * 24 * 3600,

@@ -9,9 +9,9 @@ use crate::compat::form::{SaltFormat, json};
 use crate::output::style;
 use crate::termination::termination_signal;
 use saltern_client::ClientError;
+use saltern_wire::Value;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;
-use saltern_wire::{LogicalTime, Value};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -134,21 +134,16 @@ impl EventListener {
 pub fn format_event(event: &Event, pretty: bool, form: SaltFormat) -> String {
     let mut data = event.data.clone();
     if let Value::Object(map) = &mut data {
-        map.insert("_stamp".into(), python_timestamp(event.time).into());
+        map.insert("_stamp".into(), event.time.salt_stamp().into());
     }
     let text = json(&data, if pretty { form.indent.unwrap_or(4) } else { -1 });
     format!("{}\t{text}", style::sanitize(&event.tag))
 }
 
-/// Formats `time` as Python does, for example `2026-11-23T00:06:30.290718+00:00`.
-fn python_timestamp(time: LogicalTime) -> String {
-    time.to_string().trim_end_matches('Z').to_owned() + "+00:00"
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::LogIndex;
+    use saltern_wire::{LogIndex, LogicalTime};
 
     const GOLDEN: &str = include_str!("../../../tests/golden/events.txt");
 
@@ -161,7 +156,7 @@ mod tests {
         let at: jiff::Timestamp = text.parse().expect("a time");
         let time =
             LogicalTime::from_unix_micros(u64::try_from(at.as_microsecond()).expect("after 1970"));
-        Event { tag: tag.into(), revision: LogIndex(1), position: 0, time, data }
+        Event { revision: LogIndex(1), data, ..Event::unlogged(tag, Value::Null, time) }
     }
 
     #[test]

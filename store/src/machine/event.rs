@@ -1,0 +1,261 @@
+//! Records the events of each log entry, and deletes old ones (ADR 73).
+//!
+//! Commands report what they did as effects. After a command has run, [`record`] turns its effects
+//! into one row. A command that has an event of its own adds `Effect::Event`.
+//!
+//! # Invariants
+//!
+//! - An event's id is its log index and its position in the row, so it is the same on every master.
+//! - Rows are deleted oldest first, and no reader can hold them back.
+//! - The events of a row are part of the replicated state. After the first release, changing them
+//!   needs a new feature level.
+
+use super::tick::time_before;
+use super::{ApplyError, Transaction, retention};
+use crate::command::{CommandError, Effect, EventCommand, Reply};
+use crate::error::StoreError;
+use crate::index::Index;
+use crate::table::event::{self, EventsRow, StoredEvent};
+use roaring::RoaringBitmap;
+use saltern_wire::access::Actor;
+use saltern_wire::batch::EndReason;
+use saltern_wire::event::{Cause, Cursor, Origin, SentEvent, check_custom_tag, check_event};
+use saltern_wire::job::OutcomeKind;
+use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::{JobId, Value, cast};
+use serde_json::json;
+use std::ops::Range;
+use std::time::Duration;
+
+/// The share of `keep_events_bytes` that is freed when the events exceed it, as a divisor. Freeing
+/// more than the excess keeps range deletions rare.
+const FREED_SHARE: u64 = 16;
+
+/// The reactions that caused the effects of the current command, by the effects' positions.
+pub(super) type EffectCauses = Vec<(Range<usize>, Cause)>;
+
+/// Sends an operator's event, and replies with its id.
+///
+/// Fails if the tag is malformed or reserved, or if the data is not a small enough mapping.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &EventCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, ApplyError> {
+    let EventCommand::Send { tag, data } = command;
+    check_custom_tag(tag).map_err(|error| CommandError::Invalid(error.to_string()))?;
+    check(tag, data)?;
+
+    let origin = Origin::User(sender_name(tx, actor));
+    let event = send_alone(tx, tag.clone(), data.clone(), origin);
+    Ok(Reply::Sent { event, repeated: false })
+}
+
+/// Checks the form and the size of an event. It does not check who may use the tag.
+///
+/// Fails with `Invalid` if the tag is malformed, or if the data is too large or too deep.
+pub(super) fn check(tag: &str, data: &Value) -> Result<(), CommandError> {
+    check_event(tag, data).map_err(|error| CommandError::Invalid(error.to_string()))
+}
+
+/// Sends an event that is the only one of its log entry, and returns its id.
+pub(super) fn send_alone(
+    tx: &mut Transaction<'_>,
+    tag: String,
+    data: Value,
+    origin: Origin,
+) -> Cursor {
+    tx.effects.push(Effect::Event(sent(tag, data, origin)));
+    Cursor { revision: tx.log_index, position: 0 }
+}
+
+/// Returns the name of `actor`, or that of the proposing master if there is no actor.
+pub(super) fn sender_name(tx: &Transaction<'_>, actor: Option<&Actor>) -> String {
+    actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone())
+}
+
+/// Stores the events for the effects of the current command, and deletes the oldest rows if the
+/// events then exceed `keep_events_bytes`.
+///
+/// Fails only on a storage error.
+pub(super) fn record(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let mut events = Vec::new();
+    for (position, effect) in tx.effects.iter().enumerate() {
+        let first = events.len();
+        push_events(&mut events, tx.index, effect);
+
+        // An event that names a job gets the job's cause when it is read.
+        let cause = tx.effect_causes.iter().find(|(effects, _)| effects.contains(&position));
+        if let Some((_, cause)) = cause {
+            for event in &mut events[first..] {
+                if let StoredEvent::Full(event) = event {
+                    event.cause.get_or_insert_with(|| cause.clone());
+                }
+            }
+        }
+    }
+
+    tx.effect_causes.clear();
+    if events.is_empty() {
+        return Ok(());
+    }
+
+    event::put(&mut tx.overlay, &mut tx.index.events, tx.log_index, tx.time, &EventsRow(events));
+    delete_excess(tx)
+}
+
+/// Deletes the events that have outlived `keep_events_seconds` or `keep_jobs_seconds`. The periodic
+/// `Tick` command calls this.
+///
+/// Fails only on a storage error.
+pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let settings = &tx.index.settings;
+    let period = Duration::from_secs(settings.keep_events_seconds.min(settings.keep_jobs_seconds));
+    let Some(end) = time_before(tx.time, period) else { return Ok(()) };
+
+    // Events expire in the same buckets as jobs, so they go no later than the jobs that they name.
+    let bucket = retention::bucket_micros(period);
+    let cutoff_micros = end.unix_micros() / bucket * bucket;
+    delete_rows(tx, |header| header.time.unix_micros() < cutoff_micros)
+}
+
+/// Deletes the oldest rows if the events exceed `keep_events_bytes`.
+fn delete_excess(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let bytes_max = tx.index.settings.keep_events_bytes;
+    if tx.index.events.stored_bytes() <= bytes_max {
+        return Ok(());
+    }
+
+    // The newest row always stays, even if it alone exceeds the limit.
+    let retained_from = tx.index.events.written - (bytes_max - bytes_max / FREED_SHARE);
+    delete_rows(tx, |header| header.written <= retained_from)
+}
+
+/// Deletes the oldest rows, for as long as they satisfy `is_old`.
+fn delete_rows(
+    tx: &mut Transaction<'_>,
+    is_old: impl Fn(event::Header) -> bool,
+) -> Result<(), StoreError> {
+    match event::last_matching(&tx.overlay, &tx.index.events, is_old)? {
+        Some(last) => event::purge_upto(&mut tx.overlay, &mut tx.index.events, last),
+        None => Ok(()),
+    }
+}
+
+/// Appends the events for one effect to `events`.
+fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
+    let of_cluster = |tag: String, data: Value| StoredEvent::Full(sent(tag, data, Origin::Cluster));
+    match effect {
+        Effect::JobOpened { jid, .. } => events.push(StoredEvent::Opened(*jid)),
+        Effect::Returned { record } if record.outcome.kind == OutcomeKind::Refused => {
+            events.push(StoredEvent::Refused(record.clone()));
+        }
+        Effect::Returned { record } => {
+            events.push(StoredEvent::Returned(record.jid, record.ordinal));
+        }
+        Effect::JobDone { jid } => events.push(StoredEvent::Done(*jid)),
+        Effect::Released { jid, ordinals } => events.push(batch_event(index, *jid, ordinals)),
+        Effect::JobStatusChanged { jid, status, by } => {
+            let action = match (status.end_reason, status.paused) {
+                (Some(EndReason::Killed), _) => "killed",
+                (Some(EndReason::Failhard), _) => "failhard",
+                (None, true) => "paused",
+                (None, false) => "resumed",
+            };
+            events.push(job_event(*jid, action, json!({ "jid": jid, "user": by })));
+        }
+        Effect::Event(event) => events.push(StoredEvent::Full(event.clone())),
+        Effect::Key { record, deleted } => push_key_events(events, record, *deleted),
+        Effect::Facts { minion } => {
+            let tag = format!("salt/minion/{minion}/refresh");
+            let origin = Origin::Minion(minion.clone());
+            events.push(StoredEvent::Full(sent(tag, json!({ "id": minion }), origin)));
+        }
+        Effect::Mine { minion, functions } => {
+            let data = json!({ "id": minion, "functions": functions });
+            let origin = Origin::Minion(minion.clone());
+            events.push(StoredEvent::Full(sent(format!("salt/mine/{minion}"), data, origin)));
+        }
+        Effect::MasterList { master_list } => {
+            let Ok(master_list) = master_list.decode_unverified() else { return };
+            for master in &master_list.masters {
+                let data = json!({
+                    "id": master.id,
+                    "name": master.name,
+                    "state": master.state,
+                    "region": master.region,
+                    "zone": master.zone,
+                    "master_list": [master_list.generation, master_list.version],
+                });
+                events.push(of_cluster(format!("salt/master/{}", master.name), data));
+            }
+        }
+        Effect::Files { tree, environment, commit } => {
+            let data = json!({ "tree": tree, "saltenv": environment, "commit": commit });
+            events.push(of_cluster(format!("salt/fileserver/{tree}/update"), data));
+        }
+        Effect::Freeze { change, freeze, minions, by } => {
+            let data = json!({
+                "minions": index.sorted_names(minions),
+                "user": by,
+                "frozen_by": freeze.by,
+                "reason": freeze.reason,
+                "until": freeze.until,
+            });
+            events.push(of_cluster(format!("salt/freeze/{}", change.as_str()), data));
+        }
+        Effect::Settings { settings } => {
+            events.push(of_cluster("salt/config".into(), json!({ "settings": settings })));
+        }
+        Effect::JobAccepted { .. } | Effect::Settled { .. } | Effect::SnapshotInstalled => {}
+    }
+}
+
+/// Appends the events for a changed minion key.
+///
+/// As in Salt, `salt/key` reports what was done to a key, and `salt/auth` reports the answer that
+/// its minion gets. The minion is their origin, because it chose the id.
+fn push_key_events(events: &mut Vec<StoredEvent>, record: &KeyRecord, deleted: bool) {
+    let (act, tags): (&str, &[&str]) = match record.state {
+        _ if deleted => ("delete", &["salt/key"]),
+        KeyState::Accepted if record.cloned.is_some() => ("cloned", &["salt/key"]),
+        KeyState::Accepted => ("accept", &["salt/key", "salt/auth"]),
+        KeyState::Rejected => ("reject", &["salt/key", "salt/auth"]),
+        KeyState::Pending => ("pend", &["salt/auth"]),
+        KeyState::Denied => ("denied", &["salt/auth"]),
+    };
+
+    for tag in tags {
+        let is_turned_away = *tag == "salt/auth" && matches!(act, "reject" | "denied");
+        let data = json!({
+            "id": record.minion,
+            "act": act,
+            "result": !is_turned_away,
+            "pub": record.public_key,
+            "finger": record.fingerprint(),
+            "user": record.decided_by.as_ref().filter(|_| record.cloned.is_none() && !deleted),
+        });
+        let origin = Origin::Minion(record.minion.clone());
+        events.push(StoredEvent::Full(sent((*tag).to_owned(), data, origin)));
+    }
+}
+
+/// Builds the event for the minions `ordinals`, which got a slot in the batch job `jid`.
+fn batch_event(index: &Index, jid: JobId, ordinals: &RoaringBitmap) -> StoredEvent {
+    let batch_job = index.open.get(&jid).filter(|open| open.batch.is_some());
+    let data = json!({
+        "jid": jid,
+        "minions": index.sorted_names(ordinals),
+        "held": batch_job.map(|open| cast::saturating::<u32>(open.queued.len())),
+        "running": batch_job.map(|open| cast::saturating::<u32>(open.running())),
+    });
+    job_event(jid, "batch", data)
+}
+
+fn job_event(jid: JobId, action: &str, data: Value) -> StoredEvent {
+    StoredEvent::OfJob(jid, sent(format!("salt/job/{jid}/{action}"), data, Origin::Cluster))
+}
+
+fn sent(tag: String, data: Value, origin: Origin) -> Box<SentEvent> {
+    Box::new(SentEvent { tag, data, origin, cause: None, age_ms: 0 })
+}

@@ -1,0 +1,158 @@
+//! Webhooks, and the events that they send.
+//!
+//! The master that receives a request authenticates it. The state machine checks that the webhook
+//! is still the same, and decides whether the delivery id is new. A request that is repeated at
+//! another master therefore sends no second event.
+
+use super::{ApplyError, Transaction, event};
+use crate::command::{CommandError, Reply};
+use crate::table::{meta, webhook};
+use crate::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
+use saltern_wire::Value;
+use saltern_wire::access::Actor;
+use saltern_wire::event::{Cursor, Origin, check_custom_tag};
+use saltern_wire::value::check_depth;
+use saltern_wire::webhook::{WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix};
+
+/// Applies a command that creates or deletes a webhook, or sends an event for one.
+///
+/// Fails if an argument is invalid, if the webhook is missing or already exists, or if there are
+/// too many webhooks.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &WebhookCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, ApplyError> {
+    match command {
+        WebhookCommand::Create { name, kind, tag_prefix, secret, replace } => {
+            let webhook = Webhook {
+                name: name.clone(),
+                kind: *kind,
+                tag_prefix: tag_prefix.clone(),
+                created: tx.time,
+                created_by: event::sender_name(tx, actor),
+                events: 0,
+                last_event: None,
+                last_delivery: None,
+            };
+            let secret = secret.clone();
+            let row = StoredWebhook { webhook, version: tx.log_index, secret, delivery_ids: 0 };
+            create(tx, row, *replace)
+        }
+        WebhookCommand::Delete { name } => {
+            require(tx, name)?;
+            webhook::delete(&mut tx.overlay, name);
+            Ok(Reply::Done)
+        }
+        WebhookCommand::Deliver { name, version, delivery, suffix, data } => {
+            let row = require(tx, name)?;
+            if row.version != *version {
+                return Err(CommandError::Conflict(format!(
+                    "webhook {name} was replaced while the request was on its way; send it again \
+                     with the new secret"
+                ))
+                .into());
+            }
+            deliver(tx, row, *delivery, suffix, data)
+        }
+    }
+}
+
+/// Returns the action and the target of `command` for the audit log.
+pub(super) fn describe(command: &WebhookCommand) -> (&'static str, String) {
+    match command {
+        WebhookCommand::Create { name, kind, tag_prefix, replace, .. } => (
+            if *replace { "webhook.replace" } else { "webhook.create" },
+            format!("{name} ({kind}), tags {tag_prefix}"),
+        ),
+        WebhookCommand::Delete { name } => ("webhook.delete", name.clone()),
+        WebhookCommand::Deliver { name, .. } => ("webhook.deliver", name.clone()),
+    }
+}
+
+/// Stores the new webhook `row`. With `replace`, it takes over the history of an existing one.
+fn create(
+    tx: &mut Transaction<'_>,
+    mut row: StoredWebhook,
+    replace: bool,
+) -> Result<Reply, ApplyError> {
+    let name = row.webhook.name.clone();
+    check_name(&name).map_err(invalid)?;
+    check_tag_prefix(&row.webhook.tag_prefix).map_err(invalid)?;
+
+    // Reject a secret encrypted under an earlier state secret, which a removed master may know.
+    if row.secret.epoch != meta::secrets(&tx.overlay)?.epoch {
+        return Err(CommandError::Conflict(format!(
+            "webhook {name} was not stored, because the cluster encryption key was rotated at the \
+             same time; run the command again"
+        ))
+        .into());
+    }
+
+    match webhook::get(&tx.overlay, &name)? {
+        Some(before) if replace => {
+            row.delivery_ids = before.delivery_ids;
+            row.webhook.events = before.webhook.events;
+            row.webhook.last_event = before.webhook.last_event;
+            row.webhook.last_delivery = before.webhook.last_delivery;
+        }
+        Some(_) => {
+            return Err(CommandError::Conflict(format!(
+                "webhook {name} already exists; choose another name, or pass --replace to give it \
+                 a new secret"
+            ))
+            .into());
+        }
+        None if webhook::all(&tx.overlay)?.len() >= WEBHOOKS_MAX => {
+            return Err(CommandError::Limit(format!(
+                "the cluster has reached the limit of {WEBHOOKS_MAX} webhooks; delete unused ones \
+                 with `saltern webhook delete`"
+            ))
+            .into());
+        }
+        None => {}
+    }
+
+    webhook::put(&mut tx.overlay, &row);
+    Ok(Reply::Done)
+}
+
+/// Sends the event of one request, unless the webhook `row` remembers its delivery id.
+fn deliver(
+    tx: &mut Transaction<'_>,
+    mut row: StoredWebhook,
+    delivery: Option<DeliveryDigest>,
+    suffix: &str,
+    data: &Value,
+) -> Result<Reply, ApplyError> {
+    let prefix = &row.webhook.tag_prefix;
+    let tag = if suffix.is_empty() { prefix.clone() } else { format!("{prefix}/{suffix}") };
+    check_custom_tag(&tag).map_err(invalid)?;
+    check_depth([data]).map_err(invalid)?;
+
+    if let Some(digest) = delivery {
+        if let Some(revision) = webhook::delivery(&tx.overlay, &row.webhook.name, digest)? {
+            return Ok(Reply::Sent { event: Cursor { revision, position: 0 }, repeated: true });
+        }
+        webhook::put_delivery(&mut tx.overlay, &mut row, digest, tx.log_index)?;
+    }
+
+    let event = event::send_alone(tx, tag, data.clone(), Origin::Webhook(row.webhook.name.clone()));
+    row.webhook.events += 1;
+    row.webhook.last_event = Some(event);
+    row.webhook.last_delivery = Some(tx.time);
+    webhook::put(&mut tx.overlay, &row);
+    Ok(Reply::Sent { event, repeated: false })
+}
+
+/// Returns the webhook `name`. Fails if the name is invalid or there is no such webhook.
+fn require(tx: &Transaction<'_>, name: &str) -> Result<StoredWebhook, ApplyError> {
+    check_name(name).map_err(invalid)?;
+    let missing =
+        || CommandError::NotFound(format!("webhook {name} not found; see `saltern webhook list`"));
+    Ok(webhook::get(&tx.overlay, name)?.ok_or_else(missing)?)
+}
+
+fn invalid(cause: impl ToString) -> CommandError {
+    CommandError::Invalid(cause.to_string())
+}

@@ -1,0 +1,33 @@
+//! Reads the webhooks, and the encrypted secrets that they and the pillar have.
+
+use crate::error::StoreError;
+use crate::pillar::SealedSecret;
+use crate::table::webhook;
+use crate::tables::Tables;
+use crate::webhook::StoredWebhook;
+
+impl Tables {
+    /// Returns the webhook `name`, if it exists.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn webhook(&self, name: &str) -> Result<Option<StoredWebhook>, StoreError> {
+        self.read_checked(|live| webhook::get(&live.kv, name))
+    }
+
+    /// Returns all webhooks, sorted by name.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn webhooks(&self) -> Result<Vec<StoredWebhook>, StoreError> {
+        self.read_checked(|live| webhook::all(&live.kv))
+    }
+
+    /// Returns the encrypted secrets of the pillar and of the webhooks. Their keys have to outlive
+    /// a rotation of the state secret, and a restore.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn all_sealed_secrets(&self) -> Result<Vec<SealedSecret>, StoreError> {
+        let mut secrets = self.sealed_secrets()?;
+        secrets.extend(self.webhooks()?.iter().map(StoredWebhook::sealed_secret));
+        Ok(secrets)
+    }
+}
