@@ -8,6 +8,10 @@
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_wire::automation::runner::RunnerAction;
+use saltern_wire::automation::step::Action;
+use saltern_wire::automation::{AutomationId, Definition, Step};
 use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
@@ -88,6 +92,8 @@ pub enum Command {
     Pillar(crate::pillar::PillarCommand),
     /// A change to the freezes, which stop state runs on minions.
     Freeze(FreezeCommand),
+    /// A change to automations, such as reactor rules, or a step that one of them takes.
+    Automation(AutomationCommand),
     /// An event that an operator sends.
     Event(EventCommand),
     /// A change to the webhooks, or an event that one of them sends.
@@ -371,6 +377,44 @@ pub enum MasterCommand {
     },
 }
 
+/// A command that defines, controls or advances automations.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum AutomationCommand {
+    /// Replaces all definitions. One whose name and kind stay the same keeps its cursor.
+    Push {
+        /// All definitions, from now on.
+        definitions: Vec<Definition>,
+        /// The version of the definitions that the admin has seen. The command is refused with
+        /// `Conflict` if that is not the current one. `None` skips the check.
+        based_on: Option<u64>,
+    },
+    /// Pauses or resumes a definition. Repeating the command changes nothing.
+    SetPaused {
+        /// The name of the definition.
+        id: AutomationId,
+        /// Whether to pause it (`true`) or resume it (`false`).
+        paused: bool,
+    },
+    /// Applies all of a step or nothing. It needs no request id, because its version is the fence.
+    ///
+    /// Refused with `Conflict` if the row has changed since the step was computed, and with `Limit`
+    /// if the step may succeed later. An action that can never succeed is recorded as failed.
+    Step(Step),
+    /// Runs or starts an operator's runner call under that operator's permissions, and replies with
+    /// [`Reply::Runner`].
+    Run(RunnerAction),
+    /// Runs actions in the place of failed ones, in one recorded reaction. Refused with `Conflict`
+    /// unless each action, or its whole file, is recorded as failed.
+    Retry {
+        /// The name of the rule.
+        id: AutomationId,
+        /// The event to which the rule reacted, with the rules that led to it.
+        cause: saltern_wire::event::Cause,
+        /// The actions to run, each with its place in a reaction file.
+        actions: Vec<(ActionSource, Action)>,
+    },
+}
+
 /// A command that freezes or unfreezes minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FreezeCommand {
@@ -573,6 +617,8 @@ pub enum Reply {
         /// The assigned master id.
         master: MasterId,
     },
+    /// A runner call has returned, or was started.
+    Runner(ActionOutcome),
     /// A token was created.
     Token {
         /// The time at which the token expires.
@@ -720,6 +766,11 @@ pub enum Effect {
     },
     /// An event was sent. The state machine stores it with the other events of the log entry.
     Event(Box<saltern_wire::event::SentEvent>),
+    /// An automation was defined, edited, paused, resumed or deleted, or it took a step.
+    Automation {
+        /// The name of the automation.
+        id: AutomationId,
+    },
     /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
     /// details, so subscribers must read the tables again.
     SnapshotInstalled,

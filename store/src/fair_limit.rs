@@ -37,6 +37,11 @@ impl<K: Ord + Clone> FairLimit<K> {
         self.taken
     }
 
+    /// Returns the number of slots that `owner` holds.
+    pub(crate) fn held_by(&self, owner: &K) -> u32 {
+        self.by_owner.get(owner).copied().unwrap_or(0)
+    }
+
     /// Checks whether `owner` may take one more of the `max` slots. A request without an owner may
     /// take even the last slot.
     ///
@@ -46,7 +51,7 @@ impl<K: Ord + Clone> FairLimit<K> {
         if free == 0 {
             return Err(FairLimitError::AllTaken);
         }
-        let held = owner.and_then(|owner| self.by_owner.get(owner)).copied().unwrap_or(0);
+        let held = owner.map_or(0, |owner| self.held_by(owner));
         if held < free { Ok(()) } else { Err(FairLimitError::ShareExhausted(held)) }
     }
 

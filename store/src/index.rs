@@ -9,6 +9,7 @@ use crate::fair_limit::FairLimit;
 use crate::feature_level;
 use crate::kv::Kv;
 use crate::table::access::{self, ApiTokenRow};
+use crate::table::automation::{self, Automations};
 use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
 use crate::table::event::EventBounds;
@@ -19,6 +20,7 @@ use crate::table::{audit, job, key, minion, returns};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
 use saltern_wire::audit::AuditHead;
+use saltern_wire::automation::AutomationId;
 use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -38,6 +40,8 @@ pub(crate) struct OpenJob {
     pub(crate) opened: LogicalTime,
     /// The API token with which the job was opened, if any.
     pub(crate) token: Option<TokenId>,
+    /// The rule that caused the job, if any.
+    pub(crate) rule: Option<AutomationId>,
     pub(crate) expires: LogicalTime,
     /// The git commits of files and pillar that must stay usable while the job is open.
     pub(crate) revisions: Vec<ObjectId>,
@@ -181,6 +185,10 @@ pub(crate) struct Index {
     pub(crate) open: BTreeMap<JobId, OpenJob>,
     /// The number of open jobs, by the API token with which they were opened.
     pub(crate) open_jobs_by_token: FairLimit<TokenId>,
+    /// The number of open jobs that rules have caused, by rule.
+    pub(crate) open_jobs_by_rule: FairLimit<AutomationId>,
+    /// The automations, without their memory and history.
+    pub(crate) automations: Automations,
     /// The API tokens.
     pub(crate) access: BTreeMap<TokenId, ApiTokenRow>,
     /// For each kind of timer, a time before which no timer is stored. Searches for due timers
@@ -233,6 +241,8 @@ impl Index {
             accepted: RoaringBitmap::new(),
             open: BTreeMap::new(),
             open_jobs_by_token: FairLimit::default(),
+            open_jobs_by_rule: FairLimit::default(),
+            automations: automation::load(kv)?,
             access: access::all(kv)?.into_iter().collect(),
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
@@ -287,17 +297,23 @@ impl Index {
         names
     }
 
-    /// Adds an open job, and counts it against the API token that opened it.
+    /// Adds an open job, and counts it against the API token or rule that opened it.
     pub(crate) fn put_open(&mut self, jid: JobId, open: OpenJob) {
         self.open_jobs_by_token.take(open.token.as_ref());
+        if let Some(rule) = &open.rule {
+            self.open_jobs_by_rule.take(Some(rule));
+        }
         self.open.insert(jid, open);
     }
 
-    /// Removes a finished job, and stops counting it against the API token that opened it. Returns
+    /// Removes a finished job, and stops counting it against its API token or rule. Returns
     /// `None` if the job was not open.
     pub(crate) fn remove_open(&mut self, jid: JobId) -> Option<OpenJob> {
         let open = self.open.remove(&jid)?;
         self.open_jobs_by_token.release(open.token.as_ref());
+        if let Some(rule) = &open.rule {
+            self.open_jobs_by_rule.release(Some(rule));
+        }
         Some(open)
     }
 
@@ -357,6 +373,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
     let mut open = OpenJob {
         opened: row.opened,
         token: row.token,
+        rule: spec.cause.as_ref().map(|cause| cause.rule.clone()),
         expires: spec.expires(),
         revisions: OpenJob::revisions_of(&spec),
         accepted: RoaringBitmap::new(),

@@ -23,7 +23,7 @@
 //! restart.
 
 use saltern_store::command::{
-    AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
+    AccessCommand, AutomationCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
 };
 use saltern_store::webhook::WebhookCommand;
 use saltern_wire::MasterId;
@@ -117,6 +117,15 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
             SpaceLevel::Full
         }
         Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => SpaceLevel::Full,
+        Command::Automation(
+            AutomationCommand::Step(_)
+            | AutomationCommand::Run(_)
+            | AutomationCommand::Retry { .. },
+        ) => SpaceLevel::Low,
+        // An operator must be able to stop a rule that fills the disk.
+        Command::Automation(
+            AutomationCommand::Push { .. } | AutomationCommand::SetPaused { .. },
+        ) => SpaceLevel::Full,
         // Small administrative changes are accepted longer.
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)

@@ -96,6 +96,9 @@ pub enum Table {
     Events,
     /// Webhook name → the webhook with its encrypted secret, and the delivery ids that it has seen.
     Webhooks,
+    /// Name → an automation and its memory, event id and rule → the record of a reaction, and jid →
+    /// the result of a runner call.
+    Automations,
 }
 
 impl Table {
@@ -103,7 +106,7 @@ impl Table {
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
     /// The tables of the database that holds the replicated state.
-    pub const OF_STATE: [Self; 22] = [
+    pub const OF_STATE: [Self; 23] = [
         Self::Meta,
         Self::Keys,
         Self::Denied,
@@ -126,6 +129,7 @@ impl Table {
         Self::Pillar,
         Self::Events,
         Self::Webhooks,
+        Self::Automations,
     ];
 
     /// Returns the name of the table's column family.
@@ -155,6 +159,7 @@ impl Table {
             Self::Pillar => "pillar",
             Self::Events => "events",
             Self::Webhooks => "webhooks",
+            Self::Automations => "automations",
         }
     }
 }

@@ -78,6 +78,7 @@ pub(super) fn apply(
             }
 
             delete_token(tx, *id);
+            super::automation::cancel_unclaimed(tx, *id)?;
             let revoked_by =
                 actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
 
@@ -164,8 +165,9 @@ fn delete_token(tx: &mut Transaction<'_>, id: TokenId) {
 ///
 /// Fails if `subject` is malformed.
 pub(super) fn expire(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), StoreError> {
-    delete_token(tx, access::parse_id(subject)?);
-    Ok(())
+    let id = access::parse_id(subject)?;
+    delete_token(tx, id);
+    super::automation::cancel_unclaimed(tx, id)
 }
 
 /// Deletes all API tokens. This happens when a backup is restored as a new cluster.
@@ -195,41 +197,18 @@ pub(crate) fn authorize(
         Err(refused) => return Ok(Err(refused)),
     };
 
-    // Checks the job's own call and each nested call against all minions that the job names. These
-    // are the `ordinals`, which are the numbers of known minions, and the listed ids that matched
-    // no minion.
-    let may_run = |job: &Job, ordinals: &RoaringBitmap| {
-        let names = || {
-            ordinals
-                .iter()
-                .map(|ordinal| index.names.get(&Ordinal(ordinal)))
-                .chain(job.unmatched.iter().map(Some))
-        };
-
-        [job.invocation()]
-            .iter()
-            .chain(&job.nested)
-            .try_for_each(|call| granted.may_run(&actor.name, call, names()))
-    };
-
     let require_admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
             match job.decode_unverified() {
                 // Opening the job will reject it, because it cannot be decoded.
                 Err(_) => require_admin(),
-                // A job that kills another job needs the permission to run that other job.
-                Ok(job) => match job_killed_by(read, &job)? {
-                    Some(killed_job) => {
-                        may_run(&Job { unmatched: job.unmatched, ..killed_job }, &job.targets)
-                    }
-                    None => may_run(&job, &job.targets),
-                },
+                Ok(job) => may_open_job(read, index, &granted, &actor.name, job)?,
             }
         }
         Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
             match load_job(read, *jid)? {
-                Some((job, targets)) => may_run(&job, &targets),
+                Some((job, targets)) => may_run_job(index, &granted, &actor.name, &job, &targets),
                 // Applying the command will report that the job does not exist.
                 None => granted.require(&actor.name, Role::Operator),
             }
@@ -251,6 +230,9 @@ pub(crate) fn authorize(
         Command::Event(crate::command::EventCommand::Send { tag, .. }) => {
             granted.may_send_event(&actor.name, tag)
         }
+        Command::Automation(command) => {
+            super::automation::authorize(&granted, &actor.name, command)
+        }
         Command::Freeze(command) => super::freeze::authorize(index, &granted, &actor.name, command),
         Command::Files(command) => super::files::authorize(&granted, &actor.name, command),
         // A master uses this command to report what an actor did or attempted. That is recorded
@@ -261,10 +243,56 @@ pub(crate) fn authorize(
     Ok(verdict.map_err(|denied: Denied| CommandError::Denied(denied.to_string())))
 }
 
+/// Checks whether `granted`, the permissions of `caller`, allow opening `job`. The results are
+/// those of [`authorize`].
+pub(super) fn may_open_job(
+    read: &impl Read,
+    index: &Index,
+    granted: &Grant,
+    caller: &str,
+    job: Job,
+) -> Result<Result<(), Denied>, StoreError> {
+    // A job that kills another job needs the permission to run that other job.
+    Ok(match job_killed_by(read, &job)? {
+        Some(killed_job) => {
+            let killed_job = Job { unmatched: job.unmatched, ..killed_job };
+            may_run_job(index, granted, caller, &killed_job, &job.targets)
+        }
+        None => may_run_job(index, granted, caller, &job, &job.targets),
+    })
+}
+
+/// Checks the job's own call and each nested call against all minions that the job names. These are
+/// the `ordinals`, which are the numbers of known minions, and the listed ids that matched no
+/// minion.
+fn may_run_job(
+    index: &Index,
+    granted: &Grant,
+    caller: &str,
+    job: &Job,
+    ordinals: &RoaringBitmap,
+) -> Result<(), Denied> {
+    let names = || {
+        ordinals
+            .iter()
+            .map(|ordinal| index.names.get(&Ordinal(ordinal)))
+            .chain(job.unmatched.iter().map(Some))
+    };
+
+    [job.invocation()]
+        .iter()
+        .chain(&job.nested)
+        .try_for_each(|call| granted.may_run(caller, call, names()))
+}
+
 /// Returns the permissions of `actor` at `time`. An actor without a token has those of its role.
 ///
 /// Fails with `Denied` if the actor's token has expired or was revoked.
-fn current_grant(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, CommandError> {
+pub(super) fn current_grant(
+    index: &Index,
+    time: LogicalTime,
+    actor: &Actor,
+) -> Result<Grant, CommandError> {
     let Some(id) = actor.token else {
         return Ok(Grant::from_role(actor.role));
     };

@@ -12,8 +12,8 @@
 use super::tick::time_before;
 use super::{ApplyError, Transaction};
 use crate::command::{
-    AccessCommand, Applied, AuditCommand, Command, JobCommand, KeyCommand, MasterCommand, Proposal,
-    Reply, SecretCommand, SettingsCommand,
+    AccessCommand, Applied, AuditCommand, AutomationCommand, Command, JobCommand, KeyCommand,
+    MasterCommand, Proposal, Reply, SecretCommand, SettingsCommand,
 };
 use crate::error::StoreError;
 use crate::index::Index;
@@ -22,6 +22,7 @@ use crate::webhook::WebhookCommand;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::audit::{AuditEntry, DONE, truncate_audit_text};
+use saltern_wire::automation::AutomationId;
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
 use saltern_wire::master::{self, MasterList, MasterRecord};
@@ -61,6 +62,20 @@ pub(super) fn record_proposal(
     append(tx, actor, truncate_audit_text(&action), truncate_audit_text(&target), outcome)
 }
 
+/// Appends an audit entry for something that the reactor rule `rule` did.
+///
+/// Fails only on a storage error.
+pub(super) fn record_rule_action(
+    tx: &mut Transaction<'_>,
+    rule: &AutomationId,
+    action: &str,
+    target: &str,
+    outcome: &str,
+) -> Result<(), StoreError> {
+    let actor = Actor { name: format!("rule {rule}"), role: Role::Operator, token: None };
+    append(tx, &actor, action.into(), truncate_audit_text(target), truncate_audit_text(outcome))
+}
+
 /// Returns whether `command` is routine: masters propose it on their own, and it neither grants a
 /// permission nor starts a job.
 ///
@@ -85,6 +100,9 @@ fn is_routine(command: &Command) -> bool {
         // The event of a delivery names its webhook, and deliveries can be frequent.
         Command::Webhook(command) => matches!(command, WebhookCommand::Deliver { .. }),
         Command::Event(_) => false,
+        // An admin has granted what a step does, and its reactions have their own history. A step
+        // audits its changes of keys and its outside calls itself.
+        Command::Automation(command) => matches!(command, AutomationCommand::Step(_)),
         Command::Files(_) => false,
         Command::Pillar(_) | Command::Freeze(_) => false,
         Command::Key(_)
@@ -202,6 +220,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             ("event.send", tag.clone())
         }
         Command::Webhook(command) => super::webhook::describe(command),
+        Command::Automation(command) => super::automation::describe(command),
         Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),
@@ -300,7 +319,7 @@ fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
 }
 
 /// Describes minion keys for the audit log, naming at most [`KEYS_NAMED_MAX`] of them.
-fn describe_keys(keys: &[(MinionId, Fingerprint)]) -> String {
+pub(super) fn describe_keys(keys: &[(MinionId, Fingerprint)]) -> String {
     let name =
         |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());
     let named: Vec<String> = keys.iter().take(KEYS_NAMED_MAX).map(name).collect();

@@ -109,14 +109,23 @@ pub(super) fn record(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 ///
 /// Fails only on a storage error.
 pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    let settings = &tx.index.settings;
-    let period = Duration::from_secs(settings.keep_events_seconds.min(settings.keep_jobs_seconds));
+    let period = retention_period(tx.index);
     let Some(end) = time_before(tx.time, period) else { return Ok(()) };
 
     // Events expire in the same buckets as jobs, so they go no later than the jobs that they name.
     let bucket = retention::bucket_micros(period);
     let cutoff_micros = end.unix_micros() / bucket * bucket;
     delete_rows(tx, |header| header.time.unix_micros() < cutoff_micros)
+}
+
+/// Returns the longest time for which an event is retained, which includes its bucket.
+pub(super) fn lifetime_max(index: &Index) -> Duration {
+    let period = retention_period(index);
+    period + Duration::from_micros(retention::bucket_micros(period))
+}
+
+fn retention_period(index: &Index) -> Duration {
+    Duration::from_secs(index.settings.keep_events_seconds.min(index.settings.keep_jobs_seconds))
 }
 
 /// Deletes the oldest rows if the events exceed `keep_events_bytes`.
@@ -207,7 +216,10 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
         Effect::Settings { settings } => {
             events.push(of_cluster("salt/config".into(), json!({ "settings": settings })));
         }
-        Effect::JobAccepted { .. } | Effect::Settled { .. } | Effect::SnapshotInstalled => {}
+        Effect::JobAccepted { .. }
+        | Effect::Settled { .. }
+        | Effect::Automation { .. }
+        | Effect::SnapshotInstalled => {}
     }
 }
 

@@ -70,8 +70,10 @@ pub(super) fn apply(
         .into());
     };
 
-    // Cancel the open jobs, and delete the secrets with which masters and minions could join.
+    // Cancel the open jobs, pause the automations, and delete the secrets with which masters and
+    // minions could join.
     cancel_jobs(tx)?;
+    super::automation::stop_all(tx)?;
     delete_join_tokens(tx)?;
     super::enrolment::delete_all_enrolments(tx)?;
     if cluster != ca.cluster {

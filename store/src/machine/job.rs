@@ -128,6 +128,7 @@ pub(super) fn open(
     let open = OpenJob {
         opened: tx.time,
         token,
+        rule: decoded_job.cause.as_ref().map(|cause| cause.rule.clone()),
         expires,
         revisions: OpenJob::revisions_of(&decoded_job),
         waiting,
@@ -158,7 +159,7 @@ pub(super) fn open(
 ///
 /// Fails if the job is too large or malformed, belongs to another cluster, comes from a removed
 /// master, reuses a jid, or refers to a revision of files that is no longer usable.
-fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyError> {
+pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyError> {
     if job.len() > JOB_BYTES_MAX {
         return Err(CommandError::Limit(format!(
             "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass smaller \

@@ -25,6 +25,7 @@
 
 pub(crate) mod access;
 pub(crate) mod audit;
+pub(crate) mod automation;
 mod batch;
 mod deployment;
 mod enrolment;
@@ -238,6 +239,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Files(command) => files::apply(tx, command, proposal.actor.as_ref()),
         Command::Event(command) => event::apply(tx, command, proposal.actor.as_ref()),
         Command::Webhook(command) => webhook::apply(tx, command, proposal.actor.as_ref()),
+        Command::Automation(command) => automation::apply(tx, command, proposal.actor.as_ref()),
         Command::Freeze(command) => freeze::apply(tx, command, proposal.actor.as_ref()),
         Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
     }
@@ -267,6 +269,7 @@ fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applie
             | Reply::Recorded(_)
             | Reply::Sent { .. }
             | Reply::Joined { .. }
+            | Reply::Runner(_)
             | Reply::Token { .. },
         )
         | Err(_) => StoredResponse::Whole(applied.clone()),

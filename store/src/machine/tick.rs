@@ -25,6 +25,9 @@ const DUE_PER_TICK_MAX: usize = 512;
 /// The maximum number of expired request ids (stored to recognize retries) that one periodic `Tick`
 /// command deletes. This keeps up with the deletion of jobs, and is just as cheap.
 const REQUESTS_PER_TICK_MAX: usize = 4096;
+/// The maximum number of records of reactions that one periodic `Tick` command deletes. This keeps
+/// up with the deletion of their jobs.
+const REACTIONS_PER_TICK_MAX: usize = 2048;
 /// The maximum number of timers of batched jobs that one periodic `Tick` command handles. It
 /// applies separately to minions' deadlines for accepting a job and to `batch_wait` delays. Each
 /// costs a row or two and a notification.
@@ -109,6 +112,7 @@ fn update_horizons(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 fn due_max(kind: TimerKind) -> usize {
     match kind {
         TimerKind::Request => REQUESTS_PER_TICK_MAX,
+        TimerKind::Reaction => REACTIONS_PER_TICK_MAX,
         TimerKind::SlotTimeout | TimerKind::SlotCooldown => SLOTS_PER_TICK_MAX,
         TimerKind::PendingKey
         | TimerKind::DeniedKey
@@ -142,6 +146,7 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         TimerKind::Retention | TimerKind::Orphan => seconds(index.settings.keep_jobs_seconds),
         TimerKind::Enrolment | TimerKind::Freeze => Duration::ZERO,
         TimerKind::Request => REQUEST_RETENTION,
+        TimerKind::Reaction => super::event::lifetime_max(index),
     }
 }
 
@@ -176,6 +181,7 @@ fn fire_timer(
             drop(enrolment::delete_enrolment(tx, table::access::parse_id(subject)?)?)
         }
         TimerKind::Freeze => super::freeze::expire(tx, subject)?,
+        TimerKind::Reaction => super::automation::expire_history(tx, subject)?,
         TimerKind::SlotTimeout => batch::expire_slot(tx, time, subject)?,
         TimerKind::SlotCooldown => batch::end_cooldown(tx, time, subject)?,
         TimerKind::DeferredStep => batch::run_deferred_step(tx, subject)?,

@@ -107,6 +107,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             }
             Some(_) | None => Err(bad_key(table)),
         },
+        Table::Automations => super::automation::check(key_subject, row),
         Table::Environments => {
             check_key_matches(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
         }

@@ -13,10 +13,11 @@
 //! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted
-//! events, 142 webhook.
+//! events, 142 webhook, 150 to 154 automations with their memory and history.
 
 pub(crate) mod access;
 pub(crate) mod audit;
+pub(crate) mod automation;
 pub mod chain;
 mod check;
 pub(crate) mod enrolment;

@@ -56,11 +56,14 @@ pub(crate) enum TimerKind {
     Enrolment,
     /// The expiry of a freeze. The timer is identified by the freeze's id.
     Freeze,
+    /// The deletion of the record of a reaction or the result of a runner call, counted from when
+    /// it was written. The timer is identified by the subject of that row.
+    Reaction,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
@@ -75,6 +78,7 @@ impl TimerKind {
         Self::Session,
         Self::Enrolment,
         Self::Freeze,
+        Self::Reaction,
     ];
 
     /// Returns the code that represents this kind of timer in row keys.
@@ -94,16 +98,20 @@ impl TimerKind {
             Self::Session => 12,
             Self::Enrolment => 13,
             Self::Freeze => 14,
+            Self::Reaction => 18,
         }
     }
 }
+
+/// The highest code of a kind of timer.
+const CODE_MAX: usize = 18;
 
 /// A lower bound on the time of the earliest timer, for each kind of timer.
 ///
 /// Scans of the table of timers start at this bound, to skip deleted rows. The bounds are only a
 /// hint. They are never stored, and the result of a scan does not depend on them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Horizons([LogicalTime; TimerKind::ALL.len()]);
+pub(crate) struct Horizons([LogicalTime; CODE_MAX]);
 
 /// All horizons compare as equal, because they are only hints and must not make two equal states
 /// differ.

@@ -6,6 +6,7 @@
 
 mod access;
 mod audit;
+mod automations;
 mod batch;
 mod cluster;
 mod enrolment;

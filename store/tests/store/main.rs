@@ -11,6 +11,7 @@
 
 mod access;
 mod archives;
+mod automations;
 mod batch;
 mod chains;
 mod crashes;

@@ -91,6 +91,7 @@ impl ScriptRunner {
             }
             Reply::Recorded(verdicts) => format!("{verdicts:?}"),
             Reply::Sent { event, repeated } => format!("event {event}, repeated {repeated}"),
+            Reply::Runner(outcome) => format!("{outcome:?}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Token { expires } => {
                 format!("until +{}s", expires.since(self.start_time).as_secs())
@@ -172,6 +173,7 @@ impl ScriptRunner {
                 format!("freeze of {} {} for {}", freeze.by, change.as_str(), name_some(&names))
             }
             Effect::Event(event) => format!("event {} from {}", event.tag, event.origin),
+            Effect::Automation { id } => format!("automation {id}"),
             Effect::SnapshotInstalled => "everything".into(),
         }
     }

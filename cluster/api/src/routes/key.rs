@@ -214,6 +214,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
         | Reply::Recorded(_)
         | Reply::Sent { .. }
         | Reply::Joined { .. }
+        | Reply::Runner(_)
         | Reply::Token { .. } => Err(HttpError::new(
             ApiErrorCode::Conflict,
             "this request id was already used for a different write; retry with a new request id",

@@ -140,6 +140,7 @@ impl BatchKind for Deliveries {
             | Reply::Opened { .. }
             | Reply::Sent { .. }
             | Reply::Joined { .. }
+            | Reply::Runner(_)
             | Reply::Token { .. } => {
                 return None;
             }

@@ -96,6 +96,7 @@ impl InboxFixture {
                 | Command::Event(_)
                 | Command::Webhook(_)
                 | Command::Freeze(_)
+                | Command::Automation(_)
                 | Command::Audit(_) => None,
             });
 

@@ -267,7 +267,10 @@ impl PublishTask {
                     // The snapshot may include the revocation of a minion's key.
                     self.rekey_due = true;
                 }
-                Effect::Files { .. } | Effect::Event(_) | Effect::Freeze { .. } => {}
+                Effect::Files { .. }
+                | Effect::Event(_)
+                | Effect::Freeze { .. }
+                | Effect::Automation { .. } => {}
 
                 // These minions of a batch or a deployment may now run the job.
                 Effect::Released { jid, ordinals } => self.handle_released(*jid, ordinals),

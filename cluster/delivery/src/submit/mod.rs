@@ -426,6 +426,7 @@ impl Jobs {
                 | Reply::Recorded(_)
                 | Reply::Sent { .. }
                 | Reply::Joined { .. }
+                | Reply::Runner(_)
                 | Reply::Token { .. },
             )
             | Err(_) => None,
@@ -491,6 +492,7 @@ impl Jobs {
                 | Reply::Recorded(_)
                 | Reply::Sent { .. }
                 | Reply::Joined { .. }
+                | Reply::Runner(_)
                 | Reply::Token { .. },
             ) => {
                 let message = format!(

@@ -204,6 +204,7 @@ impl JobFollower {
                 | Effect::Files { .. }
                 | Effect::Event(_)
                 | Effect::Freeze { .. }
+                | Effect::Automation { .. }
                 | Effect::Settings { .. } => {}
             }
         }

@@ -1,0 +1,243 @@
+//! Automations, and the fence that makes each of them act exactly once (promise P14, ADR 72).
+//!
+//! ```text
+//!   mod        admins push definitions, and pause and resume them
+//!   step       the fenced step of the leader, and an operator's retry
+//!   runner     runner and wheel calls, with their events
+//!   shares     the limits on open jobs and on runner calls in progress
+//!   history    the records of reactions, and the results of runner calls
+//! ```
+//!
+//! # Invariants
+//!
+//! - A row's version is the log index of the last step, edit, pause or resumption. A log index is
+//!   never reused, so neither is a version, even if a name is deleted and defined again.
+//! - A step counts only at the version that it names. It writes its actions, its cursor and its
+//!   memory in one log entry, or nothing.
+//! - Every action is checked against the grant in the row, at the step's position in the log.
+
+mod history;
+mod runner;
+pub(crate) mod shares;
+mod step;
+
+pub(super) use history::expire as expire_history;
+pub(super) use runner::cancel_unclaimed;
+
+use super::{ApplyError, Transaction};
+use crate::command::{AutomationCommand, CommandError, Effect, Reply};
+use crate::error::StoreError;
+use crate::index::Index;
+use crate::table::automation::{self, AutomationRow};
+use saltern_wire::LogicalTime;
+use saltern_wire::access::{Actor, Denied, Grant, Role};
+use saltern_wire::automation::{
+    Automation, AutomationId, Counts, Definition, DefinitionKind, Pause, PauseReason,
+    check_definitions,
+};
+use saltern_wire::event::Cursor;
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+
+/// Applies a command on automations, on behalf of `actor`.
+///
+/// Fails with `Conflict` if the command was computed from a row that has changed since, and with
+/// `Limit` if it cannot be applied now but may be later.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &AutomationCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, ApplyError> {
+    let head_before = tx.index.automations.head;
+    let actor = actor.cloned().unwrap_or_else(|| Actor {
+        name: format!("master {}", tx.proposer),
+        role: Role::Admin,
+        token: None,
+    });
+
+    let mut reply = Reply::Done;
+    match command {
+        AutomationCommand::Push { definitions, based_on } => push(tx, definitions, *based_on)?,
+        AutomationCommand::SetPaused { id, paused } => set_paused(tx, id, *paused, &actor.name)?,
+        AutomationCommand::Step(step) => step::apply(tx, step)?,
+        AutomationCommand::Retry { id, cause, actions } => step::retry(tx, id, cause, actions)?,
+        AutomationCommand::Run(action) => {
+            reply = Reply::Runner(runner::run_for(tx, actor, action)?)
+        }
+    }
+
+    if tx.index.automations.head != head_before {
+        history::store_head(tx)?;
+    }
+    Ok(reply)
+}
+
+/// Checks whether `granted`, the permissions of the actor named `actor_name`, allow `command`.
+pub(super) fn authorize(
+    granted: &Grant,
+    actor_name: &str,
+    command: &AutomationCommand,
+) -> Result<(), Denied> {
+    match command {
+        AutomationCommand::Run(action) => runner::authorize(granted, actor_name, action),
+        AutomationCommand::Push { .. }
+        | AutomationCommand::SetPaused { .. }
+        | AutomationCommand::Step(_)
+        | AutomationCommand::Retry { .. } => granted.require(actor_name, Role::Admin),
+    }
+}
+
+/// Returns the action and the target of `command` for the audit log.
+pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
+    match command {
+        AutomationCommand::Push { definitions, .. } => {
+            let names: Vec<&str> = definitions.iter().map(|each| each.id.0.as_str()).collect();
+            ("automation.push", format!("{} definitions: {}", names.len(), names.join(", ")))
+        }
+        AutomationCommand::SetPaused { id, paused: true } => ("automation.pause", id.to_string()),
+        AutomationCommand::SetPaused { id, paused: false } => ("automation.resume", id.to_string()),
+        AutomationCommand::Step(step) => ("automation.step", step.id.to_string()),
+        AutomationCommand::Retry { id, cause, .. } => {
+            ("reactor.retry", format!("{id} for event {}", cause.event))
+        }
+        AutomationCommand::Run(action) => runner::describe(action),
+    }
+}
+
+/// Pauses every definition and ends every runner call, after a restore or a recovery. This copy of
+/// the replicated state cannot know what the former masters have done since it was made.
+///
+/// Fails only on a storage error.
+pub(super) fn stop_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    runner::end_all_as_unknown(tx)?;
+
+    let rows: Vec<AutomationRow> = tx.index.automations.rows.values().cloned().collect();
+    for mut row in rows {
+        row.automation.paused = Some(Pause { since: tx.time, reason: PauseReason::Restored });
+        store_new_version(tx, row);
+    }
+    Ok(())
+}
+
+/// Replaces all definitions. An automation whose name and kind stay the same keeps its cursor, its
+/// memory and its pause. Any other one begins with the events after this log entry.
+///
+/// Fails if a definition is invalid, or if the definitions are no longer at the version `based_on`.
+fn push(
+    tx: &mut Transaction<'_>,
+    definitions: &[Definition],
+    based_on: Option<u64>,
+) -> Result<(), ApplyError> {
+    check_definitions(definitions).map_err(|error| CommandError::Invalid(error.to_string()))?;
+    let current = tx.index.automations.head.definitions_version;
+    if let Some(based_on) = based_on.filter(|based_on| *based_on != current) {
+        return Err(CommandError::Conflict(format!(
+            "another push has changed the definitions from version {based_on} to {current}; push \
+             again to see the new difference"
+        ))
+        .into());
+    }
+
+    // Delete the definitions that are gone. Runner calls in progress are not definitions.
+    let pushed: BTreeSet<&AutomationId> = definitions.iter().map(|each| &each.id).collect();
+    let removed: Vec<AutomationId> = (tx.index.automations.rows.iter())
+        .filter(|(id, row)| !is_runner(row) && !pushed.contains(id))
+        .map(|(id, _)| id.clone())
+        .collect();
+    let mut has_changed = !removed.is_empty();
+    for id in &removed {
+        delete(tx, id)?;
+    }
+
+    for definition in definitions {
+        let kind = discriminant(&definition.kind);
+        let row = match tx.index.automations.rows.get(&definition.id).cloned() {
+            Some(row) if row.automation.definition == *definition => continue,
+            Some(mut row) if discriminant(&row.automation.definition.kind) == kind => {
+                row.automation.definition = definition.clone();
+                row
+            }
+            Some(_) | None => {
+                automation::delete(&mut tx.overlay, &mut tx.index.automations, &definition.id)?;
+                new_row(tx, definition.clone())
+            }
+        };
+        store_new_version(tx, row);
+        has_changed = true;
+    }
+
+    if has_changed {
+        tx.index.automations.head.definitions_version = tx.log_index;
+    }
+    Ok(())
+}
+
+/// Pauses or resumes an automation on behalf of the operator `by`. Repeating it changes nothing.
+fn set_paused(
+    tx: &mut Transaction<'_>,
+    id: &AutomationId,
+    paused: bool,
+    by: &str,
+) -> Result<(), CommandError> {
+    let mut row = defined_row(tx.index, id)?;
+    match (row.automation.paused.take(), paused) {
+        (Some(_), true) | (None, false) => return Ok(()),
+        (None, true) => {
+            let reason = PauseReason::Operator(by.to_owned());
+            row.automation.paused = Some(Pause { since: tx.time, reason });
+        }
+        (Some(pause), false) => {
+            // The former masters may have reacted to the events after the cursor already.
+            if pause.reason == PauseReason::Restored {
+                row.automation.began = Cursor::after_entry(tx.log_index);
+                row.automation.cursor = row.automation.began;
+            }
+            row.chained = 0;
+        }
+    }
+
+    store_new_version(tx, row);
+    Ok(())
+}
+
+/// Returns a copy of the row of the definition `id`. Fails if there is no such definition.
+fn defined_row(index: &Index, id: &AutomationId) -> Result<AutomationRow, CommandError> {
+    let row = index.automations.rows.get(id).filter(|row| !is_runner(row));
+    row.cloned().ok_or_else(|| {
+        CommandError::NotFound(format!(
+            "no automation is defined under the name {:?}; see `saltern automation list`",
+            format!("{id:.255}")
+        ))
+    })
+}
+
+fn is_runner(row: &AutomationRow) -> bool {
+    matches!(row.automation.definition.kind, DefinitionKind::Runner(_))
+}
+
+/// Returns the row of an automation that begins with the events after the current log entry.
+fn new_row(tx: &Transaction<'_>, definition: Definition) -> AutomationRow {
+    let began = Cursor::after_entry(tx.log_index);
+    let automation = Automation {
+        definition,
+        version: tx.log_index,
+        began,
+        cursor: began,
+        paused: None,
+        counts: Counts::default(),
+        last_error: None,
+    };
+    AutomationRow { automation, memory_len: 0, chained_since: LogicalTime::ZERO, chained: 0 }
+}
+
+/// Stores `row` under a new version, which voids every step that was computed from the old one.
+fn store_new_version(tx: &mut Transaction<'_>, mut row: AutomationRow) {
+    row.automation.version = tx.log_index;
+    tx.effects.push(Effect::Automation { id: row.automation.definition.id.clone() });
+    automation::put(&mut tx.overlay, &mut tx.index.automations, row);
+}
+
+fn delete(tx: &mut Transaction<'_>, id: &AutomationId) -> Result<(), StoreError> {
+    tx.effects.push(Effect::Automation { id: id.clone() });
+    automation::delete(&mut tx.overlay, &mut tx.index.automations, id)
+}

@@ -1,0 +1,324 @@
+//! Runner and wheel calls that do more than read.
+//!
+//! A call that changes keys or sends an event is complete within its log entry. Any other call
+//! becomes an automation of its own, which the leader finishes with a later step. Each call sends
+//! the event `salt/run/JID/new` and, exactly once, `salt/run/JID/ret`. The tags of wheel calls
+//! begin with `salt/wheel`.
+
+use super::{history, shares};
+use crate::command::{CommandError, Effect, KeyCommand, Reply};
+use crate::error::StoreError;
+use crate::machine::{ApplyError, Transaction, access, audit, event, key};
+use crate::table::automation;
+use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::runner::{
+    Client, KeyChange, RunnerAction, RunnerWork, StartedRunner,
+};
+use saltern_wire::automation::{
+    Automation, AutomationId, Definition, DefinitionKind, REACTOR_USER,
+};
+use saltern_wire::crypto::Fingerprint;
+use saltern_wire::event::{Cause, Origin, SentEvent, check_custom_tag};
+use saltern_wire::{JobId, Map, MinionId, Value};
+
+/// The runner that needs a permission for its URL instead of its name.
+const HTTP_QUERY: &str = "http.query";
+
+/// The maximum size of the arguments, and of the return value, in the events of a call, in bytes of
+/// JSON. Together they stay below the limit of an event.
+const EVENT_VALUE_BYTES_MAX: usize = 30 * 1024;
+
+/// The result of a call that was in progress when the cluster was restored or recovered.
+const UNKNOWN_AFTER_RESTORE: &str = "the result is unknown, because the cluster was restored or \
+                                     recovered during the call; check whether it took effect \
+                                     before you repeat it";
+
+/// The result of a call whose token ended before a master had claimed the call.
+const TOKEN_ENDED: &str =
+    "the runner was not called, because its token expired or was revoked; use a new token";
+
+/// Checks whether `granted`, the permissions of `caller`, allow `action`.
+pub(super) fn authorize(
+    granted: &Grant,
+    caller: &str,
+    action: &RunnerAction,
+) -> Result<(), Denied> {
+    granted.require(caller, Role::Operator)?;
+    match &action.work {
+        RunnerWork::Keys { keys, .. } => {
+            keys.iter().try_for_each(|(minion, _)| granted.may_change_key(caller, minion))
+        }
+        RunnerWork::SendEvent { tag, .. } => granted.may_send_event(caller, tag),
+        RunnerWork::Start if action.call.function == HTTP_QUERY => {
+            // Both ways to pass the URL are checked, so that neither can hide the other.
+            let call = &action.call;
+            let mut urls = call.arguments.first().into_iter().chain(call.keywords.get("url"));
+            let may_request = |url: Option<&Value>| {
+                granted.may_request_url(caller, url.and_then(Value::as_str).unwrap_or_default())
+            };
+            may_request(urls.next())?;
+            urls.try_for_each(|url| may_request(Some(url)))
+        }
+        RunnerWork::Start => granted.may_start_runner(caller, &action.call.function),
+    }
+}
+
+/// Returns the action and the target of a call for the audit log. The arguments are left out,
+/// because they may contain passwords.
+pub(super) fn describe(action: &RunnerAction) -> (&'static str, String) {
+    match &action.work {
+        RunnerWork::Keys { change, keys } => {
+            let name = match change {
+                KeyChange::Accept => "key.accept",
+                KeyChange::Reject => "key.reject",
+                KeyChange::Delete => "key.delete",
+            };
+            (name, audit::describe_keys(keys))
+        }
+        RunnerWork::SendEvent { tag, .. } => ("event.send", tag.clone()),
+        RunnerWork::Start => ("runner.start", format!("{}, {}", action.call.function, action.jid)),
+    }
+}
+
+/// Runs or starts a call of the operator `actor`, who has been authorized.
+///
+/// Fails with `Limit` if the jid is taken or too many calls are in progress, and otherwise as
+/// [`run`] does.
+pub(super) fn run_for(
+    tx: &mut Transaction<'_>,
+    actor: Actor,
+    action: &RunnerAction,
+) -> Result<ActionOutcome, ApplyError> {
+    if is_taken(tx, action.jid)? {
+        return Err(jid_taken(action.jid).into());
+    }
+    if action.work == RunnerWork::Start
+        && !shares::has_runner_slot_for_operator(tx.index, &actor.name)
+    {
+        return Err(too_many_runners(&actor.name).into());
+    }
+
+    let grant = access::current_grant(tx.index, tx.time, &actor)?;
+    run(tx, action, &grant, Some(actor), None)
+}
+
+/// Runs or starts an authorized call whose jid is free. The caller is `actor`, or the rule in
+/// `cause`, and has the permissions `grant`.
+///
+/// Fails, and changes nothing, if the event is invalid or the keys cannot be accepted.
+pub(super) fn run(
+    tx: &mut Transaction<'_>,
+    action: &RunnerAction,
+    grant: &Grant,
+    actor: Option<Actor>,
+    cause: Option<Cause>,
+) -> Result<ActionOutcome, ApplyError> {
+    match &action.work {
+        RunnerWork::Keys { change: KeyChange::Accept, keys } => {
+            key::check_spellings(tx.index, keys.iter().map(|(minion, _)| minion))?;
+        }
+        RunnerWork::SendEvent { tag, data } => {
+            check_custom_tag(tag).map_err(|error| CommandError::Invalid(error.to_string()))?;
+            event::check(tag, data)?;
+        }
+        RunnerWork::Keys { .. } | RunnerWork::Start => {}
+    }
+
+    let started = StartedRunner { jid: action.jid, call: action.call.clone(), actor, cause };
+    send(tx, &started, tag_of(&started, "new"), event_data(&started).into());
+
+    let value = match &action.work {
+        RunnerWork::Keys { change, keys } => {
+            // The events of the keys get the call's cause, so that a rule recognises its own work.
+            let first_effect = tx.effects.len();
+            let lists = change_keys(tx, *change, keys, user_of(&started))?;
+            if let Some(cause) = &started.cause {
+                tx.effect_causes.push((first_effect..tx.effects.len(), cause.clone()));
+            }
+            lists
+        }
+        RunnerWork::SendEvent { tag, data } => {
+            send(tx, &started, tag.clone(), data.clone());
+            Value::Bool(true)
+        }
+        RunnerWork::Start => {
+            let definition = Definition {
+                id: AutomationId::of_runner(action.jid),
+                kind: DefinitionKind::Runner(Box::new(started)),
+                grant: grant.clone(),
+            };
+            let row = super::new_row(tx, definition);
+            super::store_new_version(tx, row);
+            return Ok(ActionOutcome::Started(action.jid));
+        }
+    };
+    Ok(report(tx, &started, Ok(value))?)
+}
+
+/// Ends a call in progress with `result`, and deletes its automation. If a rule started the call,
+/// the rule's record and counts get the result, too.
+pub(super) fn finish(
+    tx: &mut Transaction<'_>,
+    started: &StartedRunner,
+    result: Result<Value, String>,
+) -> Result<(), StoreError> {
+    super::delete(tx, &AutomationId::of_runner(started.jid))?;
+    let outcome = history::shorten(report(tx, started, result)?);
+    let Some(cause) = &started.cause else { return Ok(()) };
+
+    if let Some(mut record) = automation::record(&tx.overlay, cause.event, &cause.rule)? {
+        for action in &mut record.actions {
+            if action.outcome == ActionOutcome::Started(started.jid) {
+                action.outcome = outcome.clone();
+            }
+        }
+        history::put_record(tx, &record)?;
+    }
+
+    // The rule keeps its version. No step depends on the counts, and slow runners must not void
+    // the rule's steps.
+    if let Some(mut row) = tx.index.automations.rows.get(&cause.rule).cloned() {
+        history::count(&mut row.automation, tx.time, cause.event, &outcome);
+        automation::put(&mut tx.overlay, &mut tx.index.automations, row);
+    }
+    Ok(())
+}
+
+/// Ends all calls in progress with an unknown result. A former master may have made any of them.
+pub(super) fn end_all_as_unknown(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    fail_calls(tx, UNKNOWN_AFTER_RESTORE, |_, _| true)
+}
+
+/// Ends the calls of the token `id` that no master has claimed yet, because the token has expired
+/// or was revoked.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn cancel_unclaimed(
+    tx: &mut Transaction<'_>,
+    id: TokenId,
+) -> Result<(), StoreError> {
+    fail_calls(tx, TOKEN_ENDED, |automation, started| {
+        let has_taken_a_step = automation.version != automation.began.revision;
+        !has_taken_a_step && started.actor.as_ref().is_some_and(|actor| actor.token == Some(id))
+    })
+}
+
+/// Returns whether another call, in progress or finished, has the id `jid`.
+pub(super) fn is_taken(tx: &Transaction<'_>, jid: JobId) -> Result<bool, StoreError> {
+    Ok(tx.index.automations.rows.contains_key(&AutomationId::of_runner(jid))
+        || automation::result(&tx.overlay, jid)?.is_some())
+}
+
+/// Returns the refusal of a job or a call whose id is taken.
+pub(super) fn jid_taken(jid: JobId) -> CommandError {
+    CommandError::Limit(format!("the job id {jid} is already in use; try again to get a new id"))
+}
+
+/// Returns the refusal of a call for which `caller` has no slot.
+pub(super) fn too_many_runners(caller: &str) -> CommandError {
+    CommandError::Limit(format!(
+        "{caller} has used up its share of the {} runner calls that may be in progress; wait for \
+         some to finish",
+        shares::RUNNERS_MAX
+    ))
+}
+
+/// Ends each call in progress that `is_selected` accepts with the error `message`.
+fn fail_calls(
+    tx: &mut Transaction<'_>,
+    message: &str,
+    is_selected: impl Fn(&Automation, &StartedRunner) -> bool,
+) -> Result<(), StoreError> {
+    let mut selected = Vec::new();
+    for row in tx.index.automations.rows.values() {
+        if let DefinitionKind::Runner(started) = &row.automation.definition.kind
+            && is_selected(&row.automation, started)
+        {
+            selected.push(StartedRunner::clone(started));
+        }
+    }
+
+    for started in &selected {
+        finish(tx, started, Err(message.to_owned()))?;
+    }
+    if selected.is_empty() { Ok(()) } else { history::store_head(tx) }
+}
+
+/// Changes minion keys on behalf of `by`, and returns the value that Salt's wheel function returns:
+/// the changed keys under the name of their new list.
+fn change_keys(
+    tx: &mut Transaction<'_>,
+    change: KeyChange,
+    keys: &[(MinionId, Fingerprint)],
+    by: &str,
+) -> Result<Value, ApplyError> {
+    let keys = keys.to_vec();
+    let by = by.to_owned();
+    let (command, list) = match change {
+        KeyChange::Accept => (KeyCommand::Accept { keys, by }, Some("minions")),
+        KeyChange::Reject => (KeyCommand::Reject { keys, by }, Some("minions_rejected")),
+        KeyChange::Delete => (KeyCommand::Delete { keys, by }, None),
+    };
+
+    let mut lists = Map::new();
+    if let Reply::Keys(changed) = key::apply(tx, &command)?
+        && let Some(list) = list
+        && !changed.is_empty()
+    {
+        lists.insert(list.into(), changed.iter().map(|key| key.minion.as_str()).collect());
+    }
+    Ok(lists.into())
+}
+
+/// Sends the `ret` event of a call and stores its result.
+fn report(
+    tx: &mut Transaction<'_>,
+    started: &StartedRunner,
+    result: Result<Value, String>,
+) -> Result<ActionOutcome, StoreError> {
+    let returned = result.clone().unwrap_or_else(Value::String);
+    let mut data = event_data(started);
+    data.insert("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX));
+    data.insert("success".into(), result.is_ok().into());
+    send(tx, started, tag_of(started, "ret"), data.into());
+
+    let outcome = match result {
+        Ok(value) => ActionOutcome::Returned { jid: started.jid, value },
+        Err(message) => ActionOutcome::Failed(message),
+    };
+    history::put_result(tx, started.jid, &outcome)?;
+    Ok(outcome)
+}
+
+/// Returns the fields that both events of a call have, as in Salt.
+fn event_data(started: &StartedRunner) -> Map {
+    let arguments = started.call.public_arguments();
+    Map::from_iter([
+        ("fun".to_owned(), started.call.name().into()),
+        ("jid".to_owned(), started.jid.to_string().into()),
+        ("user".to_owned(), user_of(started).into()),
+        ("fun_args".to_owned(), history::omit_if_larger(arguments.into(), EVENT_VALUE_BYTES_MAX)),
+    ])
+}
+
+fn tag_of(started: &StartedRunner, suffix: &str) -> String {
+    match started.call.client {
+        Client::Runner => format!("salt/run/{}/{suffix}", started.jid),
+        Client::Wheel => format!("salt/wheel/{}/{suffix}", started.jid),
+    }
+}
+
+fn user_of(started: &StartedRunner) -> &str {
+    started.actor.as_ref().map_or(REACTOR_USER, |actor| actor.name.as_str())
+}
+
+/// Sends an event on behalf of the operator or rule that made the call.
+fn send(tx: &mut Transaction<'_>, started: &StartedRunner, tag: String, data: Value) {
+    let origin = match &started.cause {
+        Some(cause) => Origin::Automation(cause.rule.clone()),
+        None => Origin::User(user_of(started).to_owned()),
+    };
+    let event = SentEvent { tag, data, origin, cause: started.cause.clone(), age_ms: 0 };
+    tx.effects.push(Effect::Event(Box::new(event)));
+}

@@ -1,0 +1,71 @@
+//! The shares of open jobs and of runner calls that automations may hold.
+//!
+//! All automations together leave a quarter of each limit to operators. Among themselves they
+//! follow the rule of [`crate::fair_limit`]: one may take a slot only while it holds fewer than are
+//! free. A rule that is flooded with events therefore cannot stop the others.
+
+use crate::index::Index;
+use saltern_wire::automation::{AutomationId, DefinitionKind};
+
+/// The maximum number of runner calls in progress. All are held in memory, and the leader runs a
+/// task for each.
+pub(super) const RUNNERS_MAX: u64 = 1000;
+
+/// Returns the number of jobs that the automation `id` may open now.
+pub(crate) fn free_job_slots(index: &Index, id: &AutomationId) -> u64 {
+    let usage = Usage {
+        total: index.open.len() as u64,
+        by_rules: index.open_jobs_by_rule.taken().into(),
+        own: index.open_jobs_by_rule.held_by(id).into(),
+    };
+    usage.free_for_rule(index.settings.open_jobs_max.into())
+}
+
+/// Returns the number of jobs that one automation may open while no job is open.
+pub(crate) fn job_slots_max(index: &Index) -> u64 {
+    Usage::default().free_for_rule(index.settings.open_jobs_max.into())
+}
+
+/// Returns the number of runner calls that the rule `id` may start now.
+pub(super) fn free_runner_slots(index: &Index, id: &AutomationId) -> u64 {
+    let mut usage = Usage::default();
+    for row in index.automations.rows.values() {
+        let DefinitionKind::Runner(started) = &row.automation.definition.kind else { continue };
+        let rule = started.cause.as_ref().map(|cause| &cause.rule);
+        usage.total += 1;
+        usage.by_rules += u64::from(rule.is_some());
+        usage.own += u64::from(rule == Some(id));
+    }
+    usage.free_for_rule(RUNNERS_MAX)
+}
+
+/// Returns whether the operator `name` may start another runner call.
+pub(super) fn has_runner_slot_for_operator(index: &Index, name: &str) -> bool {
+    let mut total = 0;
+    let mut own = 0;
+    for row in index.automations.rows.values() {
+        let DefinitionKind::Runner(started) = &row.automation.definition.kind else { continue };
+        total += 1;
+        own += u64::from(started.actor.as_ref().is_some_and(|actor| actor.name == name));
+    }
+    own < RUNNERS_MAX.saturating_sub(total)
+}
+
+/// The slots of one limit that are taken, as one rule sees them.
+#[derive(Default)]
+struct Usage {
+    total: u64,
+    by_rules: u64,
+    own: u64,
+}
+
+impl Usage {
+    /// Returns the number of further slots that the rule may take, out of `max` slots.
+    fn free_for_rule(&self, max: u64) -> u64 {
+        let free_for_rules = (max - max / 4).saturating_sub(self.by_rules);
+        let free = free_for_rules.min(max.saturating_sub(self.total));
+
+        // Each slot that the rule takes adds one to its own and removes one from the free ones.
+        free.saturating_sub(self.own).div_ceil(2)
+    }
+}

@@ -1,0 +1,432 @@
+//! The fenced step, in which an automation acts, and an operator's retry of failed actions.
+//!
+//! An action can go wrong in two ways:
+//!
+//! - A problem that may pass, such as a full share of open jobs, refuses the whole step with
+//!   `Limit`. The cursor stays, and the leader tries again. [`check_resources`] finds all of these
+//!   before anything is written.
+//! - A problem that stays, such as a missing permission, is recorded as the action's outcome. The
+//!   other actions run and the cursor moves, so that one bad event cannot block a rule.
+
+use super::{history, runner, shares};
+use crate::command::{CommandError, Effect};
+use crate::error::StoreError;
+use crate::machine::{ApplyError, Transaction, access, audit, job};
+use crate::table::automation::{self, AutomationRow};
+use saltern_wire::access::Denied;
+use saltern_wire::audit::DONE;
+use saltern_wire::automation::reaction::{
+    ActionOutcome, ActionRecord, ActionSource, ReactionRecord,
+};
+use saltern_wire::automation::runner::{RunnerAction, RunnerWork};
+use saltern_wire::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
+use saltern_wire::automation::{
+    AutomationId, Definition, DefinitionKind, Pause, PauseReason, Step,
+};
+use saltern_wire::batch::BatchPolicy;
+use saltern_wire::crypto::Signed;
+use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
+use saltern_wire::job::Job;
+use saltern_wire::limits::JOB_BYTES_MAX;
+use saltern_wire::testing::planted::{self, Planted};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The number of events caused by rules at which a rule pauses itself, if it acts on all of them
+/// within [`CHAINED_PERIOD`]. The limit on a chain's length alone would allow minions⁸ jobs.
+const CHAINED_MAX: u64 = 10_000;
+
+/// The period for which [`CHAINED_MAX`] counts.
+const CHAINED_PERIOD: Duration = Duration::from_secs(600);
+
+/// The maximum number of values in the memory of one automation. A rule stores at most one for each
+/// sender, so this is far above the size of a fleet.
+const MEMORY_LEN_MAX: u64 = 200_000;
+
+/// The actions of one reaction, each with its place in a reaction file.
+type Actions = [(ActionSource, Action)];
+
+/// Applies all of a step, or nothing.
+///
+/// Fails with `Conflict` if the row has changed since the step was computed, and with `Limit` if
+/// the step may succeed later.
+pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyError> {
+    let mut row = fenced_row(tx, step)?;
+
+    // A runner call ends with its result. Its other steps only change its memory.
+    if let DefinitionKind::Runner(started) = &row.automation.definition.kind {
+        for (_, action) in step.decisions.iter().flat_map(|decision| &decision.actions) {
+            if let Action::FinishRunner(result) = action {
+                return Ok(runner::finish(tx, started, result.clone())?);
+            }
+        }
+    }
+
+    let reactions: Vec<&Actions> =
+        step.decisions.iter().map(|decision| decision.actions.as_slice()).collect();
+    check_resources(tx, &step.id, &reactions)?;
+    row.memory_len = memory_len_after(tx, &row, step)?;
+
+    // Nothing is refused from here on.
+    for (name, value) in &step.memory {
+        automation::put_memory(&mut tx.overlay, &step.id, name, value.as_ref());
+    }
+    for decision in &step.decisions {
+        decide(tx, &mut row, decision)?;
+    }
+    pause_if_looping(tx, &mut row, &step.decisions)?;
+
+    row.automation.cursor = row.automation.cursor.max(step.cursor);
+    super::store_new_version(tx, row);
+    Ok(())
+}
+
+/// Runs `actions` in the place of failed actions of the rule `id`, in its reaction to the event in
+/// `cause`. A failure is replaced by the new outcome, so of two equal retries only one acts.
+///
+/// Fails with `Conflict` if one of the actions has not failed, and with `Limit` if the retry may
+/// succeed later.
+pub(super) fn retry(
+    tx: &mut Transaction<'_>,
+    id: &AutomationId,
+    cause: &Cause,
+    actions: &Actions,
+) -> Result<(), ApplyError> {
+    let mut row = super::defined_row(tx.index, id)?;
+    let record = automation::record(&tx.overlay, cause.event, id)?;
+    let mut record = record.ok_or_else(|| {
+        CommandError::NotFound(format!(
+            "rule {id} has no recorded reaction to event {}; see `saltern reactor history`",
+            cause.event
+        ))
+    })?;
+
+    let is_retried_by = |earlier: &ActionRecord, source: &ActionSource| {
+        matches!(earlier.outcome, ActionOutcome::Failed(_))
+            && earlier.source.file == source.file
+            && (earlier.source.id.is_none() || earlier.source.id == source.id)
+    };
+    for (source, _) in actions {
+        if !record.actions.iter().any(|earlier| is_retried_by(earlier, source)) {
+            return Err(CommandError::Conflict(format!(
+                "cannot retry {}, because it has not failed for event {}, or another retry has \
+                 run it; see `saltern event why {}`",
+                source.id.as_ref().unwrap_or(&source.file),
+                cause.event,
+                cause.event
+            ))
+            .into());
+        }
+    }
+    check_resources(tx, id, &[actions])?;
+
+    let cause = Cause { rule: id.clone(), ..cause.clone() };
+    (record.actions)
+        .retain(|earlier| !actions.iter().any(|(source, _)| is_retried_by(earlier, source)));
+    record.actions.extend(perform_all(tx, &mut row, &cause, actions)?);
+    history::put_record(tx, &record)?;
+
+    // The cursor and the memory are unchanged, so a step that is on its way stays valid.
+    automation::put(&mut tx.overlay, &mut tx.index.automations, row);
+    Ok(())
+}
+
+/// Returns a copy of the row from which `step` was computed.
+///
+/// Fails with `Conflict` if that row has been changed, paused or deleted.
+fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, CommandError> {
+    // Tests can switch on this deliberate bug to prove that they detect it.
+    let ignores_version = planted::is(Planted::StepVersionNotChecked);
+
+    let row = tx.index.automations.rows.get(&step.id).filter(|row| {
+        (row.automation.version == step.version || ignores_version)
+            && row.automation.paused.is_none()
+    });
+    row.cloned().ok_or_else(|| {
+        CommandError::Conflict(format!(
+            "automation {} is no longer active at version {}, so its step was discarded",
+            step.id, step.version
+        ))
+    })
+}
+
+/// Checks everything that could keep the `reactions` of the automation `id` from running now, but
+/// not later: its shares, the ids of its jobs and calls, their master and their revisions.
+fn check_resources(
+    tx: &Transaction<'_>,
+    id: &AutomationId,
+    reactions: &[&Actions],
+) -> Result<(), ApplyError> {
+    let action_count: usize = reactions.iter().map(|actions| actions.len()).sum();
+    if action_count.max(reactions.len()) > STEP_ACTIONS_MAX {
+        return Err(CommandError::Invalid(format!(
+            "a step of automation {id} has more than {STEP_ACTIONS_MAX} actions or events; this \
+             is a bug"
+        ))
+        .into());
+    }
+
+    let mut jids = BTreeSet::new();
+    let mut jobs = 0;
+    let mut runners = 0;
+    for actions in reactions {
+        let opens_jobs = !has_too_many_jobs(tx, actions);
+        for (_, action) in *actions {
+            let jid = match action {
+                Action::OpenJob { job, .. } if opens_jobs && job.len() <= JOB_BYTES_MAX => {
+                    jobs += 1;
+                    match job::validate_job(tx, job) {
+                        Ok(job) => job.jid,
+                        Err(ApplyError::Refused(CommandError::Invalid(_))) => continue,
+                        Err(ApplyError::Refused(passing)) => {
+                            return Err(CommandError::Limit(passing.to_string()).into());
+                        }
+                        Err(error @ ApplyError::Store(_)) => return Err(error),
+                    }
+                }
+                Action::Runner(call) if runner::is_taken(tx, call.jid)? => {
+                    return Err(runner::jid_taken(call.jid).into());
+                }
+                Action::Runner(call) => {
+                    runners += u64::from(call.work == RunnerWork::Start);
+                    call.jid
+                }
+                Action::OpenJob { .. }
+                | Action::FinishRunner(_)
+                | Action::SendEvent { .. }
+                | Action::Fail(_) => continue,
+            };
+
+            if !jids.insert(jid) {
+                return Err(runner::jid_taken(jid).into());
+            }
+        }
+    }
+
+    if jobs > shares::free_job_slots(tx.index, id) {
+        return Err(CommandError::Limit(format!(
+            "rule {id} has used up its share of open jobs (open_jobs_max is {}); it continues \
+             when jobs finish, see `saltern job active`",
+            tx.index.settings.open_jobs_max
+        ))
+        .into());
+    }
+    if runners > 0 && runners > shares::free_runner_slots(tx.index, id) {
+        return Err(runner::too_many_runners(&format!("rule {id}")).into());
+    }
+    Ok(())
+}
+
+/// Returns whether one reaction has more jobs than its rule could open even on an idle cluster.
+fn has_too_many_jobs(tx: &Transaction<'_>, actions: &Actions) -> bool {
+    let jobs = actions.iter().filter(|(_, action)| matches!(action, Action::OpenJob { .. }));
+    jobs.count() as u64 > shares::job_slots_max(tx.index)
+}
+
+/// Returns the number of values in the memory of `row` after `step`.
+///
+/// Fails with `Limit` if there would be too many.
+fn memory_len_after(
+    tx: &Transaction<'_>,
+    row: &AutomationRow,
+    step: &Step,
+) -> Result<u64, ApplyError> {
+    let mut len = row.memory_len;
+    for (name, value) in &step.memory {
+        let exists = automation::memory_value(&tx.overlay, &step.id, name)?.is_some();
+        len = (len + u64::from(value.is_some())).saturating_sub(u64::from(exists));
+    }
+
+    if len > MEMORY_LEN_MAX {
+        return Err(CommandError::Limit(format!(
+            "automation {} remembers more than {MEMORY_LEN_MAX} values; shorten its once_within, \
+             or push it under a new name",
+            step.id
+        ))
+        .into());
+    }
+    Ok(len)
+}
+
+/// Carries out and records one decision.
+fn decide(
+    tx: &mut Transaction<'_>,
+    row: &mut AutomationRow,
+    decision: &Decision,
+) -> Result<(), StoreError> {
+    let cause = Cause { rule: row.automation.definition.id.clone(), ..decision.cause.clone() };
+    let actions = match decision.skipped {
+        Some(reason) => {
+            *row.automation.counts.skipped.entry(reason).or_default() += 1;
+            Vec::new()
+        }
+        None => perform_all(tx, row, &cause, &decision.actions)?,
+    };
+    if !has_event(&cause) {
+        return Ok(());
+    }
+
+    // One event can take a rule through several phases, and all of that is one record.
+    let earlier = automation::record(&tx.overlay, cause.event, &cause.rule)?;
+    let mut record = earlier.unwrap_or(ReactionRecord {
+        rule: cause.rule,
+        event: cause.event,
+        tag: cause.tag,
+        time: tx.time,
+        skipped: None,
+        actions: Vec::new(),
+    });
+    record.actions.extend(actions);
+    record.skipped = decision.skipped.filter(|_| record.actions.is_empty());
+    history::put_record(tx, &record)
+}
+
+/// Performs the actions of one reaction, adds them to the counts in `row`, and returns their
+/// outcomes.
+fn perform_all(
+    tx: &mut Transaction<'_>,
+    row: &mut AutomationRow,
+    cause: &Cause,
+    actions: &Actions,
+) -> Result<Vec<ActionRecord>, StoreError> {
+    let opens_jobs = !has_too_many_jobs(tx, actions);
+    let mut records = Vec::with_capacity(actions.len());
+    for (source, action) in actions {
+        let outcome = match perform(tx, &row.automation.definition, cause, action, opens_jobs) {
+            Ok(outcome) => outcome,
+            Err(ApplyError::Refused(refused)) => ActionOutcome::Failed(refused.to_string()),
+            Err(ApplyError::Store(error)) => return Err(error),
+        };
+        let outcome = history::shorten(outcome);
+
+        if let Action::Runner(call) = action {
+            audit_call(tx, cause, call, &outcome)?;
+        }
+
+        // The events in which a rule reports its own phases are not part of its work.
+        let is_report = matches!(action, Action::SendEvent { .. })
+            && matches!(row.automation.definition.kind, DefinitionKind::Phases(_));
+        if !is_report {
+            history::count(&mut row.automation, tx.time, cause.event, &outcome);
+        }
+        records.push(ActionRecord { source: source.clone(), outcome });
+    }
+    Ok(records)
+}
+
+/// Performs one action under the grant of `definition`. A refused action has changed nothing.
+fn perform(
+    tx: &mut Transaction<'_>,
+    definition: &Definition,
+    cause: &Cause,
+    action: &Action,
+    opens_jobs: bool,
+) -> Result<ActionOutcome, ApplyError> {
+    match action {
+        Action::OpenJob { job, batch } if opens_jobs => open_job(tx, definition, job, *batch),
+        Action::OpenJob { .. } => Ok(ActionOutcome::Failed(format!(
+            "the reaction has more than the {} jobs that one rule may have open; raise \
+             open_jobs_max, or target several minions with one job",
+            shares::job_slots_max(tx.index)
+        ))),
+        Action::Runner(call) => {
+            let caller = format!("rule {}", definition.id);
+            runner::authorize(&definition.grant, &caller, call).map_err(denied)?;
+            runner::run(tx, call, &definition.grant, None, Some(cause.clone()))
+        }
+        Action::SendEvent { tag, data } => {
+            let cause = has_event(cause).then(|| cause.clone());
+            let origin = Origin::Automation(definition.id.clone());
+            let event =
+                SentEvent { tag: tag.clone(), data: data.clone(), origin, cause, age_ms: 0 };
+            tx.effects.push(Effect::Event(Box::new(event)));
+            Ok(ActionOutcome::Sent)
+        }
+        Action::Fail(message) => Ok(ActionOutcome::Failed(message.clone())),
+        Action::FinishRunner(_) => Err(malformed(definition)),
+    }
+}
+
+fn open_job(
+    tx: &mut Transaction<'_>,
+    definition: &Definition,
+    signed: &Signed<Job>,
+    batch: Option<BatchPolicy>,
+) -> Result<ActionOutcome, ApplyError> {
+    // The job's cause decides whose share it counts against.
+    let job = signed.decode_unverified().map_err(|_| malformed(definition))?;
+    if job.cause.as_ref().is_none_or(|cause| cause.rule != definition.id) {
+        return Err(malformed(definition));
+    }
+    if job.targets.is_empty() {
+        return Err(CommandError::NoTargets.into());
+    }
+
+    let jid = job.jid;
+    let caller = format!("rule {}", definition.id);
+    access::may_open_job(&tx.overlay, tx.index, &definition.grant, &caller, job)?
+        .map_err(denied)?;
+    job::open(tx, signed, batch, None)?;
+    Ok(ActionOutcome::Opened(jid))
+}
+
+/// Writes the audit entry for a rule's call, if the call changes keys or reaches the outside.
+fn audit_call(
+    tx: &mut Transaction<'_>,
+    cause: &Cause,
+    call: &RunnerAction,
+    outcome: &ActionOutcome,
+) -> Result<(), StoreError> {
+    if matches!(call.work, RunnerWork::SendEvent { .. }) {
+        return Ok(());
+    }
+
+    let (action, target) = runner::describe(call);
+    let target = format!("{target}, for event {}", cause.event);
+    let outcome = if let ActionOutcome::Failed(message) = outcome { message } else { DONE };
+    audit::record_rule_action(tx, &cause.rule, action, &target, outcome)
+}
+
+/// Counts the decisions that acted on events that rules had caused, and pauses the rule if there
+/// have been too many. The rule keeps its cursor, so it loses no event.
+fn pause_if_looping(
+    tx: &mut Transaction<'_>,
+    row: &mut AutomationRow,
+    decisions: &[Decision],
+) -> Result<(), StoreError> {
+    let is_chained = |decision: &&Decision| {
+        !decision.cause.earlier_rules.is_empty() && !decision.actions.is_empty()
+    };
+    if row.chained == 0 || tx.time.since(row.chained_since) > CHAINED_PERIOD {
+        row.chained_since = tx.time;
+        row.chained = 0;
+    }
+    row.chained += decisions.iter().filter(is_chained).count() as u64;
+    if row.chained < CHAINED_MAX {
+        return Ok(());
+    }
+
+    row.automation.paused = Some(Pause { since: tx.time, reason: PauseReason::Loop });
+    let id = &row.automation.definition.id;
+    let target = format!("{id}, after {} reactions to events that rules had caused", row.chained);
+    audit::record_rule_action(tx, id, "automation.pause", &target, DONE)
+}
+
+/// Returns whether an event triggered the decision. A decision that only time triggered has no
+/// record, and its events have no cause.
+fn has_event(cause: &Cause) -> bool {
+    cause.event != Cursor::default()
+}
+
+/// Converts a denial, and replaces its remedy, which is written for the holder of a token.
+fn denied(denied: Denied) -> CommandError {
+    let message = denied.to_string();
+    let problem = message.rsplit_once("; ").map_or(message.as_str(), |(problem, _)| problem);
+    CommandError::Denied(format!("{problem}; change the reaction file, or the rule's `allow`"))
+}
+
+fn malformed(definition: &Definition) -> ApplyError {
+    let message =
+        format!("automation {} proposed a malformed action; this is a bug", definition.id);
+    CommandError::Invalid(message).into()
+}

@@ -1,0 +1,90 @@
+//! Reads automations, their memory, and the history of their reactions and runner calls.
+
+use crate::error::StoreError;
+use crate::machine::automation::shares;
+use crate::table::automation;
+use crate::tables::Tables;
+use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::automation::{Automation, AutomationId};
+use saltern_wire::event::Cursor;
+use saltern_wire::{JobId, Map, Value};
+
+impl Tables {
+    /// Returns all automations, sorted by name. They include the runner calls in progress.
+    pub fn automations(&self) -> Vec<Automation> {
+        self.live().index.automations.rows.values().map(|row| row.automation.clone()).collect()
+    }
+
+    /// Returns the automation `id`, or `None` if there is none.
+    pub fn automation(&self, id: &AutomationId) -> Option<Automation> {
+        self.live().index.automations.rows.get(id).map(|row| row.automation.clone())
+    }
+
+    /// Returns the log index of the last push that changed a definition, or 0 before the first.
+    pub fn definitions_version(&self) -> u64 {
+        self.live().index.automations.head.definitions_version
+    }
+
+    /// Returns the memory of the automation `id`. It is empty if there is no such automation.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn automation_memory(&self, id: &AutomationId) -> Result<Map, StoreError> {
+        self.read_checked(|live| automation::memory(&live.kv, id))
+    }
+
+    /// Returns the value of `key` in the memory of the automation `id`, if it has one.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn automation_memory_value(
+        &self,
+        id: &AutomationId,
+        key: &str,
+    ) -> Result<Option<Value>, StoreError> {
+        self.read_checked(|live| automation::memory_value(&live.kv, id, key))
+    }
+
+    /// Returns the number of jobs that the automation `id` may open now.
+    pub fn free_job_slots(&self, id: &AutomationId) -> u64 {
+        shares::free_job_slots(&self.live().index, id)
+    }
+
+    /// Returns the number of jobs that one automation may open while no other job is open. A
+    /// reaction that needs more cannot wait for them, so its jobs are recorded as failed.
+    pub fn job_slots_max(&self) -> u64 {
+        shares::job_slots_max(&self.live().index)
+    }
+
+    /// Returns what each rule has done about `event`, sorted by rule.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn reactions_to(&self, event: Cursor) -> Result<Vec<ReactionRecord>, StoreError> {
+        self.read_checked(|live| automation::records_of_event(&live.kv, event))
+    }
+
+    /// Returns up to `limit` reactions of the rule `id`, newest first. With `before`, only the
+    /// reactions to earlier events are returned.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn reactions_of(
+        &self,
+        id: &AutomationId,
+        before: Option<Cursor>,
+        limit: usize,
+    ) -> Result<Vec<ReactionRecord>, StoreError> {
+        let before = before.unwrap_or(Cursor::after_entry(u64::MAX));
+        self.read_checked(|live| automation::records_of_rule(&live.kv, id, before, limit))
+    }
+
+    /// Returns the outcome of the runner call `jid`, which is `Started` while the call is in
+    /// progress. Returns `None` if the call is unknown, or its result is no longer retained.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn runner_result(&self, jid: &JobId) -> Result<Option<ActionOutcome>, StoreError> {
+        self.read_checked(|live| {
+            if live.index.automations.rows.contains_key(&AutomationId::of_runner(*jid)) {
+                return Ok(Some(ActionOutcome::Started(*jid)));
+            }
+            automation::result(&live.kv, *jid)
+        })
+    }
+}

@@ -1,0 +1,526 @@
+//! Tests the fence of automations, their permissions and shares, runner calls and the history.
+
+use crate::world::{
+    TestReplica, TestStorage, bootstrap, cluster, digest, fingerprint, job, master_list, minion_id,
+    outcome, record_return, return_parts, set_setting, sign, submit_key,
+};
+use saltern_store::command::{
+    AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, MasterCommand, Reply,
+};
+use saltern_wire::access::{Actor, ApiToken, Grant, Role};
+use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
+use saltern_wire::automation::runner::{Client, KeyChange, RunnerAction, RunnerCall, RunnerWork};
+use saltern_wire::automation::step::{Action, Decision};
+use saltern_wire::automation::{self, Automation, AutomationId, PauseReason, Step};
+use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
+use saltern_wire::feature_level::LEVEL;
+use saltern_wire::job::Job;
+use saltern_wire::{JobId, Value};
+use serde_json::json;
+use std::time::Duration;
+
+/// A replica with the minions web1 and db1 (ordinals 1 and 2), and the rule `shop`.
+struct World {
+    replica: TestReplica,
+    storage: TestStorage,
+}
+
+fn shop() -> AutomationId {
+    AutomationId("shop".into())
+}
+
+fn event(revision: u64) -> Cursor {
+    Cursor { revision, position: 0 }
+}
+
+fn cause(revision: u64) -> Cause {
+    Cause { rule: shop(), event: event(revision), tag: "shop".into(), earlier_rules: Vec::new() }
+}
+
+/// Gives each action a place in one file. Its id is its position.
+fn with_sources(actions: Vec<Action>) -> Vec<(ActionSource, Action)> {
+    let source =
+        |n: usize| ActionSource { file: "a.sls".into(), id: Some(n.to_string()), function: None };
+    actions.into_iter().enumerate().map(|(n, action)| (source(n), action)).collect()
+}
+
+fn decision(revision: u64, actions: Vec<Action>) -> Decision {
+    Decision { cause: cause(revision), skipped: None, actions: with_sources(actions) }
+}
+
+fn push(config: &Value, based_on: Option<u64>) -> AutomationCommand {
+    AutomationCommand::Push { definitions: automation::parse(config).unwrap(), based_on }
+}
+
+fn shop_with(allow: &Value) -> Value {
+    json!({ "reactor": [{ "shop": { "files": "a.sls", "allow": allow } }] })
+}
+
+fn step_of(row: &Automation, decisions: Vec<Decision>) -> Step {
+    let cursor = decisions.iter().map(|each| each.cause.event).fold(row.cursor, Cursor::max);
+    let id = row.definition.id.clone();
+    Step { id, version: row.version, cursor, memory: Default::default(), decisions }
+}
+
+fn sent_events(effects: &[Effect]) -> Vec<SentEvent> {
+    let sent = |effect: &Effect| {
+        let Effect::Event(event) = effect else { return None };
+        Some(SentEvent::clone(event))
+    };
+    effects.iter().filter_map(sent).collect()
+}
+
+/// Returns the actor and the action of the newest audit entry.
+fn last_audit_entry(world: &World) -> (String, String) {
+    let entry = world.replica.tables.audit(None, None, 1, &|_| true).unwrap().entries.remove(0);
+    (entry.actor, entry.action)
+}
+
+#[track_caller]
+fn assert_refused(applied: Applied, expected: &str) -> CommandError {
+    let error = applied.unwrap_err();
+    assert!(error.to_string().contains(expected), "{error}");
+    error
+}
+
+#[track_caller]
+fn assert_failed(outcome: &ActionOutcome, expected: &str) {
+    let is_expected = matches!(outcome, ActionOutcome::Failed(text) if text.contains(expected));
+    assert!(is_expected, "{outcome:?}");
+}
+
+impl World {
+    fn new(allow: &Value) -> Self {
+        let storage = TestStorage::memory();
+        let mut replica = TestReplica::new(&storage);
+        replica.run(bootstrap()).unwrap();
+        replica.enrol(&["web1", "db1"]);
+
+        let mut world = Self { replica, storage };
+        world.run(push(&shop_with(allow), None)).unwrap();
+        world
+    }
+
+    fn run(&mut self, command: AutomationCommand) -> Applied {
+        self.replica.run(Command::Automation(command))
+    }
+
+    fn row(&self) -> Automation {
+        self.replica.tables.automation(&shop()).unwrap()
+    }
+
+    /// Applies a step of the rule at its current version.
+    fn step(&mut self, decisions: Vec<Decision>) -> Applied {
+        self.run(AutomationCommand::Step(step_of(&self.row(), decisions)))
+    }
+
+    fn set_paused(&mut self, paused: bool) {
+        self.run(AutomationCommand::SetPaused { id: shop(), paused }).unwrap();
+    }
+
+    fn new_jid(&mut self) -> JobId {
+        self.replica.now = self.replica.now.plus(Duration::from_millis(1));
+        JobId::mint(self.replica.now, 1)
+    }
+
+    fn open_job(&mut self, function: &str, ordinals: &[u32]) -> Action {
+        let jid = self.new_jid();
+        let plain = job(self.replica.now, 1, ordinals, 60_000);
+        let job = Job { jid, function: function.into(), cause: Some(cause(1)), ..plain };
+        Action::OpenJob { job: sign(&job), batch: None }
+    }
+
+    fn pings(&mut self, count: usize) -> Vec<Action> {
+        (0..count).map(|_| self.open_job("test.ping", &[1])).collect()
+    }
+
+    fn call(&mut self, function: &str, argument: &str, work: RunnerWork) -> RunnerAction {
+        let client = if function.starts_with("key.") { Client::Wheel } else { Client::Runner };
+        let arguments = vec![argument.into()];
+        let call =
+            RunnerCall { client, function: function.into(), arguments, ..Default::default() };
+        RunnerAction { jid: self.new_jid(), call, work }
+    }
+
+    fn accept(&mut self, name: &str) -> Action {
+        let keys = vec![(minion_id(name), fingerprint(name))];
+        let work = RunnerWork::Keys { change: KeyChange::Accept, keys };
+        Action::Runner(Box::new(self.call("key.accept", name, work)))
+    }
+
+    fn query(&mut self, url: &str) -> RunnerAction {
+        self.call("http.query", url, RunnerWork::Start)
+    }
+
+    fn outcomes(&self, revision: u64) -> Vec<ActionOutcome> {
+        let records = self.replica.tables.reactions_to(event(revision)).unwrap();
+        records.into_iter().flat_map(|record| record.actions).map(|each| each.outcome).collect()
+    }
+
+    fn job_count(&self) -> usize {
+        self.replica.tables.jobs(None, 1000, false).unwrap().len()
+    }
+
+    fn result(&self, jid: JobId) -> ActionOutcome {
+        self.replica.tables.runner_result(&jid).unwrap().unwrap()
+    }
+
+    fn restart(self) -> Self {
+        let Self { replica: TestReplica { tables, next_index, now }, storage } = self;
+        tables.flush().unwrap();
+        drop(tables);
+        Self { replica: TestReplica { tables: storage.open_tables(), next_index, now }, storage }
+    }
+}
+
+#[test]
+fn of_two_steps_from_the_same_row_only_one_acts() {
+    let mut world = World::new(&json!({}));
+    let row = world.row();
+    let [first, second] = ["first", "second"].map(|leader| {
+        let mut step = step_of(&row, vec![decision(100, world.pings(1))]);
+        step.memory.insert("leader".into(), Some(leader.into()));
+        AutomationCommand::Step(step)
+    });
+
+    world.run(first).unwrap();
+    let mut world = world.restart();
+    let refused = assert_refused(world.run(second), "so its step was discarded");
+
+    assert!(matches!(refused, CommandError::Conflict(_)));
+    assert_eq!((world.job_count(), world.row().cursor), (1, event(100)));
+    let memory = world.replica.tables.automation_memory(&shop()).unwrap();
+    assert_eq!(Value::from(memory), json!({ "leader": "first" }));
+    assert!(matches!(world.outcomes(100)[..], [ActionOutcome::Opened(_)]));
+}
+
+#[test]
+fn a_pause_an_edit_and_a_new_definition_each_void_a_step() {
+    let mut world = World::new(&json!({}));
+    let changes: [fn(&mut World); 3] = [
+        |world| {
+            world.set_paused(true);
+            assert_refused(world.step(Vec::new()), "is no longer active at version");
+            world.set_paused(false);
+        },
+        |world| drop(world.run(push(&shop_with(&json!({ "keys": "*" })), None))),
+        |world| {
+            world.run(push(&json!({}), None)).unwrap();
+            world.run(push(&shop_with(&json!({})), None)).unwrap();
+        },
+    ];
+
+    for change in changes {
+        let step = step_of(&world.row(), vec![decision(100, world.pings(1))]);
+        change(&mut world);
+
+        assert_refused(world.run(AutomationCommand::Step(step)), "its step was discarded");
+    }
+    assert_eq!(world.job_count(), 0);
+}
+
+#[test]
+fn an_edit_keeps_the_cursor_and_a_deletion_forgets_the_memory() {
+    let mut world = World::new(&json!({}));
+    let mut step = step_of(&world.row(), vec![decision(100, Vec::new())]);
+    step.memory.extend((0..100).map(|n| (format!("web{n}"), Some(json!(n)))));
+    world.run(AutomationCommand::Step(step)).unwrap();
+    let before = world.row();
+    let version = world.replica.tables.definitions_version();
+
+    // Pushing the same definitions changes nothing.
+    world.run(push(&shop_with(&json!({})), Some(version))).unwrap();
+    assert_eq!((world.row(), world.replica.tables.definitions_version()), (before, version));
+
+    let edited = shop_with(&json!({ "keys": "*" }));
+    world.run(push(&edited, Some(version))).unwrap();
+    assert_eq!(world.row().cursor, event(100));
+    let memory = world.replica.tables.automation_memory_value(&shop(), "web7").unwrap();
+    assert_eq!(memory, Some(json!(7)));
+    assert_refused(world.run(push(&json!({}), Some(version))), "another push has changed");
+
+    world.run(push(&json!({}), None)).unwrap();
+    let pause = AutomationCommand::SetPaused { id: shop(), paused: true };
+    assert_refused(world.run(pause), "no automation is defined under the name \"shop\"");
+    world.run(push(&edited, None)).unwrap();
+    assert_eq!(world.row().cursor, Cursor::after_entry(world.replica.next_index - 1));
+    assert!(world.replica.tables.automation_memory(&shop()).unwrap().is_empty());
+}
+
+#[test]
+fn a_lasting_problem_fails_one_action_and_the_rule_goes_on() {
+    let mut world = World::new(&json!({ "functions": "test.*", "targets": "web*" }));
+    world.replica.run(submit_key("web2")).unwrap();
+    let forged = RunnerWork::SendEvent { tag: "salt/key".into(), data: json!({}) };
+    let actions = vec![
+        world.open_job("cmd.run", &[1]),
+        world.open_job("test.ping", &[1, 2]),
+        world.open_job("test.ping", &[]),
+        world.accept("web2"),
+        Action::Runner(Box::new(world.query("https://example.com/"))),
+        Action::Fail("a.sls:3: broken".into()),
+        Action::FinishRunner(Ok(Value::Null)),
+        Action::Runner(Box::new(world.call("event.send", "salt/key", forged))),
+        world.open_job("test.ping", &[1]),
+    ];
+    let skipped = Decision { skipped: Some(SkipReason::MaxAge), ..decision(101, Vec::new()) };
+
+    world.step(vec![decision(100, actions), skipped]).unwrap();
+
+    let outcomes = world.outcomes(100);
+    for (outcome, expected) in outcomes.iter().zip([
+        "(allowed functions: test.*); change the reaction file, or the rule's `allow`",
+        "rule shop is not allowed to access db1",
+        "the target matches no accepted minion",
+        "is not allowed to change the key of web2 (allowed keys: none)",
+        "(allowed urls: none)",
+        "a.sls:3: broken",
+        "proposed a malformed action",
+        "salt/key",
+    ]) {
+        assert_failed(outcome, expected);
+    }
+    assert!(matches!(outcomes[8], ActionOutcome::Opened(_)));
+
+    let row = world.row();
+    assert_eq!((row.cursor, row.counts.acted, row.counts.failed), (event(101), 1, 8));
+    assert_eq!(row.counts.skipped[&SkipReason::MaxAge], 1);
+    assert_eq!(row.last_error.unwrap().event, event(100));
+}
+
+#[test]
+fn a_passing_problem_refuses_the_whole_step() {
+    let mut world = World::new(&json!({}));
+    let taken = world.open_job("test.ping", &[1]);
+    world.step(vec![decision(100, vec![taken.clone()])]).unwrap();
+    let before = world.row();
+    let fresh = world.open_job("test.ping", &[1]);
+
+    for (second, expected) in [(taken, "already exists"), (fresh.clone(), "is already in use")] {
+        let applied = world.step(vec![decision(101, vec![fresh.clone(), second])]);
+
+        assert!(matches!(assert_refused(applied, expected), CommandError::Limit(_)));
+        assert_eq!((world.row(), world.job_count()), (before.clone(), 1));
+    }
+
+    let too_many = (0..257).map(|n| decision(101 + n, Vec::new())).collect();
+    assert_refused(world.step(too_many), "actions or events; this is a bug");
+}
+
+#[test]
+fn a_rule_leaves_open_jobs_to_other_rules_and_to_operators() {
+    let mut world = World::new(&json!({}));
+    world.replica.run(set_setting("open_jobs_max", json!(8))).unwrap();
+    let other = AutomationId("other".into());
+    assert_eq!(world.replica.tables.free_job_slots(&shop()), 3);
+
+    let pings = world.pings(3);
+    world.step(vec![decision(100, pings)]).unwrap();
+    let mut world = world.restart();
+    let slots = [shop(), other].map(|id| world.replica.tables.free_job_slots(&id));
+    assert_eq!(slots, [0, 2]);
+
+    // The rule waits until one of its jobs has finished.
+    let waiting = vec![decision(101, world.pings(1))];
+    assert_refused(world.step(waiting.clone()), "has used up its share of open jobs");
+    let ActionOutcome::Opened(jid) = world.outcomes(100)[0] else { panic!("not opened") };
+    world.replica.run(record_return(1, return_parts(jid, &outcome("true", true)))).unwrap();
+    world.step(waiting).unwrap();
+
+    // A reaction that could never fit does not block the rule.
+    let pings = world.pings(4);
+    world.step(vec![decision(102, pings)]).unwrap();
+    assert_failed(&world.outcomes(102)[0], "jobs that one rule may have open");
+}
+
+#[test]
+fn a_wheel_call_changes_keys_and_sends_salts_events() {
+    let mut world = World::new(&json!({ "keys": "web*" }));
+    world.replica.run(submit_key("web2")).unwrap();
+    let step = step_of(&world.row(), vec![decision(100, vec![world.accept("web2")])]);
+
+    let applied = world.replica.apply(Command::Automation(AutomationCommand::Step(step)));
+
+    let ActionOutcome::Returned { jid, .. } = world.outcomes(100)[0] else { panic!("no result") };
+    let [new, ret] = &sent_events(&applied.effects)[..] else { panic!("{applied:?}") };
+    assert_eq!(new.tag, format!("salt/wheel/{jid}/new"));
+    assert_eq!((&ret.origin, &ret.cause), (&Origin::Automation(shop()), &Some(cause(100))));
+    assert_eq!(
+        ret.data,
+        json!({
+            "fun": "wheel.key.accept", "jid": jid, "user": "Reactor", "fun_args": ["web2"],
+            "return": { "minions": ["web2"] }, "success": true,
+        })
+    );
+    assert_eq!(last_audit_entry(&world), ("rule shop".into(), "key.accept".into()));
+
+    // The rule can recognise the key's event as its own work.
+    let second = Cursor { revision: applied.index, position: 1 };
+    let key_event = world.replica.tables.event(second).unwrap().unwrap();
+    assert_eq!((key_event.tag.as_str(), key_event.cause), ("salt/key", Some(cause(100))));
+}
+
+#[test]
+fn a_started_runner_ends_once_and_its_rule_gets_the_result() {
+    let mut world = World::new(&json!({ "urls": "https://example.com/" }));
+    let call = world.query("https://example.com/hook");
+    let jid = call.jid;
+    world.step(vec![decision(100, vec![Action::Runner(Box::new(call))])]).unwrap();
+    assert_eq!(world.result(jid), ActionOutcome::Started(jid));
+    let rule_version = world.row().version;
+
+    // A push of definitions leaves the call alone.
+    world.run(push(&shop_with(&json!({ "urls": "https://example.com/" })), None)).unwrap();
+    let runner = world.replica.tables.automation(&AutomationId::of_runner(jid)).unwrap();
+    let finish = vec![decision(0, vec![Action::FinishRunner(Err("status 500".into()))])];
+    let finish = AutomationCommand::Step(step_of(&runner, finish));
+    let applied = world.replica.apply(Command::Automation(finish.clone()));
+
+    let [ret] = &sent_events(&applied.effects)[..] else { panic!("{applied:?}") };
+    assert_eq!((&ret.tag, &ret.data["success"]), (&format!("salt/run/{jid}/ret"), &json!(false)));
+    assert_refused(world.run(finish), "its step was discarded");
+    assert_failed(&world.result(jid), "status 500");
+    assert_failed(&world.outcomes(100)[0], "status 500");
+    assert_eq!((world.row().counts.failed, world.row().version), (1, rule_version));
+    assert_eq!(world.replica.tables.automations().len(), 1);
+}
+
+#[test]
+fn a_token_calls_runners_under_its_own_grant_until_it_is_revoked() {
+    let mut world = World::new(&json!({}));
+    let token = ApiToken::from_random([1; 40]);
+    let grant = Grant { runners: vec!["test.*".into()], ..Grant::from_role(Role::Operator) };
+    let id = token.id;
+    let public_key = token.public_key();
+    let create = AccessCommand::Create { id, public_key, name: "ci".into(), grant, ttl_ms: 60_000 };
+    world.replica.run(Command::Access(create)).unwrap();
+    let ci = Actor { name: "ci".into(), role: Role::Admin, token: Some(id) };
+    let start = |world: &mut World, function: &str| {
+        let run = AutomationCommand::Run(world.call(function, "1", RunnerWork::Start));
+        world.replica.run_as(ci.clone(), Command::Automation(run))
+    };
+
+    assert_refused(start(&mut world, "fileserver.update"), "not allowed to start the runner");
+    let command = Command::Automation(push(&json!({}), None));
+    assert_refused(world.replica.run_as(ci.clone(), command), "needs the role admin");
+
+    // One token gets half of the calls that may be in progress.
+    let mut jids = Vec::new();
+    while let Ok(Reply::Runner(ActionOutcome::Started(jid))) = start(&mut world, "test.sleep") {
+        jids.push(jid);
+    }
+    assert_eq!(jids.len(), 500);
+    assert_refused(start(&mut world, "test.sleep"), "runner calls that may be in progress");
+
+    // Only a call that a master has claimed outlives the token.
+    let claimed = world.replica.tables.automation(&AutomationId::of_runner(jids[0])).unwrap();
+    world.run(AutomationCommand::Step(step_of(&claimed, Vec::new()))).unwrap();
+    world.replica.run(Command::Access(AccessCommand::Revoke { id })).unwrap();
+    assert_eq!(world.result(jids[0]), ActionOutcome::Started(jids[0]));
+    assert_failed(&world.result(jids[1]), "its token expired or was revoked");
+}
+
+#[test]
+fn only_failed_actions_are_retried_and_only_once() {
+    let mut world = World::new(&json!({}));
+    let actions = vec![Action::Fail("broken".into()), world.open_job("test.ping", &[1])];
+    world.step(vec![decision(100, actions)]).unwrap();
+    let retry = |world: &mut World, revision: u64, count: usize| {
+        let actions = with_sources(world.pings(count));
+        world.run(AutomationCommand::Retry { id: shop(), cause: cause(revision), actions })
+    };
+
+    assert_refused(retry(&mut world, 99, 1), "has no recorded reaction to event 99.0");
+    assert_refused(retry(&mut world, 100, 2), "cannot retry 1, because it has not failed");
+    retry(&mut world, 100, 1).unwrap();
+    assert_refused(retry(&mut world, 100, 1), "or another retry has run it");
+
+    assert_eq!(world.job_count(), 2);
+    assert!(matches!(
+        world.outcomes(100)[..],
+        [ActionOutcome::Opened(_), ActionOutcome::Opened(_)]
+    ));
+}
+
+#[test]
+fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
+    let mut world = World::new(&json!({}));
+    let mut next_event = 100..;
+    let mut react_to_250 = |world: &mut World| {
+        let decisions = next_event.by_ref().take(250).map(|revision| Decision {
+            cause: Cause { earlier_rules: vec![shop()], ..cause(revision) },
+            ..decision(revision, vec![Action::SendEvent { tag: "shop".into(), data: json!({}) }])
+        });
+        world.step(decisions.collect()).unwrap();
+    };
+
+    // The count begins again after ten minutes.
+    react_to_250(&mut world);
+    world.replica.advance_seconds(601);
+    (0..39).for_each(|_| react_to_250(&mut world));
+    assert_eq!(world.row().paused, None);
+    react_to_250(&mut world);
+
+    let paused = world.row();
+    assert_eq!(paused.paused.unwrap().reason, PauseReason::Loop);
+    assert_eq!(last_audit_entry(&world), ("rule shop".into(), "automation.pause".into()));
+    world.set_paused(false);
+    assert_eq!(world.row().cursor, paused.cursor, "no event is lost");
+}
+
+#[test]
+fn a_recovery_pauses_every_rule_which_then_resumes_from_now() {
+    let mut world = World::new(&json!({ "urls": "*" }));
+    let call = world.query("https://example.com/");
+    let jid = call.jid;
+    world.step(vec![decision(2, vec![Action::Runner(Box::new(call))])]).unwrap();
+    world.set_paused(true);
+
+    let recovery = MasterCommand::ForceNewCluster {
+        cluster: cluster(),
+        ca_certificate_pem: "fresh".into(),
+        secret_check: vec![9],
+        ca: None,
+        level: LEVEL,
+        master_list: master_list(2, 1, &[(1, "alpha")]),
+    };
+    world.replica.run(Command::Master(recovery)).unwrap();
+
+    assert_eq!(world.row().paused.unwrap().reason, PauseReason::Restored);
+    assert_failed(&world.result(jid), "the result is unknown, because the cluster was restored");
+    world.set_paused(false);
+    assert_eq!(world.row().cursor, Cursor::after_entry(world.replica.next_index - 1));
+}
+
+#[test]
+fn the_history_is_read_in_pages_and_expires_with_the_events() {
+    let mut world = World::new(&json!({}));
+    let timed = decision(0, vec![Action::Fail("broken".into())]);
+    let decisions = (100..105).map(|revision| decision(revision, Vec::new()));
+    world.step(decisions.chain([timed]).collect()).unwrap();
+    let before = digest(&world.replica.tables);
+    let mut world = world.restart();
+    assert_eq!(digest(&world.replica.tables), before);
+
+    let page = |world: &World, before: Option<Cursor>, limit: usize| -> Vec<u64> {
+        let records = world.replica.tables.reactions_of(&shop(), before, limit).unwrap();
+        records.iter().map(|record| record.event.revision).collect()
+    };
+    assert_eq!(page(&world, None, 2), [104, 103]);
+    assert_eq!(page(&world, Some(event(103)), 9), [102, 101, 100], "time alone leaves no record");
+
+    world.replica.advance_seconds(2 * 86_400);
+    world.replica.run(Command::Tick).unwrap();
+    assert!(page(&world, None, 9).is_empty());
+    assert!(world.replica.tables.reactions_to(event(100)).unwrap().is_empty());
+}
+
+#[test]
+fn the_memory_of_an_automation_is_bounded() {
+    let mut world = World::new(&json!({}));
+    let mut step = step_of(&world.row(), Vec::new());
+    step.memory.extend((0..=200_000).map(|n| (n.to_string(), Some(Value::Null))));
+
+    assert_refused(world.run(AutomationCommand::Step(step)), "values; shorten its once_within");
+    assert!(world.replica.tables.automation_memory(&shop()).unwrap().is_empty());
+}
