@@ -28,6 +28,7 @@ mod jinja;
 mod matcher;
 mod options;
 pub mod pillar;
+pub mod reactor;
 pub mod run;
 pub mod secrets;
 pub mod top;

@@ -3,7 +3,7 @@
 
 use super::globals::{self, ROOT_CONTEXT_VARIABLE};
 use super::rewrite::{ISOLATED_MARK, rewrite};
-use super::{filters, secrets};
+use super::{filters, guard, secrets};
 use crate::data::python::{printed, repr};
 use crate::data::{Value, fnmatch, get, pairs, python_str, template_error, to_json};
 use crate::error::{Error, ErrorKind, SourceLocation};
@@ -16,6 +16,10 @@ use std::sync::Arc;
 /// The maximum number of instructions that one template may run, including its imports. This allows
 /// seconds of work, whereas real templates take milliseconds.
 const FUEL: u64 = 200_000_000;
+
+/// The same limit for a reaction file, which is at most about a second of work. Unlike a time
+/// limit, it does not fail a correct file because the master is busy.
+const REACTION_FUEL: u64 = 5_000_000;
 
 /// The Jinja options, as globs, that would change the output but are not supported. Options that
 /// Jinja itself does not have are ignored, as in Salt.
@@ -30,6 +34,8 @@ pub(super) struct JinjaSettings {
     trim_blocks: bool,
     lstrip_blocks: bool,
     allow_undefined: bool,
+    /// Whether the templates are reaction files, which print through the event guard.
+    is_reaction: bool,
 }
 
 impl JinjaSettings {
@@ -39,6 +45,7 @@ impl JinjaSettings {
         environment: &str,
         jinja_options: &Value,
         allow_undefined: bool,
+        is_reaction: bool,
     ) -> Result<Self, String> {
         let supported = JINJA_SWITCHES;
         if let Some((name, _)) = pairs(jinja_options).iter().find(|(name, value)| {
@@ -54,7 +61,7 @@ impl JinjaSettings {
 
         let [trim_blocks, lstrip_blocks] =
             supported.map(|name| get(jinja_options, name).is_some_and(|value| value.is_true()));
-        Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined })
+        Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined, is_reaction })
     }
 
     /// Builds a minijinja environment with these settings and with Salt's filters and globals. It
@@ -76,7 +83,7 @@ impl JinjaSettings {
 
         // Limit the number of steps, so that an endless loop fails. Print values as Salt does,
         // without HTML escaping.
-        jinja.set_fuel(Some(FUEL));
+        jinja.set_fuel(Some(fuel(self.is_reaction)));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
         jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
 
@@ -94,6 +101,7 @@ impl JinjaSettings {
         // Load imported templates from the tree. A name that ends in `ISOLATED_MARK` is an import
         // without context. It gets a prelude that hides the importer's variables.
         let environment = self.environment.clone();
+        let is_reaction = self.is_reaction;
         jinja.set_loader(move |name| {
             let path = template_path(name);
             let Some(source) = tree
@@ -103,7 +111,7 @@ impl JinjaSettings {
                 return Ok(None);
             };
 
-            let template = rewrite(&source)
+            let template = rewrite(&source, is_reaction)
                 .map_err(|(line, cause)| template_error(format!("{path}:{line}: {cause}")))?;
             Ok(Some(if name == path {
                 template
@@ -116,8 +124,16 @@ impl JinjaSettings {
         filters::register_all(&mut jinja);
         globals::register(&mut jinja);
         secrets::register(&mut jinja);
+        if is_reaction {
+            guard::register(&mut jinja);
+        }
         jinja
     }
+}
+
+/// Returns the maximum number of instructions for a reaction file, or for any other template.
+fn fuel(is_reaction: bool) -> u64 {
+    if is_reaction { REACTION_FUEL } else { FUEL }
 }
 
 /// Returns the file path for a template name, by removing the suffix that marks a Jinja import
@@ -185,8 +201,9 @@ fn resolve_import(parent: &str, name: &str) -> String {
 /// The message leaves out the values of variables, because they may be passwords.
 pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     if error.kind() == minijinja::ErrorKind::OutOfFuel {
+        let fuel = fuel(guard::current().is_some());
         return Error::other(format!(
-            "the template exceeds the limit of {FUEL} steps; check it for endless or very long \
+            "the template exceeds the limit of {fuel} steps; check it for endless or very long \
              loops"
         ));
     }

@@ -71,6 +71,9 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
 
     // Parses the text of tags such as `import_yaml` and `load_json`.
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| {
+        if let Some(guard) = super::guard::current() {
+            guard.allow_parsing(&text);
+        }
         filters::parse_content(&kind, &text)
     });
 

@@ -20,6 +20,7 @@ mod filters;
 mod foreign;
 mod functions;
 mod globals;
+mod guard;
 mod header;
 mod methods;
 mod outline;
@@ -34,6 +35,7 @@ pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, check_sops_keys};
 pub use foreign::{FOREIGN_FILTERS, SlsSource};
+pub(crate) use guard::{EventGuard, KEYWORDS_MARK};
 pub(crate) use outline::include_lines;
 pub use salt::MINE_FUNCTIONS;
 pub use syntax::check_syntax;
@@ -172,6 +174,8 @@ struct RendererInner {
     /// The values that the minion controls, such as its grains. They are tracked only while this
     /// renderer builds the minion's pillar.
     untrusted: Arc<UntrustedStrings>,
+    /// The guard against injection by an event, if this renderer renders a reaction file.
+    guard: Option<Arc<EventGuard>>,
 }
 
 /// A cache of a tree's compiled templates. Each template is compiled on first use, and the
@@ -225,6 +229,17 @@ impl Renderer {
         host: Arc<dyn Host>,
         minion: &Minion,
     ) -> Self {
+        Self::create(compiled, tree, host, minion, None)
+    }
+
+    /// Creates a renderer with its own copy of the minion's data.
+    fn create(
+        compiled: Arc<TemplateCache>,
+        tree: Arc<dyn Tree>,
+        host: Arc<dyn Host>,
+        minion: &Minion,
+        guard: Option<Arc<EventGuard>>,
+    ) -> Self {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
         let options = data::Map::with_fallback(&options, crate::options::default_of);
@@ -236,7 +251,15 @@ impl Renderer {
             pillar_of_sls,
             compiled,
             untrusted: Arc::default(),
+            guard,
         }))
+    }
+
+    /// Creates a renderer for one reaction file, which prints through `guard`. It shares this
+    /// renderer's template cache, but has its own copy of the data.
+    pub(crate) fn with_guard(&self, guard: Arc<EventGuard>) -> Self {
+        let RendererInner { tree, host, minion, compiled, .. } = &*self.0;
+        Self::create(compiled.clone(), tree.clone(), host.clone(), minion, Some(guard))
     }
 
     /// Creates an independent renderer that starts with a copy of this renderer's current grains,
@@ -369,6 +392,13 @@ impl Renderer {
     fn render_pipeline(&self, pipe: &str, file: SlsSource<'_>) -> Result<Document, Error> {
         let SlsSource { environment, sls, path, source, variables } = file;
         let parse = |text: RenderedText| {
+            // A placeholder has no quotes, so only the YAML parser can read it.
+            if let Some(guard) = &self.0.guard
+                && guard.has_placeholder(&text.text)
+            {
+                guard.note_quotes(&text.text);
+                return text.into_yaml();
+            }
             if pipe.contains("json") { text.into_json() } else { text.into_yaml() }
         };
         match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
@@ -549,10 +579,12 @@ impl Renderer {
             map_of(pairs(&self.option(settings_option)).into_iter().chain(old_switches).chain(
                 pairs(&from_json(&Json::Object(inline_settings), /* ordered */ false)),
             ));
+        let is_reaction = self.0.guard.is_some();
         let settings = JinjaSettings::new(
             environment,
             &jinja_options,
             self.option("allow_undefined").is_true(),
+            is_reaction,
         );
 
         // Use the cached template if possible. Otherwise rewrite the source for minijinja and
@@ -565,7 +597,7 @@ impl Renderer {
             Ok(cached)
         } else {
             rewritten =
-                rewrite::rewrite(source).map_err(|(line, cause)| at_line(line).error(cause))?;
+                rewrite::rewrite(source, is_reaction).map_err(|(line, cause)| at_line(line).error(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
 
@@ -583,9 +615,9 @@ impl Renderer {
         RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
         let rendered =
             template.and_then(|template| template.render_with_spans(Value::from_object(variables)));
+        let rendered = rendered.map_err(|error| environment::locate_error(&error, path));
         RENDERERS.with_borrow_mut(Vec::pop);
-        let (mut text, spans) =
-            rendered.map_err(|error| environment::locate_error(&error, path))?;
+        let (mut text, spans) = rendered?;
 
         // Jinja drops the final line break of every template, and Salt restores it for the
         // outermost template.

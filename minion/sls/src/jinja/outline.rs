@@ -65,6 +65,9 @@ type Gap = (Range<usize>, PlaceholderKind);
 /// Fails if a part of `text` that the minion controls became more than one value.
 pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Error> {
     let Some(renderer) = current_renderer() else { return Ok(()) };
+    if let Some(guard) = &renderer.0.guard {
+        return guard.check_parsing(text);
+    }
     let untrusted = &renderer.0.untrusted;
 
     // The JSON serializer has quoted everything in this text.

@@ -15,6 +15,7 @@
 //! - `x[a:b]` becomes a method call, so that slices of secrets can be tracked.
 //! - A macro that uses `varargs` or `kwargs` gets two more parameters and a wrapper that fills
 //!   them.
+//! - In a reaction file, macros, blocks and constants record their text for the event guard.
 
 use std::fmt::Write;
 
@@ -35,6 +36,10 @@ pub(super) const ISOLATED: &str = "__isolated";
 pub(super) const VARIADIC: &str = "__variadic";
 /// The helper method that implements slices.
 pub(super) const SLICE: &str = "__slice";
+/// The helper filter that records a string as the own text of a reaction file.
+pub(super) const OWN_TEXT: &str = "__own_text";
+/// The helper function that wraps a macro of a reaction file, so that its output is recorded.
+pub(super) const RECORDED: &str = "__recorded";
 
 /// The suffix that marks the name of a template that is imported without context.
 pub(super) const ISOLATED_MARK: char = '#';
@@ -50,7 +55,7 @@ const BRANCHES_MAX: usize = 5_000;
 ///
 /// Fails with a line number and a reason if a tag is malformed or the template exceeds a size
 /// limit.
-pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
+pub(super) fn rewrite(source: &str, is_reaction: bool) -> Result<String, (usize, String)> {
     if source.matches("elif").count() > BRANCHES_MAX {
         return Err((
             1,
@@ -69,7 +74,7 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
         out.push_str(&source[copied_to..start]);
         let line = || source[..start].matches('\n').count() + 1;
         copied_to = start
-            + rewrite_next_tag(&source[start..], &mut out, &mut closing_tags)
+            + rewrite_next_tag(&source[start..], &mut out, &mut closing_tags, is_reaction)
                 .map_err(|cause| (line(), cause))?;
     }
 
@@ -84,6 +89,7 @@ fn rewrite_next_tag(
     source: &str,
     out: &mut String,
     closing_tags: &mut Vec<String>,
+    is_reaction: bool,
 ) -> Result<usize, String> {
     let verbatim_len = match source.get(..2) {
         Some("{#") => source.find("#}").ok_or("unclosed Jinja comment; add `#}`")? + 2,
@@ -101,7 +107,7 @@ fn rewrite_next_tag(
             let tag = Tag::tokenize(source, "%}")?;
             let length = tag.source.len();
             if tag.keyword() != "raw" {
-                out.push_str(&tag.rewritten(&source[length..], closing_tags)?);
+                out.push_str(&tag.rewritten(&source[length..], closing_tags, is_reaction)?);
                 return Ok(length);
             }
             length
@@ -232,7 +238,7 @@ impl<'a> Tag<'a> {
     /// `with_content` puts text between this tag's delimiters, so a `%}{%` in that text yields
     /// several tags. `MUTABLE`, `ACYCLIC`, `ITERABLE` and `LOAD` are the names of helper functions
     /// that the template calls.
-    fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>) -> Result<String, String> {
+    fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>, is_reaction: bool) -> Result<String, String> {
         self.tokens.pop_if(|last| last.text == ":"); // Jinja ignores a colon at the end
         let tokens = &self.tokens[..];
         let keyword = self.keyword();
@@ -242,6 +248,13 @@ impl<'a> Tag<'a> {
                 "set __done = ({})",
                 rewrite_expression(&tokens[1..]).trim_start()
             )),
+            // A `set` block, a constant and the body of a `filter` block are the template's own
+            // text.
+            "set" if is_reaction && assigns_own_text(tokens) => {
+                self.with_content(&format!("{} | {OWN_TEXT}", verbatim_text(tokens).trim_start()))
+            }
+            "filter" if is_reaction => self
+                .with_content(&format!("filter {OWN_TEXT} |{}", rewrite_expression(&tokens[1..]))),
             // Make the assigned value mutable. An assignment to `namespace.field` is also checked
             // for cycles.
             "set" => match find_top_level(tokens, "=") {
@@ -330,7 +343,13 @@ impl<'a> Tag<'a> {
                     rewrite_expression(label)
                 ))
             }
-            "macro" => self.with_content(&begin_macro(tokens, after, closing_tags)),
+            "macro" => {
+                let content = begin_macro(tokens, after, closing_tags);
+                if is_reaction && let Some((name, end)) = tokens.get(1).zip(closing_tags.last_mut()) {
+                    write!(end, " %}}{{% set {0} = {RECORDED}({0})", name.text).ok();
+                }
+                self.with_content(&content)
+            }
             "endload" | "endmacro" | "endprofile" => {
                 self.with_content(&closing_tags.pop().ok_or_else(|| {
                     format!("the Jinja tag {keyword} has no matching opening tag")
@@ -354,6 +373,14 @@ impl<'a> Tag<'a> {
             _ => self.with_content(rewrite_expression(tokens).trim_start()),
         })
     }
+}
+
+/// Returns whether the `tokens` of a `set` tag begin a block, or assign a string literal.
+fn assigns_own_text(tokens: &[Token]) -> bool {
+    matches!(
+        tokens,
+        [_, _] | [_, _, Token { text: "=", .. }, Token { kind: TokenKind::StringLiteral, .. }]
+    )
 }
 
 /// Returns the rewritten content of a `macro` tag, and pushes the content of its closing tag onto

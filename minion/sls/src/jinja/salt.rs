@@ -100,6 +100,17 @@ impl Salt {
                 .collect(),
         };
 
+        // Free text from an event must not reach a command or a nested template.
+        let guard = self.renderer.0.guard.as_ref();
+        let only_reads = MINE_FUNCTIONS.contains(&function) || function == "saltutil.wheel";
+        let is_on_host = !only_reads && !Renderer::has_function(function);
+        let renders_string = function == "slsutil.renderer";
+        if let Some(guard) = guard.filter(|_| is_on_host || renders_string) {
+            let keywords = arguments.keywords.iter().filter(|(name, _)| is_on_host || name == "string");
+            let values = arguments.positional.iter().chain(keywords.map(|(_, value)| value));
+            guard.check_code(function, values)?;
+        }
+
         let host = &self.renderer.0.host;
         let needs_salt = host
             .needs_salt(&self.renderer.0.minion, function, &to_call)
@@ -131,7 +142,13 @@ impl Salt {
         }
 
         match host.call(to_call().into_indirect()) {
-            Ok(value) => Ok(from_json(&value, /* ordered */ false)),
+            Ok(value) => {
+                // Minions wrote much of what a runner returns, such as their grains.
+                if let Some(guard) = guard {
+                    guard.receive(&value);
+                }
+                Ok(from_json(&value, /* ordered */ false))
+            }
             Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
         }
     }

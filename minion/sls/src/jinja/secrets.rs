@@ -43,6 +43,8 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
 
     // Python's methods and slices all go through this callback, which tracks their results.
     jinja.set_unknown_method_callback(|state, value, method, values| {
+        let revealed = super::guard::current().map(|guard| guard.revealed(value));
+        let value = revealed.as_ref().unwrap_or(value);
         let result = if method == rewrite::SLICE {
             slice(state, value, values)
         } else {
@@ -61,6 +63,10 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
                 values.push(named.into());
             }
 
+            if let Some(guard) = super::guard::current().filter(|_| !name.starts_with("load_")) {
+                values.iter_mut().for_each(|value| *value = guard.revealed(value));
+            }
+
             original.empty_state().apply_filter(name, &values).inspect(|result| {
                 track_derived(None, &values, result);
                 if let Some(subject) = values.first() {
@@ -77,6 +83,9 @@ pub(super) fn track_derived(subject: Option<&Value>, arguments: &[Value], result
     let Some(renderer) = current_renderer() else { return };
     let inputs: Vec<Value> = subject.into_iter().chain(arguments).cloned().collect();
     renderer.0.untrusted.track_derived(&inputs, result);
+    if let Some((guard, first)) = renderer.0.guard.as_ref().zip(inputs.first()) {
+        guard.track_derived(first, result);
+    }
     if let Some(secrets) = renderer.0.host.secrets().filter(|secrets| !secrets.is_empty()) {
         secrets.track_derived(&inputs, result);
     }

@@ -93,7 +93,11 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
             // `Arguments` expects the keyword arguments as the last value.
             values.push(named.into());
             let arguments = Arguments::from_values(&values);
-            let result = apply(state, value.clone(), &arguments)?;
+            let run = |subject| apply(state, subject, &arguments);
+            let result = match super::guard::current() {
+                Some(guard) => guard.filter(name, &value, &arguments, run),
+                None => run(value.clone()),
+            }?;
 
             // Track secrets and untrusted strings, unless the filter only selects values without
             // changing them. `join` does change a string, which it treats as a list of characters.
@@ -182,6 +186,10 @@ fn add_data_filters(environment: &mut Environment<'_>) {
             // An imported template stands for its output.
             let is_template =
                 value.as_object().is_some_and(|object| object.type_name().ends_with("::Module"));
+            if is_template && let Some(guard) = super::guard::current() {
+                guard.allow_parsing(&value.to_string());
+            }
+
             if value.is_undefined() {
                 parse_content(format, &state.format(value)?)
             } else if value.as_str().is_some() || is_template {
@@ -339,7 +347,10 @@ pub(super) fn parse_content(kind: &str, content: &str) -> Result {
     };
 
     super::outline::check_loaded(content, &data)?;
-    Ok(data)
+    Ok(match super::guard::current() {
+        Some(guard) => guard.parsed(content, data),
+        None => data,
+    })
 }
 
 /// Registers the Jinja tests that have to follow Python's types: `iterable`, `sequence`, `list` and
