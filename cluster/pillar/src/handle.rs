@@ -11,6 +11,7 @@ use crate::master::PillarMaster;
 use crate::permit::RenderPermit;
 use crate::programs::Programs;
 use crate::render::{RenderRequest, Rendering};
+use crate::runners::ReadingRunners;
 use crate::snapshot::Revisions;
 use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
@@ -35,7 +36,7 @@ pub const RENDER_THREAD: &str = "pillar";
 
 /// The stack size of a rendering thread, in bytes. YAML aliases can nest values 10,000 levels deep.
 /// The size stays below 40 MiB, up to which the C library reuses stacks.
-const STACK_BYTES: usize = 32 << 20;
+pub(crate) const STACK_BYTES: usize = 32 << 20;
 
 /// The maximum number of concurrent renderings, each on its own thread. At most
 /// `ACTIVE_RENDERINGS_MAX` of them compute at a time, while the others wait for external sources.
@@ -85,6 +86,11 @@ impl Pillars {
             lookups,
             minion_locks: Arc::default(),
         }
+    }
+
+    /// Lets templates call `runners`. Only the first call has an effect.
+    pub fn set_runners(&self, runners: Arc<dyn ReadingRunners>) {
+        self.master.runners.get_or_init(|| runners);
     }
 
     /// Returns how many pillars this master has rendered, not counting cache hits.
@@ -235,7 +241,7 @@ impl Pillars {
         request: RenderRequest,
         work: impl FnOnce(Rendering) -> Result<T, RenderError> + Send + 'static,
     ) -> Result<T, RenderError> {
-        if self.master.files.consensus().group().machine().disk_work().runtime().is_none() {
+        if self.master.is_single_threaded() {
             // The deterministic simulation has no Tokio runtime, and its clocks work only on its
             // single thread. Run the work inline.
             return work(Rendering::prepare(&self.master, request, RenderPermit::new(None))?);

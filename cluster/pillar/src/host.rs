@@ -8,6 +8,7 @@ use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
 use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
+use crate::runners::{RUNNER_FUNCTIONS, is_for_pillar};
 use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
@@ -22,7 +23,7 @@ use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
 use saltern_sls::{Decrypt, Host as _, Minion, SlsSource, pillar};
 use saltern_store::view::MineReader;
-use saltern_wire::access::ReadScope;
+use saltern_wire::access::{Grant, ReadScope};
 use saltern_wire::files::ObjectId;
 use saltern_wire::function::{Invocation, split_command_line};
 use saltern_wire::io::draw;
@@ -303,6 +304,7 @@ impl RenderHost {
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
                 self.mine_get(&call, 1)
             }
+            _ if is_for_pillar(&call) => self.master.read_runner(call.clone(), Grant::viewer()),
 
             // A bridged function is run by Salt's own Python code. It is given an empty pillar.
             function if self.is_bridged(function) => {
@@ -407,6 +409,7 @@ impl MasterAccess for RenderHost {
 impl saltern_sls::Host for RenderHost {
     fn has_function(&self, function: &str) -> bool {
         MINE_FUNCTIONS.contains(&function)
+            || RUNNER_FUNCTIONS.contains(&function)
             || HOST_FUNCTIONS.contains(&function)
             || (self.is_bridged(function) && self.salt_has(function))
     }

@@ -1,4 +1,4 @@
-//! Renders the pillar of a minion on a master.
+//! Renders templates on a master: the pillar of a minion, and the [`reactions`] of the reactor.
 //!
 //! ```text
 //!   tables: grains, labels, secrets ─┐                    ┌─▶ serve: the minion's session
@@ -31,12 +31,15 @@ mod matching;
 mod passes;
 mod permit;
 mod programs;
+pub mod reactions;
 mod render;
+mod runners;
 mod serve;
 mod snapshot;
 mod worker;
 
 pub use handle::{Pillars, RENDER_THREAD};
+pub use runners::ReadingRunners;
 pub use worker::run_worker_if_asked;
 
 #[cfg(test)]

@@ -5,30 +5,50 @@ use crate::cache::Cache;
 use crate::decrypt::Decrypter;
 use crate::error::RenderError;
 use crate::programs::Programs;
+use crate::runners::{self, ReadingRunners};
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
+use futures::FutureExt;
 use lru::LruCache;
 use parking_lot::Mutex;
-use saltern_config::pillar::PillarConfig;
+use saltern_config::pillar::{PillarConfig, WorkerConfig};
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_fileserver::Files;
 use saltern_sls::BASE;
 use saltern_store::Tables;
+use saltern_wire::access::Grant;
 use saltern_wire::environment::Source;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::function::Invocation;
 use saltern_wire::io::Io;
 use saltern_wire::pillar::{Labels, SecretRecord};
-use saltern_wire::{LogicalTime, MinionId};
+use saltern_wire::{LogicalTime, MinionId, Value};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 /// The number of cached snapshots of the pillar tree. This covers the current revision, one that is
 /// being pushed, and those of older jobs.
 const SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(4).expect("not zero");
+
+/// The number of cached snapshots of the environments that hold reaction files.
+const REACTION_SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not zero");
+
+/// The maximum number of concurrent renderings of reactions, and thus of their worker processes.
+const REACTION_RENDERINGS_MAX: usize = 8;
+
+/// The time after which a worker that renders reactions is killed, in seconds. The limit on a
+/// template's steps usually ends it much sooner, so this allows for a master that is very busy.
+pub(crate) const REACTION_TIMEOUT_SECONDS: u64 = 10;
+
+/// The time for which a template waits for a runner. It is shorter than the time limit of a worker,
+/// so that the error names the runner.
+const RUNNER_TIMEOUT: Duration = Duration::from_secs(REACTION_TIMEOUT_SECONDS - 2);
 
 /// The configuration, caches and helper processes that all pillar renderings of one master share.
 pub(crate) struct PillarMaster {
@@ -40,12 +60,21 @@ pub(crate) struct PillarMaster {
     pub decrypter: Decrypter,
     pub bridges: BridgePool,
     pub workers: Arc<Workers>,
+    pub reaction_workers: Arc<Workers>,
+    /// The permits for renderings of reactions.
+    pub reaction_permits: Arc<Semaphore>,
+    /// The runners that templates may call, once the master has started them.
+    pub runners: OnceLock<Arc<dyn ReadingRunners>>,
     pub cache: Mutex<Cache>,
     /// The number of pillars rendered so far.
     pub renderings: AtomicU64,
-    snapshots: Mutex<LruCache<Revisions, Arc<Snapshot>>>,
+    snapshots: Mutex<SnapshotCache>,
+    reaction_snapshots: Mutex<SnapshotCache>,
     secrets: Mutex<DecryptedSecrets>,
 }
+
+/// The recently used snapshots, by their tree and revisions.
+type SnapshotCache = LruCache<(TreeKind, Revisions), Arc<Snapshot>>;
 
 /// A cache of the decrypted secrets of the replicated state.
 #[derive(Default)]
@@ -66,6 +95,8 @@ impl PillarMaster {
         let decrypter =
             Decrypter::new(programs.clone(), config.gpg_keydir.clone(), config.host_access);
         let workers = Workers::new(config.worker.clone(), io.clock.clone());
+        let for_reactions =
+            WorkerConfig { timeout_seconds: REACTION_TIMEOUT_SECONDS, ..config.worker.clone() };
 
         let (cache, renderings, secrets) = Default::default();
         let snapshots = Mutex::new(LruCache::new(SNAPSHOTS_MAX));
@@ -73,6 +104,10 @@ impl PillarMaster {
         Self {
             bridges,
             workers,
+            reaction_workers: Workers::new(for_reactions, io.clock.clone()),
+            reaction_permits: Arc::new(Semaphore::new(REACTION_RENDERINGS_MAX)),
+            reaction_snapshots: Mutex::new(LruCache::new(REACTION_SNAPSHOTS_MAX)),
+            runners: OnceLock::new(),
             config,
             files,
             ring,
@@ -90,20 +125,66 @@ impl PillarMaster {
         self.files.consensus().tables()
     }
 
-    /// Returns the pillar files at `revisions`. A cached snapshot is reused unless a read from it
-    /// has failed.
+    /// Returns whether this master runs in the deterministic simulation, which has only one thread.
+    pub(crate) fn is_single_threaded(&self) -> bool {
+        self.files.consensus().group().machine().disk_work().runtime().is_none()
+    }
+
+    /// Runs the reading runner or wheel function that a template's `call` asks for, under `grant`.
+    pub(crate) fn read_runner(&self, call: Invocation, grant: Grant) -> Result<Value, String> {
+        let call = runners::inner_call(call)?;
+        let client = call.client;
+        let function = call.function.clone();
+
+        let read = self.runners.get().map(|runners| async move { runners.read(call, grant).await });
+        let result = read.and_then(|read| {
+            if self.is_single_threaded() {
+                return read.now_or_never();
+            }
+            let limited = async { tokio::time::timeout(RUNNER_TIMEOUT, read).await };
+            self.programs.0.block_on(limited).ok()
+        });
+
+        let value = result.ok_or_else(|| {
+            format!("{function} did not answer the template in time; check `saltern status`")
+        })??;
+        Ok(runners::wrap_result(client, &function, value))
+    }
+
+    /// Returns the pillar files at `revisions`.
     pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, RenderError> {
-        let mut snapshots = self.snapshots.lock();
-        if let Some(cached) = snapshots.get(revisions)
+        self.cached_snapshot(&self.snapshots, TreeKind::Pillar, revisions)
+    }
+
+    /// Returns the files of `tree` at `revisions`, for rendering reactions.
+    pub(crate) fn reaction_snapshot(
+        &self,
+        tree: TreeKind,
+        revisions: &Revisions,
+    ) -> Result<Arc<Snapshot>, RenderError> {
+        self.cached_snapshot(&self.reaction_snapshots, tree, revisions)
+    }
+
+    /// Returns the files of `tree` at `revisions`. A snapshot in `cache` is reused unless a read
+    /// from it has failed.
+    fn cached_snapshot(
+        &self,
+        cache: &Mutex<SnapshotCache>,
+        tree: TreeKind,
+        revisions: &Revisions,
+    ) -> Result<Arc<Snapshot>, RenderError> {
+        let key = (tree, revisions.clone());
+        let mut snapshots = cache.lock();
+        if let Some(cached) = snapshots.get(&key)
             && !cached.is_damaged()
         {
             return Ok(Arc::clone(cached));
         }
 
-        let snapshot = Snapshot::open(&self.files, revisions)
+        let snapshot = Snapshot::open(&self.files, tree, revisions)
             .map_err(|error| RenderError::Later(error.to_string()))?;
         let snapshot = Arc::new(snapshot);
-        snapshots.put(revisions.clone(), Arc::clone(&snapshot));
+        snapshots.put(key, Arc::clone(&snapshot));
         Ok(snapshot)
     }
 

@@ -1,5 +1,5 @@
-//! A read-only view of the pillar tree at one revision of each environment, which caches the files
-//! that were read.
+//! A read-only view of a tree at one revision of each environment, which caches the files that were
+//! read.
 
 use parking_lot::RwLock;
 use saltern_config::pillar::PillarConfig;
@@ -22,9 +22,10 @@ const CACHED_BYTES_MAX: usize = 16 << 20;
 /// The git commit of each pillar environment.
 pub(crate) type Revisions = BTreeMap<Environment, ObjectId>;
 
-/// The files of the pillar tree at one revision of each environment. All methods may block.
+/// The files of a tree at one revision of each environment. All methods may block.
 pub(crate) struct Snapshot {
     pub revisions: Revisions,
+    tree: TreeKind,
     files: Files,
     views: BTreeMap<String, View>,
     /// The layers of the environments that have `git_pillar` repositories, and a view of each.
@@ -35,11 +36,15 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(crate) fn open(files: &Files, revisions: &Revisions) -> Result<Self, RepositoryError> {
-        let repository = files.repository(TreeKind::Pillar);
-        let report = |error: &RepositoryError| files.report(TreeKind::Pillar, error);
+    pub(crate) fn open(
+        files: &Files,
+        tree: TreeKind,
+        revisions: &Revisions,
+    ) -> Result<Self, RepositoryError> {
+        let repository = files.repository(tree);
+        let report = |error: &RepositoryError| files.report(tree, error);
         let open = |commit: ObjectId| {
-            let cache = files.tree_cache(TreeKind::Pillar);
+            let cache = files.tree_cache(tree);
             View::open_with(Arc::clone(repository), commit, cache).inspect_err(report)
         };
 
@@ -59,6 +64,7 @@ impl Snapshot {
         let files = files.clone();
         Ok(Self {
             revisions,
+            tree,
             files,
             views,
             layers,
@@ -157,7 +163,7 @@ impl Snapshot {
         }
 
         // Check the size first, so that a huge file is never loaded.
-        let repository = self.files.repository(TreeKind::Pillar);
+        let repository = self.files.repository(self.tree);
         let infos = self.checked(repository.infos(&[id]))?;
         if infos.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
             return Err(io::Error::other(format!(
@@ -202,7 +208,7 @@ impl Snapshot {
     fn checked<T>(&self, result: Result<T, RepositoryError>) -> io::Result<T> {
         result.map_err(|error| {
             self.damaged.store(true, Ordering::Relaxed);
-            self.files.report(TreeKind::Pillar, &error);
+            self.files.report(self.tree, &error);
             io::Error::other(error.to_string())
         })
     }

@@ -15,6 +15,7 @@
 mod process;
 mod program;
 mod protocol;
+mod reactions;
 mod remote;
 mod templates;
 
@@ -22,6 +23,7 @@ pub use program::run_worker_if_asked;
 pub(crate) use protocol::{
     MasterAccess, MasterResponse, TaskInputs, TaskOutput, WorkerRequest, WorkerTask,
 };
+pub(crate) use reactions::{Calls, MASTER_ID, ReactionTask, TreeVersion};
 
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;

@@ -1,6 +1,7 @@
 //! The messages between a master and its worker processes. Both run the same executable, so the
 //! messages need no versioning.
 
+use super::reactions::{Calls, ReactionTask};
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
 use crate::snapshot::Revisions;
@@ -27,6 +28,10 @@ pub(crate) enum WorkerTask {
     Render { subject: TaskInputs, environment: Option<String>, key: Option<String> },
     /// Finds the locations where a grain, which a minion can forge, decides who gets pillar data.
     Exposed(TaskInputs),
+    /// Renders reaction files for events.
+    React(ReactionTask),
+    /// Evaluates the conditions of a rule with phases.
+    Evaluate { expressions: Vec<String>, variables: Map },
     /// Checks the syntax of one SLS file.
     Syntax {
         path: String,
@@ -66,6 +71,10 @@ pub(crate) struct TaskOutput {
     pub exposed: Vec<String>,
     /// The paths that templates have read or looked for, by environment.
     pub files: BTreeMap<String, BTreeSet<String>>,
+    /// The calls of the reactions, for each event and within that for each file.
+    pub reactions: Vec<Vec<Calls>>,
+    /// Whether each condition is true, or its error message.
+    pub conditions: Vec<Result<bool, String>>,
     /// The permit that the master took from its limit on concurrent large pillars before it decoded
     /// this message. `None` for a small message, and always in the worker.
     #[serde(skip)]

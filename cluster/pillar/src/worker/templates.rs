@@ -1,6 +1,7 @@
 //! Runs tasks inside a worker process, and caches compiled templates for later tasks.
 
 use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
+use super::reactions::ReactionTemplates;
 use super::remote::{CachedFiles, MasterProxy, weigh};
 use crate::error::RenderError;
 use crate::snapshot::Revisions;
@@ -29,13 +30,15 @@ type CachedTree = (Arc<CachedFiles>, Arc<TemplateCache>);
 pub(super) struct Templates {
     master: Arc<dyn MasterAccess>,
     trees: LruCache<Revisions, BTreeMap<Pass, CachedTree>>,
+    reactions: ReactionTemplates,
     /// The data of the last rendering. It is freed only after the result has been sent.
     last_rendering: Option<(MergedPillar, Renderer)>,
 }
 
 impl Templates {
     pub(super) fn new(master: Arc<dyn MasterAccess>) -> Self {
-        Self { master, trees: LruCache::new(TREES_MAX), last_rendering: None }
+        let reactions = ReactionTemplates::new(Arc::clone(&master));
+        Self { master, trees: LruCache::new(TREES_MAX), reactions, last_rendering: None }
     }
 
     /// Frees the data of the last task. This is a separate step so that sending the result does not
@@ -59,6 +62,13 @@ impl Templates {
                     .map(|location| proxy.secrets.mask(&location.to_string()))
                     .collect();
                 Ok(TaskOutput { exposed, ..TaskOutput::default() })
+            }
+            WorkerTask::React(task) => {
+                Ok(TaskOutput { reactions: self.reactions.render(&task), ..TaskOutput::default() })
+            }
+            WorkerTask::Evaluate { expressions, variables } => {
+                let conditions = self.reactions.evaluate(&expressions, &variables);
+                Ok(TaskOutput { conditions, ..TaskOutput::default() })
             }
             WorkerTask::Syntax { path, content } => {
                 self.master.begin_sls(&path);

@@ -61,7 +61,13 @@ impl JinjaSettings {
 
         let [trim_blocks, lstrip_blocks] =
             supported.map(|name| get(jinja_options, name).is_some_and(|value| value.is_true()));
-        Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined, is_reaction })
+        Ok(Self {
+            environment: environment.into(),
+            trim_blocks,
+            lstrip_blocks,
+            allow_undefined,
+            is_reaction,
+        })
     }
 
     /// Builds a minijinja environment with these settings and with Salt's filters and globals. It

@@ -596,8 +596,8 @@ impl Renderer {
         let template = if let Some(Ok(cached)) = cached {
             Ok(cached)
         } else {
-            rewritten =
-                rewrite::rewrite(source, is_reaction).map_err(|(line, cause)| at_line(line).error(cause))?;
+            rewritten = rewrite::rewrite(source, is_reaction)
+                .map_err(|(line, cause)| at_line(line).error(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
 

@@ -30,7 +30,8 @@ impl Renderer {
     /// message that it reads from the tree. The tag proves that the message does not come from a
     /// minion.
     pub(super) fn with_tagged_tree(&self) -> Self {
-        let RendererInner { tree, host, minion, pillar_of_sls, compiled, untrusted, guard } = &*self.0;
+        let RendererInner { tree, host, minion, pillar_of_sls, compiled, untrusted, guard } =
+            &*self.0;
         let compiled = compiled.tagged.get_or_init(|| {
             Arc::new(TemplateCache::new(Arc::new(TaggedTree(compiled.tree.clone()))))
         });

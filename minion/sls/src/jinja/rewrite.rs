@@ -238,7 +238,12 @@ impl<'a> Tag<'a> {
     /// `with_content` puts text between this tag's delimiters, so a `%}{%` in that text yields
     /// several tags. `MUTABLE`, `ACYCLIC`, `ITERABLE` and `LOAD` are the names of helper functions
     /// that the template calls.
-    fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>, is_reaction: bool) -> Result<String, String> {
+    fn rewritten(
+        mut self,
+        after: &str,
+        closing_tags: &mut Vec<String>,
+        is_reaction: bool,
+    ) -> Result<String, String> {
         self.tokens.pop_if(|last| last.text == ":"); // Jinja ignores a colon at the end
         let tokens = &self.tokens[..];
         let keyword = self.keyword();
@@ -345,7 +350,8 @@ impl<'a> Tag<'a> {
             }
             "macro" => {
                 let content = begin_macro(tokens, after, closing_tags);
-                if is_reaction && let Some((name, end)) = tokens.get(1).zip(closing_tags.last_mut()) {
+                if is_reaction && let Some((name, end)) = tokens.get(1).zip(closing_tags.last_mut())
+                {
                     write!(end, " %}}{{% set {0} = {RECORDED}({0})", name.text).ok();
                 }
                 self.with_content(&content)

@@ -106,7 +106,8 @@ impl Salt {
         let is_on_host = !only_reads && !Renderer::has_function(function);
         let renders_string = function == "slsutil.renderer";
         if let Some(guard) = guard.filter(|_| is_on_host || renders_string) {
-            let keywords = arguments.keywords.iter().filter(|(name, _)| is_on_host || name == "string");
+            let keywords =
+                arguments.keywords.iter().filter(|(name, _)| is_on_host || name == "string");
             let values = arguments.positional.iter().chain(keywords.map(|(_, value)| value));
             guard.check_code(function, values)?;
         }

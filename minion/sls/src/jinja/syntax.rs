@@ -32,8 +32,8 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         _ if source.trim_start().starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {
-            let template =
-                rewrite::rewrite(source, false).map_err(|(line, cause)| at_line(line).error(cause))?;
+            let template = rewrite::rewrite(source, false)
+                .map_err(|(line, cause)| at_line(line).error(cause))?;
             let parsed =
                 minijinja::Environment::empty().template_from_named_str(path, &template).map(drop);
             parsed.map_err(|error| environment::locate_error(&error, path))

@@ -39,7 +39,11 @@ impl Declaration {
             Value::Object(functions) if !functions.is_empty() => {
                 functions.into_iter().map(|(name, items)| Self::parse(name, items)).collect()
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
+            Value::Null
+            | Value::Bool(_)
+            | Value::Number(_)
+            | Value::Array(_)
+            | Value::Object(_) => {
                 vec![Err(format!(
                     "the ID {id} names no function; put one below it, such as `local.state.apply:`"
                 ))]
@@ -241,7 +245,8 @@ fn take_written_keywords(call: &mut Invocation, guard: &EventGuard) -> Result<()
     let parsed = Invocation::from_words(&call.function, &words);
     for (name, value) in parsed.map_err(|error| error.to_string())?.keywords {
         let start = format!("{name}=");
-        let is_written = |value: &Value| value.as_str().is_some_and(|text| text.starts_with(&start));
+        let is_written =
+            |value: &Value| value.as_str().is_some_and(|text| text.starts_with(&start));
         let Some(position) = call.arguments.iter().rposition(is_written) else { continue };
 
         call.arguments.remove(position);

@@ -43,7 +43,8 @@ pub fn render(
     trigger: Trigger<'_>,
 ) -> Result<Vec<RenderedCall>, Error> {
     let source = renderer.tree().read_text(environment, path).map_err(Error::other)?;
-    let source = source.ok_or_else(|| crate::jinja::missing_sls(environment, path, &start(path)))?;
+    let source =
+        source.ok_or_else(|| crate::jinja::missing_sls(environment, path, &start(path)))?;
 
     let guard = Arc::new(EventGuard::new(trigger.tag, trigger.data, trigger.seed));
     let event = [("tag", Value::from(trigger.tag)), ("data", from_json(trigger.data, false))];

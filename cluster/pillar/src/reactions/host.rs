@@ -1,0 +1,226 @@
+//! The master's side of rendering reactions: it finds a rule's files, and answers the requests of
+//! their templates. Every function here may block.
+
+use crate::error::RenderError;
+use crate::master::PillarMaster;
+use crate::permit::RenderPermit;
+use crate::render::{RenderRequest, Rendering};
+use crate::runners::RUNNER_FUNCTIONS;
+use crate::snapshot::{Revisions, Snapshot};
+use crate::worker::{MASTER_ID, MasterAccess, MasterResponse, TreeVersion, WorkerRequest};
+use saltern_sls::Tree;
+use saltern_sls::data::fnmatch;
+use saltern_wire::access::Grant;
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::io::draw;
+use saltern_wire::{Map, MinionId, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The directory in which Salt's documentation keeps reaction files. It is the root of the reactor
+/// tree.
+const REACTOR_DIR: &str = "/srv/reactor/";
+
+/// The place of a reaction file, or of those that a glob matches.
+pub(super) struct FileReference {
+    /// The file as the rule names it.
+    pub name: String,
+    pub version: TreeVersion,
+    /// The path or glob within the tree.
+    pub path: String,
+}
+
+/// A reaction file that exists.
+pub(super) struct ReactionFile {
+    pub reference: FileReference,
+    pub source: Vec<u8>,
+}
+
+/// The files and functions that the templates of one task may use.
+pub(super) struct ReactionHost {
+    pub master: Arc<PillarMaster>,
+    /// The rule's permissions. With `None`, templates can call no function on the master.
+    grant: Option<Grant>,
+    /// The snapshots to search, by [`TreeVersion::name`].
+    snapshots: BTreeMap<String, Vec<Arc<Snapshot>>>,
+}
+
+impl FileReference {
+    /// Parses the `name` of a file in a rule. `commits` is left empty.
+    ///
+    /// Fails if a `salt://` URL has an invalid query.
+    pub(super) fn parse(name: &str) -> Result<Self, String> {
+        let Some(url) = name.strip_prefix("salt://") else {
+            let path = name.strip_prefix(REACTOR_DIR).unwrap_or(name).trim_start_matches('/');
+            let version = TreeVersion { tree: TreeKind::Reactor, ..TreeVersion::default() };
+            return Ok(Self { name: name.into(), version, path: path.into() });
+        };
+
+        let (path, environment) = url.split_once("?saltenv=").unwrap_or((url, "base"));
+        let environment = Environment::new(environment).map_err(|error| error.to_string())?;
+        let version = TreeVersion { tree: TreeKind::Files, environment, commits: Vec::new() };
+        Ok(Self { name: name.into(), version, path: path.trim_start_matches('/').into() })
+    }
+
+    /// Returns the reference to the file at `path`, which this reference's glob has matched.
+    fn matched(&self, path: &str) -> Self {
+        let name = self.name.replacen(&self.path, path, 1);
+        Self { name, version: self.version.clone(), path: path.into() }
+    }
+
+    /// Returns the message for a file that does not exist.
+    fn missing(&self) -> String {
+        let option = if self.version.tree == TreeKind::Reactor { " --reactor" } else { "" };
+        format!(
+            "the reaction file {} does not exist: {} has no {}; publish it, for example with \
+             `saltern files push{option}`",
+            self.name,
+            self.version.name(),
+            self.path
+        )
+    }
+}
+
+impl ReactionFile {
+    /// Returns whether the file is a Python program.
+    pub(super) fn is_python(&self) -> bool {
+        let first_line = self.source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        first_line.strip_prefix(b"#!").is_some_and(|pipe| pipe.trim_ascii() == b"py")
+    }
+}
+
+impl ReactionHost {
+    /// Opens the trees of `references`. Fails if this master cannot read them.
+    pub(super) fn open<'a>(
+        master: Arc<PillarMaster>,
+        grant: Option<Grant>,
+        references: impl Iterator<Item = &'a FileReference>,
+    ) -> Result<Self, RenderError> {
+        let mut snapshots = BTreeMap::new();
+        for FileReference { version, .. } in references {
+            let opened = version.commits.iter().map(|(tree, commit)| {
+                master.reaction_snapshot(*tree, &[(version.environment.clone(), *commit)].into())
+            });
+            snapshots.insert(version.name(), opened.collect::<Result<Vec<_>, _>>()?);
+        }
+        Ok(Self { master, grant, snapshots })
+    }
+
+    /// Returns the files that `reference` names, sorted by path. Fails if there is none.
+    pub(super) fn find(&self, reference: &FileReference) -> Result<Vec<ReactionFile>, String> {
+        // Only a file's imports fall back to `salt://`, not the file itself.
+        let FileReference { version, path: pattern, .. } = reference;
+        let has_own_tree = version.commits.first().is_some_and(|(tree, _)| *tree == version.tree);
+        let own = self.snapshots_of(&version.name()).first().filter(|_| has_own_tree);
+        let snapshot = own.ok_or_else(|| reference.missing())?;
+
+        // As in a shell, a wildcard does not match a slash.
+        let environment = version.environment.as_str();
+        let mut paths = vec![pattern.clone()];
+        if pattern.contains(['*', '?', '[']) {
+            let depth = pattern.matches('/').count();
+            paths = snapshot.list(environment).map_err(|error| error.to_string())?;
+            paths.retain(|path| path.matches('/').count() == depth && fnmatch(pattern, path));
+        }
+
+        let mut files = Vec::new();
+        for path in paths {
+            let source = snapshot.read(environment, &path).map_err(|error| error.to_string())?;
+            files.extend(
+                source.map(|source| ReactionFile { reference: reference.matched(&path), source }),
+            );
+        }
+        if files.is_empty() { Err(reference.missing()) } else { Ok(files) }
+    }
+
+    /// Fails if a read from a repository has failed, so that no result can be trusted.
+    pub(super) fn require_intact(&self) -> Result<(), RenderError> {
+        if self.snapshots.values().flatten().any(|snapshot| snapshot.is_damaged()) {
+            return Err(RenderError::Later(
+                "this master cannot read its copy of the reaction files; it will fetch them again"
+                    .into(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Answers a request for a command or for Python code, by the rules of pillar templates.
+    pub(super) fn handle_as_pillar(
+        &self,
+        request: WorkerRequest,
+    ) -> Result<MasterResponse, String> {
+        let id = MinionId::new(MASTER_ID).map_err(|error| error.to_string())?;
+        let grains = Some(Map::from_iter([("id".to_owned(), MASTER_ID.into())]));
+        let inputs = RenderRequest { grains, ..RenderRequest::plain(&id, &Revisions::new()) };
+        let rendering = Rendering::prepare(&self.master, inputs, RenderPermit::new(None));
+        rendering.map_err(|error| error.cause().to_owned())?.host.handle(request)
+    }
+
+    fn snapshots_of(&self, name: &str) -> &[Arc<Snapshot>] {
+        self.snapshots.get(name).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Returns whether the master's runners answer a template's call of `function`.
+fn is_runner(function: &str) -> bool {
+    RUNNER_FUNCTIONS.contains(&function) || function == "mine.get"
+}
+
+/// Returns the environment in a [`TreeVersion::name`].
+fn environment_in(name: &str) -> &str {
+    name.split_once('/').map_or(name, |(_, environment)| environment)
+}
+
+impl MasterAccess for ReactionHost {
+    fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
+        let io = &self.master.io;
+        let value = match (request, &self.grant) {
+            (WorkerRequest::Read { environment: name, path }, _) => {
+                for snapshot in self.snapshots_of(&name) {
+                    let content = snapshot.read(environment_in(&name), &path);
+                    if let Some(content) = content.map_err(|error| error.to_string())? {
+                        return Ok(MasterResponse::Bytes(content));
+                    }
+                }
+                Value::Null
+            }
+            (WorkerRequest::List { environment: name }, _) => {
+                let mut paths = BTreeSet::new();
+                for snapshot in self.snapshots_of(&name) {
+                    let listed = snapshot.list(environment_in(&name));
+                    paths.extend(listed.map_err(|error| error.to_string())?);
+                }
+                paths.into_iter().collect()
+            }
+            (WorkerRequest::Now, _) => io.clock.wall_unix_micros().into(),
+            (WorkerRequest::Random, _) => u64::from_be_bytes(draw(&*io.entropy)).into(),
+            (WorkerRequest::Log { level, message: says }, _) => {
+                match level.as_str() {
+                    "debug" => tracing::debug!(says, "log message from a reaction file"),
+                    "info" => tracing::info!(says, "log message from a reaction file"),
+                    _ => tracing::warn!(says, "log message from a reaction file"),
+                }
+                Value::Null
+            }
+            (WorkerRequest::Has(function), Some(_)) if is_runner(&function) => true.into(),
+            (WorkerRequest::Call(call), Some(grant)) if is_runner(&call.function) => {
+                self.master.read_runner(call, grant.clone())?
+            }
+            (request @ (WorkerRequest::Has(_) | WorkerRequest::Call(_)), Some(_)) => {
+                return self.handle_as_pillar(request);
+            }
+
+            // Without a grant no function exists, and reactions make none of the other requests.
+            (
+                WorkerRequest::Has(_)
+                | WorkerRequest::Call(_)
+                | WorkerRequest::Foreign { .. }
+                | WorkerRequest::Hide(_)
+                | WorkerRequest::Gpg(_)
+                | WorkerRequest::Sops(_),
+                _,
+            ) => Value::Null,
+        };
+        Ok(MasterResponse::Value(value))
+    }
+}

@@ -1,0 +1,75 @@
+//! The interface through which templates on a master call runner and wheel functions.
+//!
+//! A template may be rendered more than once, so it can call only functions that read.
+
+use futures::future::BoxFuture;
+use saltern_wire::access::Grant;
+use saltern_wire::automation::runner::{Client, RunnerCall};
+use saltern_wire::function::Invocation;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+/// The execution functions with which a template calls a runner or a wheel function.
+pub(crate) const RUNNER_FUNCTIONS: [&str; 2] = ["saltutil.runner", "saltutil.wheel"];
+
+/// The starts of the names of the functions that pillar templates may call. The others read jobs or
+/// pillars, which the author of a pillar may not be allowed to see.
+const FOR_PILLAR: [&str; 4] = ["manage.", "test.", "cache.grains", "key.list"];
+
+/// The runner and wheel functions that only read.
+pub trait ReadingRunners: Send + Sync {
+    /// Runs `call`, and returns the part of its result that `grant` may see.
+    ///
+    /// Fails with a message for the template's author if the function does more than read.
+    fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, String>>;
+}
+
+/// Returns whether a pillar template may make the `saltutil.runner` or `saltutil.wheel` `call`.
+pub(crate) fn is_for_pillar(call: &Invocation) -> bool {
+    let name = call.arguments.first().or(call.keywords.get("name")).and_then(Value::as_str);
+    RUNNER_FUNCTIONS.contains(&call.function.as_str())
+        && name.is_some_and(|name| FOR_PILLAR.iter().any(|start| name.starts_with(start)))
+}
+
+/// Converts a template's call of `saltutil.runner` or `saltutil.wheel` into the call that it asks
+/// for. Any other function stands for the runner of the same name.
+pub(crate) fn inner_call(call: Invocation) -> Result<RunnerCall, String> {
+    let Invocation { function, mut arguments, mut keywords } = call;
+    if !RUNNER_FUNCTIONS.contains(&function.as_str()) {
+        return Ok(RunnerCall { client: Client::Runner, function, arguments, keywords });
+    }
+
+    let usage = || {
+        "invalid arguments; pass the function's name, and then its own arguments by keyword or \
+         as arg=[…] and kwarg={…}"
+            .to_owned()
+    };
+    let mut next = |name: &str| {
+        if arguments.is_empty() { keywords.shift_remove(name) } else { Some(arguments.remove(0)) }
+    };
+    let name = next("name").and_then(|name| name.as_str().map(str::to_owned)).ok_or_else(usage)?;
+    if function == "saltutil.wheel" {
+        return Ok(RunnerCall { client: Client::Wheel, function: name, arguments, keywords });
+    }
+
+    let lists = json!([next("arg"), next("kwarg")]);
+    let (arg, kwarg): (Option<Vec<Value>>, Option<Map>) =
+        serde_json::from_value(lists).map_err(|_| usage())?;
+    if !arguments.is_empty() {
+        return Err(usage());
+    }
+
+    keywords.extend(kwarg.unwrap_or_default());
+    let arguments = arg.unwrap_or_default();
+    Ok(RunnerCall { client: Client::Runner, function: name, arguments, keywords })
+}
+
+/// Returns `value` as the template's function returns it. As in Salt, `saltutil.wheel` wraps it.
+pub(crate) fn wrap_result(client: Client, function: &str, value: Value) -> Value {
+    match client {
+        Client::Runner => value,
+        Client::Wheel => {
+            json!({"fun": format!("wheel.{function}"), "return": value, "success": true})
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Renders reaction files and evaluates conditions inside a worker process.
+
+use super::protocol::{MasterAccess, MasterResponse, WorkerRequest};
+use super::remote::weigh;
+use crate::error::sanitize_message;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use lru::LruCache;
+use parking_lot::Mutex;
+use saltern_sls::data::{from_json, map_of};
+use saltern_sls::reactor::{self, Trigger};
+use saltern_sls::secrets::Secrets;
+use saltern_sls::{Host, Minion, Renderer, TemplateCache, Tree};
+use saltern_wire::automation::reaction::RenderedCall;
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::function::Invocation;
+use saltern_wire::{Map, Value};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The value of `grains.id` and `opts.id` in a reaction file. It is the same on every master.
+pub(crate) const MASTER_ID: &str = "saltern_master";
+
+/// The number of environments whose files and compiled templates a worker caches.
+const TREES_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not zero");
+
+/// The maximum number of lines that one task may write to the master's log.
+const LOG_LINES_MAX: usize = 200;
+
+/// The calls of one reaction file for one event, or the error message.
+pub(crate) type Calls = Result<Vec<RenderedCall>, String>;
+
+/// One environment of one tree at fixed revisions.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct TreeVersion {
+    pub tree: TreeKind,
+    pub environment: Environment,
+    /// The commits in which the master looks up files, in order.
+    pub commits: Vec<(TreeKind, ObjectId)>,
+}
+
+/// A task that renders each of several reaction files for each of several events.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReactionTask {
+    /// The files, each with its path in its tree.
+    pub files: Vec<(TreeVersion, String)>,
+    /// The tag and the data of each event.
+    pub events: Vec<(String, Value)>,
+    pub variables: Map,
+    /// The cluster's options for rendering that differ from their defaults.
+    pub options: Map,
+    /// A random number for the placeholders of the event guard.
+    pub seed: u64,
+}
+
+/// A worker's cache of reaction files and their compiled templates.
+pub(super) struct ReactionTemplates {
+    master: Arc<dyn MasterAccess>,
+    trees: LruCache<TreeVersion, (Arc<ReactionTree>, Arc<TemplateCache>)>,
+}
+
+/// The files of one environment, each of which is requested from the master only once.
+struct ReactionTree {
+    master: Arc<dyn MasterAccess>,
+    version: TreeVersion,
+    contents: Mutex<BTreeMap<String, Option<Vec<u8>>>>,
+}
+
+/// The host of reaction templates. It has no secrets, no decrypter and no further renderers.
+struct ReactionProxy {
+    master: Arc<dyn MasterAccess>,
+    log_lines: AtomicUsize,
+}
+
+impl TreeVersion {
+    /// Returns the name by which a worker asks the master for files, such as `files/base`.
+    pub(crate) fn name(&self) -> String {
+        format!("{}/{}", self.tree, self.environment)
+    }
+}
+
+impl ReactionTemplates {
+    pub(super) fn new(master: Arc<dyn MasterAccess>) -> Self {
+        Self { master, trees: LruCache::new(TREES_MAX) }
+    }
+
+    /// Returns the calls for each event, and within that for each file.
+    pub(super) fn render(&mut self, task: &ReactionTask) -> Vec<Vec<Calls>> {
+        let renderers: Vec<Renderer> =
+            task.files.iter().map(|(version, _)| self.renderer(version, &task.options)).collect();
+
+        let mut results = Vec::new();
+        for (tag, data) in &task.events {
+            let trigger = Trigger { tag, data, variables: &task.variables, seed: task.seed };
+            let files = task.files.iter().zip(&renderers).map(|((version, path), renderer)| {
+                let calls = reactor::render(renderer, version.environment.as_str(), path, trigger);
+                calls.map(shorten_errors).map_err(|error| shorten(&error.to_string()))
+            });
+            results.push(files.collect());
+        }
+        results
+    }
+
+    /// Returns whether each of the `expressions` is true, or its error message.
+    pub(super) fn evaluate(
+        &mut self,
+        expressions: &[String],
+        variables: &Map,
+    ) -> Vec<Result<bool, String>> {
+        let renderer = self.renderer(&TreeVersion::default(), &Map::new());
+        let results = expressions.iter().map(|text| reactor::evaluate(&renderer, text, variables));
+        results.map(|result| result.map_err(|error| shorten(&error.message))).collect()
+    }
+
+    /// Creates a renderer for the files of `version`, with cached templates if possible.
+    fn renderer(&mut self, version: &TreeVersion, options: &Map) -> Renderer {
+        let master = Arc::clone(&self.master);
+        let open = || {
+            let tree = Arc::new(ReactionTree {
+                master: Arc::clone(&master),
+                version: version.clone(),
+                contents: Mutex::default(),
+            });
+            (Arc::clone(&tree), Arc::new(TemplateCache::new(tree)))
+        };
+        let (tree, compiled) = self.trees.get_or_insert(version.clone(), open).clone();
+
+        let mut options = options.clone();
+        options.insert("id".into(), MASTER_ID.into());
+        options.insert("__role".into(), "master".into());
+        let minion = Minion {
+            grains: map_of([("id", MASTER_ID.into())]),
+            pillar: map_of::<&str>([]),
+            options: from_json(&options.into(), false),
+        };
+        let host = Arc::new(ReactionProxy { master, log_lines: AtomicUsize::new(0) });
+        Renderer::with_cache(compiled, tree, host, &minion)
+    }
+}
+
+impl ReactionTree {
+    /// Fails unless `environment` is this tree's own.
+    fn require(&self, environment: &str) -> io::Result<()> {
+        if environment == self.version.environment.as_str() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "a reaction file can read only its own environment, not {environment}; copy the file"
+        )))
+    }
+}
+
+impl Tree for ReactionTree {
+    fn environments(&self) -> Vec<String> {
+        vec![self.version.environment.to_string()]
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        self.require(environment)?;
+        let mut contents = self.contents.lock();
+        if let Some(content) = contents.get(path) {
+            return Ok(content.clone());
+        }
+
+        let request = WorkerRequest::Read { environment: self.version.name(), path: path.into() };
+        let content = self.master.handle(request).map_err(io::Error::other)?.into_bytes();
+
+        // A path may come from an event, so the paths that do not exist have no bound.
+        if content.is_some() {
+            contents.insert(path.into(), content.clone());
+        }
+        Ok(content)
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        self.require(environment)?;
+        let request = WorkerRequest::List { environment: self.version.name() };
+        let response = self.master.handle(request).map_err(io::Error::other)?;
+        Ok(serde_json::from_value(response.into_value())?)
+    }
+}
+
+impl ReactionProxy {
+    fn request(&self, request: WorkerRequest) -> Result<Value, String> {
+        self.master.handle(request).map(MasterResponse::into_value)
+    }
+}
+
+impl Host for ReactionProxy {
+    fn has_function(&self, function: &str) -> bool {
+        self.request(WorkerRequest::Has(function.into())).is_ok_and(|has| has == true)
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        weigh(call.arguments.iter().chain(call.keywords.values()))
+            .and_then(|_| self.request(WorkerRequest::Call(call)))
+            .map_err(saltern_sls::Error::other)
+    }
+
+    fn now(&self) -> Zoned {
+        let micros =
+            self.request(WorkerRequest::Now).unwrap_or_default().as_i64().unwrap_or_default();
+        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
+    }
+
+    fn random(&self) -> u64 {
+        self.request(WorkerRequest::Random).unwrap_or_default().as_u64().unwrap_or_default()
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        if self.log_lines.fetch_add(1, Ordering::Relaxed) < LOG_LINES_MAX {
+            let _ =
+                self.request(WorkerRequest::Log { level: level.into(), message: shorten(message) });
+        }
+    }
+}
+
+/// Turns a message, which may quote an event, into one short line.
+fn shorten(message: &str) -> String {
+    sanitize_message(message, &Secrets::default())
+}
+
+/// Shortens the error message of each invalid call.
+fn shorten_errors(mut calls: Vec<RenderedCall>) -> Vec<RenderedCall> {
+    for message in calls.iter_mut().filter_map(|call| call.request.as_mut().err()) {
+        *message = shorten(message);
+    }
+    calls
+}
