@@ -1,8 +1,7 @@
 //! The journal: the file that records which jobs the minion has accepted, so that no job starts
 //! twice.
 //!
-//! Records are appended and then synced with `fdatasync`. Each record consists of the magic bytes
-//! `SJ`, the body's length as a `u32`, the first 8 bytes of the body's BLAKE3 hash, and the body.
+//! Records are appended and then synced with `fdatasync`. The module `record_file` has their format.
 //!
 //! **Invariants.** [`Journal::append`] returns only when the bytes are on disk, and a job starts
 //! only after that. So if a crash tears the last record, that record was never acknowledged, and it
@@ -18,8 +17,8 @@
 //! file.
 
 use crate::ledger::{Entry, Ledger};
-use saltern_wire::cast;
-use saltern_wire::codec::{Encoded, decode, encode};
+use crate::record_file;
+use saltern_wire::codec::{Encoded, encode};
 use saltern_wire::fault_point;
 use saltern_wire::io::Disk;
 use serde::{Deserialize, Serialize};
@@ -37,10 +36,6 @@ const RECORD_BYTES_MAX: usize = 64 * 1024;
 /// The number of records up to which the journal is never compacted. A longer journal is compacted
 /// when it has more than four records for each remembered job.
 const RECORDS_BEFORE_COMPACTION: usize = 1_000;
-
-const MAGIC: [u8; 2] = *b"SJ";
-/// The size of a record's header: the magic bytes, the body's length and the checksum.
-const HEADER_BYTES: usize = 2 + 4 + 8;
 
 /// The body of one record in the journal file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,11 +95,11 @@ impl Journal {
 
         if let Some(bytes) = disk.read(&path, FILE_BYTES_MAX).map_err(failed)? {
             // Replay every readable record.
-            let scanned = scan(&bytes);
-            for entry in &scanned.entries {
+            let scanned = record_file::scan::<Record>(&bytes, RECORD_BYTES_MAX);
+            for Record(entry) in &scanned.records {
                 ledger.apply(entry);
             }
-            records = scanned.entries.len();
+            records = scanned.records.len();
             must_rewrite = !scanned.clean;
             health = if scanned.damaged { JournalHealth::Damaged } else { JournalHealth::Intact };
 
@@ -193,87 +188,7 @@ impl Journal {
 
 /// Appends `entry` to `out` as a record with its header.
 fn encode_record(out: &mut Vec<u8>, entry: &Entry) {
-    let body = encode(&Record(entry.clone()));
-    out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&cast::saturating::<u32>(body.len()).to_le_bytes());
-    out.extend_from_slice(&blake3::hash(&body).as_bytes()[..8]);
-    out.extend_from_slice(&body);
-}
-
-/// The result of parsing a journal file.
-struct Scan {
-    entries: Vec<Entry>,
-    /// Whether the file consists of valid records only.
-    clean: bool,
-    /// Whether the file has invalid bytes that a torn final write cannot explain.
-    damaged: bool,
-}
-
-/// Parses all valid records in a journal file. After invalid bytes, searches for the next valid
-/// record.
-fn scan(bytes: &[u8]) -> Scan {
-    let mut result = Scan { entries: Vec::new(), clean: true, damaged: false };
-    let mut offset = 0;
-    let mut valid_until = 0;
-    while offset < bytes.len() {
-        match record_at(&bytes[offset..]) {
-            Some((entry, len)) => {
-                // Invalid bytes before a valid record cannot be a torn final write.
-                result.damaged |= !result.clean;
-                result.entries.push(entry);
-                offset += len;
-                valid_until = offset;
-            }
-            None => {
-                result.clean = false;
-                offset += 1;
-            }
-        }
-    }
-
-    result.damaged |= !is_torn(&bytes[valid_until..]);
-    result
-}
-
-/// Returns whether `tail`, the bytes after the last valid record, could be the result of an append
-/// that a crash interrupted.
-///
-/// That is the case if the tail is empty, is the beginning of one record, or is all zeros (space
-/// that was allocated but never written). Anything else was once written and acknowledged, and has
-/// since been corrupted.
-fn is_torn(tail: &[u8]) -> bool {
-    if tail.iter().all(|byte| *byte == 0) {
-        return true;
-    }
-    if !tail.starts_with(&MAGIC[..tail.len().min(MAGIC.len())]) {
-        return false;
-    }
-    let Some(header) = tail.get(..HEADER_BYTES) else { return true };
-    let body = &tail[HEADER_BYTES..];
-    let len = header[2..6].iter().rev().fold(0_usize, |len, byte| (len << 8) | usize::from(*byte));
-
-    // A body that matches its checksum is complete, so it is the length field that is corrupt.
-    len <= RECORD_BYTES_MAX && body.len() < len && blake3::hash(body).as_bytes()[..8] != header[6..]
-}
-
-/// Parses the record at the start of `bytes`. Returns its entry and its total length in bytes, or
-/// `None` if there is no valid record.
-fn record_at(bytes: &[u8]) -> Option<(Entry, usize)> {
-    let header = bytes.get(..HEADER_BYTES)?;
-    if header[..2] != MAGIC {
-        return None;
-    }
-
-    let len = u32::from_le_bytes(header[2..6].try_into().ok()?) as usize;
-    if len > RECORD_BYTES_MAX {
-        return None;
-    }
-
-    let body = bytes.get(HEADER_BYTES..HEADER_BYTES + len)?;
-    if blake3::hash(body).as_bytes()[..8] != header[6..] {
-        return None;
-    }
-    decode::<Record>(body).ok().map(|record| (record.0, HEADER_BYTES + len))
+    record_file::append(out, &encode(&Record(entry.clone())));
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! | `agent` | The event loop, which drives all modules below |
 //! | `trust`, `job_rules`, `ledger` | Which masters to trust and which jobs to run (no I/O) |
 //! | `attach`, `delivery` | Which master to attach to and which outcomes to send (no I/O) |
-//! | `dir`, `journal`, `outbox` | The files in the data directory |
+//! | `dir`, `journal`, `outbox`, `event_outbox` | The files in the data directory |
 //! | `mine`, `grains` | The data that the minion publishes about itself |
 //! | `executor`, `supervisor` | The processes that run jobs |
 //! | `refusals` | Counters of rejected messages |
@@ -32,6 +32,7 @@ pub mod config;
 pub mod credit;
 pub mod delivery;
 pub mod disk_reserve;
+pub mod event_outbox;
 pub mod executor;
 pub mod freshness;
 pub mod job_rules;
@@ -39,6 +40,7 @@ pub mod journal;
 pub mod ledger;
 pub mod mine;
 pub mod outbox;
+mod record_file;
 pub mod refusals;
 pub mod supervisor;
 pub mod trust;

@@ -22,6 +22,7 @@ use saltern_wire::freeze::{Freeze, FreezeChange};
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
+use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::settings::Settings;
 use saltern_wire::{
     ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
@@ -168,6 +169,24 @@ pub enum MinionCommand {
         /// The minion's complete grains.
         facts: Map,
     },
+    /// Publishes events that minions have sent. Skips repeated events, events with a tag that their
+    /// sender may not use, and those of minions that are not accepted.
+    Events {
+        /// The events, from one or more minions.
+        calls: Vec<MinionEvents>,
+    },
+}
+
+/// The events that one minion has sent in one call.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MinionEvents {
+    /// The ordinal (dense number) of the minion.
+    pub minion: Ordinal,
+    /// The events, in the order of their numbers.
+    pub events: Vec<NumberedEvent>,
+    /// Whether the minion has exceeded its rate limit with these events.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub throttled: bool,
 }
 
 /// A command that opens or controls a job, or records its progress.

@@ -668,6 +668,11 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false", change = ClusterSetting)]
             state_aggregate: bool,
 
+            /// Whether every minion sends an event after each state of a run. This is a cluster
+            /// setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            state_events: bool,
+
             /// The pillar environment of the minions and jobs that name none. It does not apply if
             /// `pillarenv_from_saltenv` is on. This is a cluster setting.
             #[key(
@@ -771,6 +776,7 @@ impl MasterKeys {
             ("state_auto_order", json!(self.state_auto_order)),
             ("failhard", json!(self.failhard)),
             ("state_aggregate", json!(self.state_aggregate)),
+            ("state_events", json!(self.state_events)),
             ("pillarenv", json!(self.pillarenv)),
             ("pillarenv_from_saltenv", json!(self.pillarenv_from_saltenv)),
             ("pillar_source_merging_strategy", json!(self.pillar_source_merging_strategy)),

@@ -165,6 +165,12 @@ impl MinionDataDir {
         self.root.join("journal")
     }
 
+    /// Returns the path of the event outbox, the file with the events that the masters have not
+    /// committed yet.
+    pub fn event_outbox(&self) -> PathBuf {
+        self.root.join("events")
+    }
+
     /// Returns the path of the file that the supervisor process of job `jid` locks while it is
     /// alive.
     pub fn job_lock(&self, jid: JobId) -> PathBuf {

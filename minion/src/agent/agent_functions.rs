@@ -41,6 +41,7 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
         Request::Master(call) => Response::Master(
             loop_handle.request(|reply| LoopRequest::Master(call, reply)).await.ok()?,
         ),
+        Request::Event(event) => Response::Event(loop_handle.send_event(event).await.ok()?),
         Request::Agent(call) => {
             let context = loop_handle.request(LoopRequest::Context).await.ok()?;
             let Outcome { success, value, .. } =

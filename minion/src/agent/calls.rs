@@ -44,6 +44,13 @@ const CLAIM_CALLS_MAX: usize = 4;
 /// that it could not act on. Each request costs an entry in the Raft log.
 const CLAIM_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
+/// The pause before the minion tries again to send events that it could not number on disk, or
+/// after the master has rejected a call with events.
+const EVENT_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The longest pause that a master can ask of the minion, in milliseconds.
+const RETRY_AFTER_MS_MAX: u64 = 60_000;
+
 /// The upper limit of the random backoff after the master refuses a call.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
@@ -72,6 +79,8 @@ enum CallPurpose {
     Facts([u8; 32]),
     /// A report of mine values, identified by function name and sequence stamp.
     Mine(Vec<(String, MineStamp)>),
+    /// A delivery of events up to this number, which is 0 if the call has no events.
+    Events(u64),
     /// A call that the agent relays for a running function.
     Relayed(RelayedCall),
 }
@@ -97,6 +106,8 @@ pub(super) struct Calls {
     not_before: Duration,
     /// The earliest time at which the minion may ask again for permission to start batched jobs.
     claims_not_before: Duration,
+    /// The earliest time at which the minion may send events again.
+    events_not_before: Duration,
     /// The number of consecutive calls that the master has refused.
     refusals: u32,
     /// The time since which the master has refused every call, and the time at which the minion
@@ -111,6 +122,7 @@ impl Calls {
         let first_timeout = self.in_flight.values().map(|call| call.expires).min();
         let backoff_end = (self.not_before > now).then_some(self.not_before);
         let claim_pause_end = (self.claims_not_before > now).then_some(self.claims_not_before);
+        let event_pause_end = (self.events_not_before > now).then_some(self.events_not_before);
         let give_up_at =
             self.refusal_period.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
         first_timeout
@@ -118,6 +130,7 @@ impl Calls {
             .chain(self.relayed.deadline())
             .chain(backoff_end)
             .chain(claim_pause_end)
+            .chain(event_pause_end)
             .chain(give_up_at)
             .min()
     }
@@ -171,7 +184,7 @@ impl AgentCore {
     /// Returns the messages with all calls that may be sent to the master now. Must be called only
     /// while attached to a trusted master.
     ///
-    /// Large returns and the calls of running functions are held back until the minion has
+    /// Large returns, events and the calls of running functions are held back until the minion has
     /// `subscribed` to the master's broadcasts. On a slow link, they would fill the queue and make
     /// the subscription's handshake time out.
     pub(super) fn next_calls(&mut self, subscribed: bool, now: Duration) -> Vec<ToMaster> {
@@ -214,6 +227,14 @@ impl AgentCore {
             ));
         }
 
+        // The start event waits for the grains, unless they can never be reported.
+        if self.facts.was_refused() {
+            self.announce_start();
+        }
+        if subscribed {
+            messages.extend(self.next_events(now));
+        }
+
         // Pass on the calls that running functions make to the master.
         while subscribed && let Some(relayed) = self.calls.next_relayed() {
             messages.push(self.begin_call(
@@ -224,6 +245,24 @@ impl AgentCore {
         }
 
         messages
+    }
+
+    /// Returns the call with the oldest waiting events, if it may be sent now. Only one such call
+    /// is in flight, because an event that overtook another would make the cluster skip that one.
+    fn next_events(&mut self, now: Duration) -> Option<ToMaster> {
+        if now < self.calls.events_not_before
+            || self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Events(_))) > 0
+        {
+            return None;
+        }
+
+        let events = self.events.next_call().unwrap_or_else(|error| {
+            self.log_refusal("event_outbox_unwritable", &error);
+            self.calls.events_not_before = now + EVENT_RETRY_PAUSE;
+            None
+        })?;
+        let last_number = events.last().map_or(0, |event| event.number);
+        Some(self.begin_call(Call::Events(events), CallPurpose::Events(last_number), now))
     }
 
     /// Adds calls to `messages` that ask for permission to start the oldest batched jobs, except
@@ -334,6 +373,7 @@ impl AgentCore {
             | CallPurpose::Claim(_)
             | CallPurpose::Facts(_)
             | CallPurpose::Mine(_)
+            | CallPurpose::Events(_)
             | CallPurpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
@@ -369,6 +409,8 @@ impl AgentCore {
             self.handle_unanswered(call.purpose);
         }
 
+        self.events.handle_session_over();
+        self.calls.events_not_before = Duration::ZERO;
         self.calls.not_before = Duration::ZERO;
         self.calls.refusals = 0;
         self.calls.refusal_period = None;
@@ -413,8 +455,8 @@ impl AgentCore {
     /// Queues the payload of a failed call again.
     fn handle_unanswered(&mut self, purpose: CallPurpose) {
         match purpose {
-            // The jobs are still in `to_accept` or `to_claim`.
-            CallPurpose::Accept(_) | CallPurpose::Claim(_) => {}
+            // The jobs are still in `to_accept` or `to_claim`, and the events in their outbox.
+            CallPurpose::Accept(_) | CallPurpose::Claim(_) | CallPurpose::Events(_) => {}
             CallPurpose::Return(flight, charge) => {
                 self.calls.credit.release(charge);
                 self.delivery.handle_failed(&flight);
@@ -482,8 +524,15 @@ impl AgentCore {
                 self.back_off(now, None);
             }
             Err(CallError::Busy { retry_after_ms }) => {
+                let pause = Duration::from_millis(retry_after_ms.min(RETRY_AFTER_MS_MAX));
+
+                // The rate limit for events must neither delay returns nor drive the minion away.
+                if matches!(purpose, CallPurpose::Events(_)) {
+                    self.calls.events_not_before = now + pause.max(BACKOFF_BASE / 2);
+                    return;
+                }
                 self.handle_unanswered(purpose);
-                self.back_off(now, Some(Duration::from_millis(retry_after_ms.min(60_000))));
+                self.back_off(now, Some(pause));
             }
         }
     }
@@ -516,11 +565,15 @@ impl AgentCore {
                     self.facts.handle_committed(ordinal, digest);
                     self.mine_awaits_grains = false;
                     self.request_startup_states();
+                    self.announce_start();
                 } else {
                     self.facts.handle_failed();
                 }
             }
             (CallPurpose::Mine(stamps), CallResponse::Done) => self.mine.handle_committed(&stamps),
+            (CallPurpose::Events(_), CallResponse::EventNumber(number)) => {
+                self.events.handle_committed(number);
+            }
             // A running function made this call and waits for the response.
             (CallPurpose::Relayed(relayed), response) => relayed.answer(Ok(response)),
             // The response does not fit the type of the call.
@@ -559,6 +612,16 @@ impl AgentCore {
                 self.settle(settled);
             }
             CallPurpose::Facts(digest) => self.facts.handle_invalid(digest, reason),
+            // The minion checks events in the same way, so only another version rejects them.
+            CallPurpose::Events(last_number) => {
+                tracing::error!(
+                    reason,
+                    "master rejected events, which are discarded so that later ones can be sent; \
+                     check that the minion and the masters run the same version"
+                );
+                self.events.remove_through(last_number);
+                self.calls.events_not_before = self.io.clock.monotonic() + EVENT_RETRY_PAUSE;
+            }
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }

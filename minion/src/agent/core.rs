@@ -18,6 +18,7 @@ use crate::config::Config;
 use crate::delivery::{Delivery, OutcomeLocation};
 use crate::dir::MinionDataDir;
 use crate::disk_reserve::DataDirProblem;
+use crate::event_outbox::EventOutbox;
 use crate::executor::{Executor, JobSpec, killed_outcome};
 use crate::freshness::Freshness;
 use crate::job_rules::{Action, JobCapacity, Rules};
@@ -107,6 +108,9 @@ pub(super) struct AgentCore {
     pub(super) freshness: Freshness,
     pub(super) journal: Journal,
     pub(super) outbox: Outbox,
+    pub(super) events: EventOutbox,
+    /// Whether this agent process has queued its start event.
+    pub(super) has_announced_start: bool,
     pub(super) delivery: Delivery,
     pub(super) settling: PendingCleanup,
     pub(super) refusals: Refusals,
@@ -235,6 +239,8 @@ impl AgentCore {
         let has_pillar = executor.location().is_some();
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
+            events: EventOutbox::open(io.disk.clone(), io.clock.clone(), dir.event_outbox())?,
+            has_announced_start: false,
             mine: MineValues::open(dir.clone(), incarnation_record.incarnation)?,
             facts: GrainStore::open(
                 dir.clone(),

@@ -6,6 +6,7 @@ use crate::executor::{Executor, JobSpec};
 use crate::mine::Waiter;
 use crate::modules::{Args, Context, FunctionError};
 use saltern_states::masters::MasterResult;
+use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;
@@ -22,6 +23,8 @@ pub(super) enum LoopRequest {
     MineNames(oneshot::Sender<Vec<String>>),
     /// Relay a call to the master, and reply with the master's response.
     Master(Call, oneshot::Sender<MasterResult>),
+    /// Queue a valid event, and reply when it is on disk.
+    Event(Box<MinionEvent>, oneshot::Sender<Result<(), AgentLoopError>>),
     /// Get the context for running a function, such as the minion's ID and grains.
     Context(oneshot::Sender<Context>),
     /// Get the counts of refused jobs and messages, by reason.

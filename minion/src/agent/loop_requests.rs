@@ -39,6 +39,9 @@ impl AgentCore {
                 }
                 self.calls.relayed.enqueue(call, reply, self.io.clock.monotonic())
             }
+            LoopRequest::Event(event, reply) => {
+                drop(reply.send(self.events.push(*event).map_err(|error| error.to_string())));
+            }
             LoopRequest::Context(reply) => drop(reply.send(self.context())),
             // Return how often the agent has refused something, by reason.
             LoopRequest::Refusals(reply) => {

@@ -10,6 +10,7 @@
 //! - `outcomes` stores the outcomes of finished jobs, and deletes them once they are committed.
 //! - `controls` applies a blackout to the agent's own functions, and reads `mine_functions` from
 //!   the pillar.
+//! - `events` takes events into the event outbox, and sends the start event.
 //! - `calls` sends requests to the master and handles the responses.
 //! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
 //!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
@@ -27,6 +28,7 @@ mod connection;
 mod controls;
 mod core;
 mod dial_warnings;
+mod events;
 mod grain_store;
 mod incoming;
 mod loop_handle;
@@ -51,6 +53,7 @@ use saltern_states::masters::Relay;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::{Address, Io};
+use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::session::KeyStatus;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -78,7 +81,7 @@ pub enum StartError {
     /// The journal of jobs could not be read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The outbox of job outcomes could not be read or written.
+    /// The outbox of job outcomes or of events could not be read or written.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
 }
@@ -198,6 +201,15 @@ impl AgentHandle {
     /// masters.
     pub fn relay(&self) -> Relay {
         agent_functions::relay(self.loop_handle.clone())
+    }
+
+    /// Sends `event` from this minion, and returns when it is in the event outbox on disk. The
+    /// agent then delivers it exactly once, also after a restart.
+    ///
+    /// Fails with a message for the operator if the event is invalid, the outbox is full or not
+    /// writable, or the agent is stopping.
+    pub async fn send_event(&self, event: MinionEvent) -> Result<(), String> {
+        self.loop_handle.send_event(event).await.map_err(|error| error.to_string())?
     }
 
     /// Returns a receiver that is notified whenever the agent's status changes.

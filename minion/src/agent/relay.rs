@@ -64,6 +64,7 @@ impl RelayQueue {
                 | Call::Return(_)
                 | Call::Facts(_)
                 | Call::MineReport(_)
+                | Call::Events(_)
         ) {
             relayed.answer(Err(
                 "a function tried to send a report that only the minion process is allowed to \

@@ -71,6 +71,11 @@ saltern_config_loader::keys! {
             /// Operators allow values with `saltern enrolment autosign`.
             #[key(TextOrList, default = "[]", example = "[uuid]")]
             autosign_grains: OneOrMany,
+
+            /// The names of the grains that the event `salt/minion/<id>/start` carries in its field
+            /// `grains`.
+            #[key(TextOrList, default = "[]", example = "[os, role]")]
+            start_event_grains: OneOrMany,
         }
 
         section "Connection to the masters" {
@@ -243,6 +248,11 @@ saltern_config_loader::keys! {
             /// manager. They are also combined if the cluster's setting `state_aggregate` is on.
             #[key(Boolean, default = "false")]
             state_aggregate: bool,
+
+            /// Whether the minion sends an event after each state of a run. It also does if the
+            /// cluster's setting `state_events` is on.
+            #[key(Boolean, default = "false")]
+            state_events: bool,
 
             /// Whether the next state run performs a `watch`, `listen` or `onchanges` reaction that
             /// failed or never ran. With `false`, such a reaction is forgotten, and enabling a

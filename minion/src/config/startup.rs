@@ -16,6 +16,8 @@ pub struct StartupSettings {
     pub autosign_grains: Vec<String>,
     /// The states that the minion applies at every start, once its key is accepted.
     pub states: Option<StartupStates>,
+    /// The names of the grains that the minion's start event carries.
+    pub event_grains: Vec<String>,
 }
 
 impl StartupSettings {
@@ -64,6 +66,7 @@ impl StartupSettings {
             }
         };
 
-        Ok(Self { enrolment_token: token.transpose()?, autosign_grains, states })
+        let event_grains = list(&keys.start_event_grains);
+        Ok(Self { enrolment_token: token.transpose()?, autosign_grains, states, event_grains })
     }
 }

@@ -68,6 +68,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("test", json!(keys.test)),
         ("state_time_limit_seconds", json!(keys.state_time_limit_seconds)),
         ("state_aggregate", json!(keys.state_aggregate)),
+        ("state_events", json!(keys.state_events)),
         ("nodegroups", json!(keys.nodegroups)),
         ("jinja_env", json!(keys.jinja_env)),
         ("jinja_sls_env", json!(keys.jinja_sls_env)),

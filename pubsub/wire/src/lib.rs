@@ -4,6 +4,7 @@
 //!   id, time, limits    identifiers, cluster time and size limits
 //!   target, job         target expressions, jobs and their returns
 //!   key, mine, event    minion keys, the mine and events
+//!   minion_event        the events that minions send, and the tags that they may use
 //!   access              authorization: roles, grants and tokens
 //!   agent               the status of a running minion, and clone detection
 //!   config              the syntax of lists in configuration files
@@ -83,6 +84,7 @@ pub mod live;
 pub mod master;
 pub mod migration;
 pub mod mine;
+pub mod minion_event;
 pub mod network;
 pub mod pillar;
 pub mod plan;

@@ -27,6 +27,7 @@ use crate::io::{Address, Capability};
 use crate::job::{ReturnPart, ReturnVerdict};
 use crate::master::MasterList;
 use crate::mine::{MineEntry, MineReport};
+use crate::minion_event::NumberedEvent;
 use crate::target::Target;
 use serde::{Deserialize, Serialize};
 
@@ -230,6 +231,13 @@ pub enum Call {
         /// catch up. If not, the minion waits only briefly for a master.
         at_start: bool,
     },
+    /// Delivers events in the order of their numbers. The response is
+    /// [`CallResponse::EventNumber`], once they are committed. A minion sends an empty list to
+    /// learn that number before it numbers new events.
+    Events(Vec<NumberedEvent>),
+    /// Asks whether the minion may send events with this tag. The response is
+    /// [`CallResponse::Done`], or [`CallError::Invalid`] if it may not.
+    CheckEventTag(String),
 }
 
 /// A master's successful response to a minion's [`Call`].
@@ -251,6 +259,8 @@ pub enum CallResponse {
     Freezes(Vec<crate::freeze::Freeze>),
     /// Whether the minion may start a batched job.
     Slot(crate::batch::SlotVerdict),
+    /// The highest number among the minion's committed events, or 0 if there are none.
+    EventNumber(u64),
 }
 
 /// The reason why a master did not carry out a minion's [`Call`]. Nothing was written, except

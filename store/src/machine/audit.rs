@@ -204,7 +204,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Key(KeyCommand::Accept { keys, .. }) => ("key.accept", describe_keys(keys)),
         Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", describe_keys(keys)),
         Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", describe_keys(keys)),
-        Command::Minion(_) => ("minion.facts", String::new()),
+        Command::Minion(_) => ("minion.report", String::new()),
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
             ("job.start", describe_job(job))
         }

@@ -13,17 +13,34 @@ use crate::command::{CommandError, Effect, MinionCommand, Reply};
 use crate::table::facts::{self, FactsRow};
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
+use saltern_wire::{Map, MinionId};
+
+/// Applies a command that carries a minion's grains, or the events of several minions.
+///
+/// Fails if the grains cannot be stored.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &MinionCommand,
+) -> Result<Reply, ApplyError> {
+    match command {
+        MinionCommand::Facts { minion, incarnation, version, facts } => {
+            store_facts(tx, minion, incarnation, version, facts)
+        }
+        MinionCommand::Events { calls } => super::minion_events::apply(tx, calls),
+    }
+}
 
 /// Stores a minion's reported grains, version and incarnation, a number that changes when the
 /// minion is reinstalled. If the incarnation has changed, open jobs stop waiting for the minion.
 ///
 /// Fails if the minion has no accepted key or its grains are too large.
-pub(super) fn apply(
+fn store_facts(
     tx: &mut Transaction<'_>,
-    command: &MinionCommand,
+    minion: &MinionId,
+    incarnation: &u64,
+    version: &str,
+    facts: &Map,
 ) -> Result<Reply, ApplyError> {
-    let MinionCommand::Facts { minion, incarnation, version, facts } = command;
-
     // An accepted key has the minion's number (its ordinal) and the time of its acceptance.
     let key_record =
         tx.index.keys.get(minion).filter(|key_record| key_record.state == KeyState::Accepted);
@@ -55,7 +72,7 @@ pub(super) fn apply(
         incarnation: *incarnation,
         enrolled,
         reported: tx.time,
-        version: version.clone(),
+        version: version.to_owned(),
         facts,
         history: None,
     };

@@ -39,6 +39,7 @@ mod level;
 mod master;
 mod mine;
 mod minion;
+mod minion_events;
 mod orphan;
 mod pillar;
 mod record;

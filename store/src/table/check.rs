@@ -47,6 +47,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Denied => decode::<KeyRow>(table, row)
             .and_then(|record| check_key_matches(table, row_key, &record.denied_key())),
         Table::Minions => check_row::<MinionRow>(table, key_subject, ORDINAL, row),
+        Table::Facts if super::minion_events::is_subject(key_subject) => {
+            decode::<super::minion_events::SenderRow>(table, row).map(drop)
+        }
         Table::Facts => check_row::<FactsRow>(table, key_subject, ORDINAL, row),
         Table::Jobs => {
             let jid = job::jid_of(table, row_key)?;

@@ -32,6 +32,7 @@ pub(crate) mod master;
 pub(crate) mod meta;
 pub(crate) mod mine;
 pub(crate) mod minion;
+pub(crate) mod minion_events;
 pub mod overlay;
 pub(crate) mod pillar;
 pub(crate) mod request;

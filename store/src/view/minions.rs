@@ -2,12 +2,16 @@
 
 use crate::error::StoreError;
 use crate::table::overlay::Read;
-use crate::table::{facts, mine, pillar};
+use crate::table::{facts, mine, minion_events, pillar};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value};
+
+/// The time for which a minion is reported after it has exceeded its rate limit for events: ten
+/// minutes, in microseconds.
+const THROTTLE_REPORTED_US: u64 = 600 * 1_000_000;
 
 /// The grains and version that an accepted minion last reported.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,6 +44,24 @@ fn read_with_labels(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRe
 }
 
 impl Tables {
+    /// Returns the highest number among the events of the minion `ordinal`, or 0 if it has sent
+    /// none.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn last_event_number(&self, ordinal: Ordinal) -> Result<u64, StoreError> {
+        self.read_checked(|live| Ok(minion_events::get(&live.kv, ordinal)?.last_number))
+    }
+
+    /// Returns the time at which the minion `ordinal` last exceeded its rate limit for events, or
+    /// `None` unless that was within the last ten minutes.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn events_throttled(&self, ordinal: Ordinal) -> Result<Option<LogicalTime>, StoreError> {
+        let sender = self.read_checked(|live| minion_events::get(&live.kv, ordinal))?;
+        let oldest = self.time().unix_micros().saturating_sub(THROTTLE_REPORTED_US);
+        Ok(sender.throttled.filter(|time| time.unix_micros() >= oldest))
+    }
+
     /// Returns the grains and version that `minion` last reported, or `None` if it is not accepted
     /// or has not reported yet.
     ///

@@ -177,6 +177,7 @@ fn minion_view(text: &str) -> MinionView {
         freezes: Vec::new(),
         storage_error: None,
         fanout_error: None,
+        events_throttled: None,
         congestion_refusal: None,
     }
 }

@@ -110,6 +110,8 @@ fn minion_view(
     MinionView {
         cloned: api.consensus.tables().cloned_since(&id),
         freezes: api.consensus.tables().freezes_of(ordinal),
+        // An unreadable row makes the store report itself as broken, so it is not hidden here.
+        events_throttled: api.consensus.tables().events_throttled(ordinal).unwrap_or_default(),
         storage_error: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
         congestion_refusal: whereabouts.congestion_refusal,

@@ -59,6 +59,10 @@ pub enum Reason {
     SessionSilent,
     /// A minion reports mine values too often.
     MineRate,
+    /// A minion sends too many events, so they have to wait in its outbox.
+    EventRate,
+    /// A minion sent an event with a tag that it may not use.
+    EventTag,
     /// A minion opens new sessions with this master too often.
     AttachRate,
     /// There are too many sessions of minions whose keys are not accepted.
@@ -100,13 +104,15 @@ pub enum Reason {
 
 impl Reason {
     /// All rejection reasons, in the order of their declaration.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 25] = [
         Self::InboxFull,
         Self::SessionCalls,
         Self::SessionRate,
         Self::SessionUnread,
         Self::SessionSilent,
         Self::MineRate,
+        Self::EventRate,
+        Self::EventTag,
         Self::AttachRate,
         Self::UnacceptedSessions,
         Self::UnacceptedRate,
@@ -135,6 +141,8 @@ impl Reason {
             Self::SessionUnread => "session_unread",
             Self::SessionSilent => "session_silent",
             Self::MineRate => "mine_rate",
+            Self::EventRate => "event_rate",
+            Self::EventTag => "event_tag",
             Self::AttachRate => "attach_rate",
             Self::UnacceptedSessions => "unaccepted_sessions",
             Self::UnacceptedRate => "unaccepted_rate",

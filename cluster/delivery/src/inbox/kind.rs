@@ -1,9 +1,9 @@
-//! The two kinds of items that the inbox writes to the log in batches. One is job acceptances
-//! together with parts of returns. The other is new stamps for unchanged mine values.
+//! The kinds of items that the inbox writes to the log in batches: job acceptances together with
+//! parts of returns, new stamps for unchanged mine values, and events.
 
 use super::batch_queue::BatchLimits;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
-use saltern_store::command::{Command, JobCommand, MineAffirmation, MineCommand, Reply};
+use saltern_store::command::{Command, JobCommand, MineAffirmation, MineCommand, MinionCommand, MinionEvents, Reply};
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};
@@ -182,6 +182,41 @@ impl BatchKind for Affirms {
     fn command(affirmed: Vec<Self::Item>) -> Command {
         let affirmed = affirmed.into_iter().map(|(affirmation, _)| affirmation).collect();
         Command::Mine(MineCommand::Affirm { affirmed })
+    }
+
+    fn verdicts(_: Reply, has_own_verdict: &[bool]) -> Option<Vec<()>> {
+        Some(vec![(); has_own_verdict.len()])
+    }
+}
+
+/// The batch kind for minions' events. An item has all events of one call, so that they stay in
+/// order, and their size in bytes.
+///
+/// Only one such entry is written at a time. Returns may use several, so they go first.
+pub(super) enum Events {}
+
+/// The maximum number of events in one log entry, which bounds the work of applying it.
+const EVENTS_PER_ENTRY_MAX: usize = 512;
+
+impl BatchKind for Events {
+    type Item = (MinionEvents, usize);
+    type Verdict = ();
+    const BOUNDS: BatchLimits = BatchLimits {
+        items_max: EVENTS_PER_ENTRY_MAX,
+        bytes_max: RETURN_BATCH_BYTES_MAX,
+        in_flight_max: 1,
+        eager_max: 1,
+    };
+
+    /// Returns at least the events' share of a full entry, so that the byte limit also enforces the
+    /// limit on their number.
+    fn weight((call, bytes): &Self::Item) -> usize {
+        (*bytes).max(call.events.len() * (RETURN_BATCH_BYTES_MAX / EVENTS_PER_ENTRY_MAX))
+    }
+
+    fn command(items: Vec<Self::Item>) -> Command {
+        let calls = items.into_iter().map(|(call, _)| call).collect();
+        Command::Minion(MinionCommand::Events { calls })
     }
 
     fn verdicts(_: Reply, has_own_verdict: &[bool]) -> Option<Vec<()>> {

@@ -1,8 +1,9 @@
-//! Writes the returns, job acceptances and mine values from all minion sessions to the log, in
-//! batches.
+//! Writes the returns, job acceptances, mine values and events from all minion sessions to the log,
+//! in batches.
 //!
 //! ```text
 //!   accept, record ──▶ budget ──▶ BatchQueue (fair by minion) ──▶ one proposal for hundreds
+//!   publish ─────────▶ budget ──▶ a BatchQueue of its own, with one proposal at a time
 //!   report ──────────▶ budget ─┬▶ unchanged value: only its stamp, batched in the same way
 //!                              └▶ changed value: one proposal per minion
 //! ```
@@ -25,14 +26,14 @@ mod kind;
 use batch_queue::{BatchLimits, BatchQueue};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kind::{Affirms, BatchKind, Delivered, Deliveries, Delivery};
+use kind::{Affirms, BatchKind, Delivered, Deliveries, Delivery, Events};
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest};
 use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
-use saltern_store::command::{Command, CommandError, MineAffirmation, MineCommand, Reply};
+use saltern_store::command::{Command, CommandError, MineAffirmation, MineCommand, MinionEvents, Reply};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
@@ -88,6 +89,7 @@ pub struct Inbox {
     rejections: Arc<RejectionLog>,
     deliveries: mpsc::Sender<QueuedItem<Deliveries>>,
     affirms: mpsc::Sender<QueuedItem<Affirms>>,
+    events: mpsc::Sender<QueuedItem<Events>>,
     /// The permits that limit concurrent proposals of changed mine values.
     reports: Arc<Semaphore>,
     /// The memory budget for queued items, shared fairly among minions, which are identified by
@@ -115,8 +117,10 @@ impl Inbox {
     ) -> Self {
         let (deliveries, deliveries_waiting) = mpsc::channel(QUEUE_MAX);
         let (affirms, affirms_waiting) = mpsc::channel(QUEUE_MAX);
+        let (events, events_waiting) = mpsc::channel(QUEUE_MAX);
         let proposer = Proposer { replica: Arc::clone(&replica), clock: Arc::clone(&clock) };
         tasks.spawn(run::<Deliveries>(proposer.clone(), deliveries_waiting, cancel.clone()));
+        tasks.spawn(run::<Events>(proposer.clone(), events_waiting, cancel.clone()));
         tasks.spawn(run::<Affirms>(proposer, affirms_waiting, cancel.clone()));
 
         let reports = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
@@ -126,6 +130,7 @@ impl Inbox {
             rejections,
             deliveries,
             affirms,
+            events,
             reports,
             budget: FairBudget::new(CAPACITY_BYTES),
         }
@@ -184,6 +189,24 @@ impl Inbox {
         let reservation = self.reserve(caller, jobs.len() * ITEM_OVERHEAD_BYTES)?;
         let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, caller.ordinal));
         self.enqueue_and_wait(&self.deliveries, caller, reservation, items)
+            .await
+            .map(|(_, revision)| revision)
+    }
+
+    /// Writes a minion's events, whose size is `bytes`, to the log. Returns a log index at which
+    /// they are applied.
+    ///
+    /// Fails with `Busy` if the inbox is full or the deadline passes before anything is proposed,
+    /// and with `Unknown` if the events may have been written. Also fails without a quorum.
+    pub async fn publish(
+        &self,
+        caller: InboxCaller,
+        events: MinionEvents,
+        bytes: usize,
+    ) -> Result<LogIndex, CallError> {
+        let bytes = bytes + ITEM_OVERHEAD_BYTES;
+        let reservation = self.reserve(caller, bytes)?;
+        self.enqueue_and_wait(&self.events, caller, reservation, std::iter::once((events, bytes)))
             .await
             .map(|(_, revision)| revision)
     }

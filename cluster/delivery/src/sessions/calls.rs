@@ -49,7 +49,7 @@ pub struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    fn inbox_caller(&self) -> InboxCaller {
+    pub(super) fn inbox_caller(&self) -> InboxCaller {
         InboxCaller { ordinal: self.ordinal, deadline: self.deadline }
     }
 }
@@ -65,6 +65,8 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::Return(parts) => parts.iter().map(|part| part.body.len() + RETURN_COST_BYTES).sum(),
         Call::Facts(_) => FACTS_BYTES_MAX,
         Call::MineReport(reports) => reports.len() * 1024,
+        Call::Events(events) => events.iter().map(|sent| sent.event.bytes()).sum(),
+        Call::CheckEventTag(tag) => tag.len(),
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
         Call::Freeze { .. } => return super::states::FREEZE_COST,
@@ -156,6 +158,8 @@ pub(crate) async fn execute_call(
                 .await
                 .map(|revision| (CallResponse::Done, revision))
         }
+        Call::Events(events) => super::events::publish(shared, caller, events).await,
+        Call::CheckEventTag(tag) => super::events::check_tag(shared, caller, &tag),
         Call::Files(call) => Ok((
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),

@@ -36,6 +36,7 @@ mod calls;
 mod clones;
 pub mod dispatch;
 mod enrolment;
+mod events;
 mod failover_priority;
 mod files;
 pub mod flow_control;
@@ -203,6 +204,7 @@ pub struct SessionsState {
     /// runtime.
     matching: FairWorkers,
     value_memory: values::ValueMemory,
+    event_rates: events::EventRates,
     /// The channel that reports newly admitted, accepted minions to the publishing task.
     pub(crate) admitted: mpsc::Sender<Ordinal>,
     credentials: MasterCredentials,
@@ -288,6 +290,7 @@ impl Sessions {
             closed: AtomicBool::new(false),
             matching: FairWorkers::new(replica.blocking_runtime()),
             value_memory: values::ValueMemory::new(),
+            event_rates: events::EventRates::default(),
             replica,
             io,
             publisher,

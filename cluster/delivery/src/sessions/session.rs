@@ -857,6 +857,8 @@ async fn execute_call_in_order(
         Call::Accept(_)
         | Call::ClaimSlot(_)
         | Call::Return(_)
+        | Call::Events(_)
+        | Call::CheckEventTag(_)
         | Call::Files(_)
         | Call::MineGet { .. } => None,
     };

@@ -1,4 +1,4 @@
-//! Bounds the memory that decoded grains and mine values take while their calls wait.
+//! Bounds the memory that decoded grains, mine values and events take while their calls wait.
 //!
 //! One byte of a message can become a value of 72 bytes, and a session may have dozens of calls in
 //! flight. So the length of a message does not bound what a minion can make a master hold.
@@ -37,6 +37,10 @@ impl ValueMemory {
             grains.values().map(|value| 1 + count_values(value)).sum()
         } else if let Call::MineReport(reports) = call {
             reports.iter().filter_map(|report| report.value.as_ref()).map(count_values).sum()
+        } else if let Call::Events(events) = call {
+            let events = events.iter().map(|sent| &sent.event);
+            let values = events.flat_map(|event| event.preload.values().chain([&event.data]));
+            values.map(|value| 1 + count_values(value)).sum()
         } else {
             0
         };

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! salt/presence/change      as in Salt: {"new": [ids], "lost": [ids]}
-//! salt/minion/<id>/start    as in Salt, unless too many minions connect at once
 //! salt/minion/connected     {"minions": [{"id", "master"}]}
 //! salt/minion/disconnected  {"minions": [{"id", "master"}]}, with the former master
 //! salt/minion/moved         {"minions": [{"id", "from", "to"}]}
@@ -23,16 +22,8 @@ use serde_json::json;
 /// reader of the stream can handle.
 const MINIONS_PER_EVENT_MAX: usize = 500;
 
-/// The maximum number of simultaneously connecting minions that each get the `start` event that
-/// Salt's reactors expect.
-///
-/// A larger number indicates a reconnecting fleet rather than newly started machines. Those minions
-/// appear only in the aggregated events, so that watchers are not flooded with thousands of lines
-/// per second.
-const STARTS_MAX: usize = 100;
-
-/// Converts one change of presence into events: Salt's `salt/presence/change`, the lists of
-/// connected, disconnected and moved minions, and the individual `start` events.
+/// Converts one change of presence into events: Salt's `salt/presence/change`, and the lists of
+/// connected, disconnected and moved minions.
 pub(super) fn presence_events(
     change: &PresenceChange,
     tables: &Tables,
@@ -76,20 +67,6 @@ pub(super) fn presence_events(
     ] {
         for chunk in minions.chunks(MINIONS_PER_EVENT_MAX) {
             events.push(event(tag, json!({ "minions": chunk })));
-        }
-    }
-
-    // Omit Salt's per-minion `start` events when many minions connect at once.
-    if connected.len() <= STARTS_MAX {
-        for (minion, _) in change.arrived() {
-            let text = format!("Minion {minion} started at {time}");
-            let data = json!({
-                "id": minion,
-                "cmd": "_minion_event",
-                "pretag": null,
-                "data": text,
-            });
-            events.push(event(&format!("salt/minion/{minion}/start"), data));
         }
     }
 
@@ -144,7 +121,7 @@ mod tests {
         let moved = &data("salt/minion/moved")["minions"];
         assert_eq!((&moved[0]["id"], &moved[0]["from"]), (&json!("web-3"), &json!("master 7")));
         assert!(events.iter().all(|event| event.revision == LogIndex(0)));
-        assert_eq!(data("salt/minion/web-1/start")["cmd"], "_minion_event");
+        assert!(!tags(&events).contains_key("salt/minion/web-1/start"), "only minions send it");
     }
 
     #[test]
@@ -161,8 +138,5 @@ mod tests {
             tags(&back),
             BTreeMap::from([("salt/minion/connected", 4), ("salt/presence/change", 4)])
         );
-
-        let few = events(&change((0..STARTS_MAX).map(|number| (number, None, Some(2)))));
-        assert_eq!(few.len(), 2 + STARTS_MAX, "machines that start each have their own");
     }
 }

@@ -79,6 +79,8 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::Files(_)
         | Call::Plan(_)
         | Call::Freeze { .. }
+        | Call::Events(_)
+        | Call::CheckEventTag(_)
         | Call::Startup(..) => None,
     }
 }

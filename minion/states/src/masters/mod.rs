@@ -21,6 +21,7 @@ use saltern_wire::Value;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
+use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::session::{Call, CallResponse};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -56,13 +57,19 @@ pub enum Request {
     Master(Call),
     /// A call of a function that the agent implements itself, such as `mine.get`.
     Agent(Invocation),
+    /// An event that the agent stores and then delivers to the masters.
+    Event(MinionEvent),
 }
 
 impl Request {
     /// Returns whether this request is safe to retry, because sending it twice has the same effect
     /// as sending it once.
     fn is_repeatable(&self) -> bool {
-        let Self::Agent(call) = self else { return true };
+        let call = match self {
+            Self::Master(_) => return true,
+            Self::Event(_) => return false,
+            Self::Agent(call) => call,
+        };
 
         match call.mine_send_inner_call() {
             // Storing a value twice is harmless, so the function that computes the value decides.
@@ -84,6 +91,8 @@ pub enum Response {
     Master(MasterResult),
     /// The return value of the agent's function, or its error message.
     Agent(Result<Value, String>),
+    /// The confirmation that the event is on disk, or the reason why it is not sent.
+    Event(Result<(), String>),
 }
 
 impl Encoded for Response {
@@ -104,7 +113,18 @@ pub trait Masters: Send + Sync {
     fn call_agent(&self, call: Invocation) -> Result<Value, String> {
         match self.request(Request::Agent(call))()? {
             Response::Agent(result) => result,
-            Response::Master(_) => Err(UNEXPECTED_RESPONSE.into()),
+            Response::Master(_) | Response::Event(_) => Err(UNEXPECTED_RESPONSE.into()),
+        }
+    }
+
+    /// Passes `event` to the agent, and waits until it is in the event outbox on disk. The agent
+    /// then delivers it exactly once.
+    ///
+    /// Fails if the event is invalid, the outbox is full or the agent cannot be reached.
+    fn send_event(&self, event: MinionEvent) -> Result<(), String> {
+        match self.request(Request::Event(event))()? {
+            Response::Event(result) => result,
+            Response::Master(_) | Response::Agent(_) => Err(UNEXPECTED_RESPONSE.into()),
         }
     }
 
@@ -114,7 +134,7 @@ pub trait Masters: Send + Sync {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
             Response::Master(result) => result,
-            Response::Agent(_) => Err(UNEXPECTED_RESPONSE.into()),
+            Response::Agent(_) | Response::Event(_) => Err(UNEXPECTED_RESPONSE.into()),
         })
     }
 

@@ -26,6 +26,7 @@ use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::PillarPart;
+use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::session::{
     Call, CallError, CallResponse, FanoutGrant, KeyStatus, ToMaster, ToMinion,
 };
@@ -721,6 +722,18 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             let digest = blake3::hash(&bytes).into();
             return Ok(CallResponse::Pillar(PillarPart { digest, len: bytes.len() as u64, bytes }));
         }
+        Call::Events(events) => {
+            let last_number =
+                |events: &[NumberedEvent]| events.last().map_or(0, |sent| sent.number);
+            for sent in events {
+                if sent.number > last_number(&state.events) {
+                    state.events.push(sent);
+                }
+            }
+            let response = CallResponse::EventNumber(last_number(&state.events));
+            return state.event_error.clone().map_or(Ok(response), Err);
+        }
+        Call::CheckEventTag(tag) => return Err(CallError::Invalid(format!("{tag} is reserved"))),
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));

@@ -5,6 +5,7 @@ use saltern_wire::batch::SlotVerdict;
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
+use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::pillar::PillarControls;
 use saltern_wire::session::{CallError, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
@@ -31,6 +32,10 @@ pub struct FakeClusterState {
     /// The grains that the minion reported last.
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
+    /// The committed events, without repetitions.
+    pub events: Vec<NumberedEvent>,
+    /// The error with which the masters respond to calls with events, after committing them.
+    pub event_error: Option<CallError>,
     /// The reply to a request for the controls in the minion's pillar.
     pub controls: Result<PillarControls, CallError>,
     /// The number of requests for the controls in the minion's pillar.
@@ -75,6 +80,8 @@ impl Default for FakeClusterState {
             unanswered_claims: None,
             facts: None,
             mine: BTreeMap::new(),
+            events: Vec::new(),
+            event_error: None,
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             call_error: None,

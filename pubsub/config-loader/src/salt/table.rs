@@ -330,7 +330,7 @@ pub static ROWS: &[Row] = &[
         "SLS files may use every available renderer",
     ),
     row(BOTH, Unsupported, "use_yamlloader_old", "YAML is read as with Salt's default"),
-    row(BOTH, Unsupported, "state_events", "state runs send no event for each state"),
+    row(BOTH, Same, "state_events", "state runs send an event after each state"),
     row(
         MINION,
         Unsupported,
@@ -643,11 +643,12 @@ pub static ROWS: &[Row] = &[
          enable_legacy_startup_events event_match_type",
         "masters always send the same types of events",
     ),
+    row(MINION, Same, "start_event_grains", "the start event carries these grains"),
     row(
         BOTH,
         Unsupported,
-        "start_event_grains auth_events_autosign_grains",
-        "events do not carry grains; read them with `grains.item`",
+        "auth_events_autosign_grains",
+        "the events of keys do not carry grains; read them with `grains.item`",
     ),
     // Access
     row(

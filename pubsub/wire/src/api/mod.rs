@@ -439,6 +439,10 @@ pub struct MinionView {
     /// The freezes that stop state runs on the minion, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub freezes: Vec<crate::freeze::Freeze>,
+    /// The time at which the minion last exceeded the rate limit for events. Present only if that
+    /// was within the last ten minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_throttled: Option<LogicalTime>,
     /// A problem with the minion's data directory, as reported by the minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_error: Option<String>,

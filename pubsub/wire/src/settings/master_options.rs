@@ -30,7 +30,7 @@ const REPLACED: [&str; 11] = [
 ];
 
 /// The options that are on if either the cluster or the minion turns them on.
-const COMBINED: [&str; 2] = ["failhard", "state_aggregate"];
+const COMBINED: [&str; 3] = ["failhard", "state_aggregate", "state_events"];
 
 /// The Jinja options that can be changed.
 pub const JINJA_SWITCHES: [&str; 2] = ["trim_blocks", "lstrip_blocks"];
@@ -168,6 +168,7 @@ fn all_of(settings: &Settings) -> Map {
         ("renderer", json!(settings.renderer)),
         ("state_aggregate", json!(settings.state_aggregate)),
         ("state_auto_order", json!(settings.state_auto_order)),
+        ("state_events", json!(settings.state_events)),
         ("state_top", json!(settings.state_top)),
         ("state_top_saltenv", json!(settings.state_top_saltenv)),
         ("top_file_merging_strategy", json!(settings.top_file_merging_strategy)),

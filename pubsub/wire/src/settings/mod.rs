@@ -333,6 +333,19 @@ pub struct Settings {
     /// A change applies to jobs that are submitted afterwards.
     pub state_aggregate: bool,
 
+    /// Whether every minion sends the event `salt/job/<jid>/prog/<id>/<number>` after each state.
+    /// The argument `state_events` of a run overrides it.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub state_events: bool,
+
+    /// Globs for further tags under `salt/` or `saltern/` that minions may send, such as
+    /// `salt/custom/*`. By default, a minion can use only its own tags there. Do not list the tags
+    /// of the cluster's own events, because every minion could then forge them.
+    ///
+    /// A change takes effect immediately.
+    pub minion_event_tags: Vec<String>,
+
     /// The pillar environment of the minions and jobs that name none. It does not apply if
     /// `pillarenv_from_saltenv` is on. The empty string means that the pillar of all environments
     /// is merged.
@@ -419,6 +432,8 @@ impl Default for Settings {
             state_auto_order: true,
             failhard: false,
             state_aggregate: false,
+            state_events: false,
+            minion_event_tags: Vec::new(),
             pillarenv: String::new(),
             pillarenv_from_saltenv: false,
             pillar_source_merging_strategy: "smart".into(),
@@ -504,6 +519,12 @@ impl Settings {
                 value: "{…}".into(),
                 cause: error.to_string(),
             });
+        }
+
+        if name == "minion_event_tags"
+            && let Some(cause) = crate::minion_event::problem_with_patterns(value)
+        {
+            return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
         }
 
         master_options::check(name, value).map_err(|error| SettingError::Value {

@@ -168,7 +168,7 @@ async fn events_have_salts_tags() {
 
     // Log events and presence events come from different sources, so their order is undefined.
     let done = format!("salt/job/{jid}/done");
-    let expected_tags = ["salt/key", "salt/presence/change", "salt/minion/web-1/start", &done];
+    let expected_tags = ["salt/key", "salt/presence/change", &done];
     while !expected_tags.iter().all(|tag| seen.contains_key(*tag)) {
         let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
         let event = next

@@ -6,6 +6,7 @@
 
 mod batches;
 mod delivery;
+mod events;
 mod hostile;
 mod jobs;
 mod keys;

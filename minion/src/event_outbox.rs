@@ -1,0 +1,478 @@
+//! The event outbox: the file with the events that the masters have not committed yet.
+//!
+//! The cluster skips an event unless its number is above that of the minion's previous event. So
+//! the minion can send an event any number of times, as long as it always has the same number
+//! (ADR 74).
+//!
+//! **Invariants.** An event is on disk before its sender is told so, and its number is on disk
+//! before the event is sent. Events are numbered only after the current master has named the
+//! cluster's highest number, so a minion whose disk was replaced by an older copy is still heard.
+//! An event leaves the outbox only when it is committed. A full outbox refuses new events.
+//!
+//! Committed events stay in the file until it is rewritten. After a restart, the master's first
+//! response removes them again.
+
+use crate::outbox::OutboxError;
+use crate::record_file;
+use saltern_wire::cast;
+use saltern_wire::codec::{Encoded, decode, encode};
+use saltern_wire::io::{Clock, Disk};
+use saltern_wire::minion_event::{
+    CALL_BYTES_MAX, CALL_EVENTS_MAX, EVENT_BYTES_MAX, MinionEvent, NumberedEvent,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The maximum total size of the waiting events, in bytes. They are also held in memory.
+const WAITING_BYTES_MAX: usize = 16 << 20;
+
+/// The size of the committed events up to which a file that still has waiting events is not
+/// rewritten, in bytes.
+const COMMITTED_BYTES_KEPT: usize = 1 << 20;
+
+/// The maximum size of the file, in bytes. It has space for the waiting events, as many committed
+/// ones, and the records with their numbers.
+const FILE_BYTES_MAX: u64 = 4 * WAITING_BYTES_MAX as u64;
+
+/// The maximum size of a record's body, in bytes. An event's limit applies to its JSON, and a short
+/// decimal number takes more space in the file.
+const RECORD_BYTES_MAX: usize = 4 * EVENT_BYTES_MAX;
+
+/// The body of one record in the file.
+#[derive(Serialize, Deserialize)]
+enum Record {
+    /// A new event.
+    Event {
+        /// The identifier of the event within the file.
+        id: u64,
+        /// The time at which the event was queued, on this host's wall clock.
+        queued_unix_us: u64,
+        event: MinionEvent,
+    },
+    /// The number of the event `id`.
+    Number { id: u64, number: u64 },
+}
+
+impl Encoded for Record {
+    const KIND: u8 = 147;
+}
+
+/// An event that the masters have not committed yet.
+struct WaitingEvent {
+    id: u64,
+    number: Option<u64>,
+    /// The event's encoded [`Record::Event`], which takes far less memory than the decoded data.
+    body: Vec<u8>,
+    /// The monotonic time at which this process queued or loaded the event.
+    since: Duration,
+    /// The event's age at that time.
+    earlier_age: Duration,
+}
+
+/// The reason why the outbox did not take an event.
+#[derive(Debug, thiserror::Error)]
+pub enum QueueError {
+    /// The outbox is full. Contains the number of waiting events.
+    #[error(
+        "the event was not sent, because the minion's event outbox is full with {0} events; check \
+         that the minion is connected, and that `saltern doctor` does not report it for sending \
+         too many events"
+    )]
+    Full(usize),
+    /// The file could not be written.
+    #[error("cannot save the event in the minion's data directory: {0}; check the disk")]
+    Write(#[from] io::Error),
+}
+
+/// The events that wait for the masters, oldest first. Those that have a number come first.
+pub struct EventOutbox {
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+    path: PathBuf,
+    waiting: VecDeque<WaitingEvent>,
+    waiting_bytes: usize,
+    /// The size of the committed events that are still in the file.
+    committed_bytes: usize,
+    next_id: u64,
+    /// The highest number of a committed event, once the current master has named it.
+    committed_number: Option<u64>,
+    /// Whether the file may differ from `waiting`, so that the next write must replace it.
+    needs_rewrite: bool,
+}
+
+impl EventOutbox {
+    /// Opens the outbox at `path`, which need not exist. Damaged events are logged and left out.
+    ///
+    /// Fails if the file cannot be read.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        path: PathBuf,
+    ) -> Result<Self, OutboxError> {
+        let bytes = disk
+            .read(&path, FILE_BYTES_MAX)
+            .map_err(|source| OutboxError { path: path.clone(), source })?;
+        let scanned = record_file::scan::<Record>(&bytes.unwrap_or_default(), RECORD_BYTES_MAX);
+        if scanned.damaged {
+            tracing::error!(
+                path = %path.display(),
+                "the event outbox is corrupt, so some events may be lost or sent twice; check the \
+                 disk"
+            );
+        }
+
+        // The monotonic clock does not survive a reboot, so the wall clock gives the ages.
+        let mut by_id = BTreeMap::new();
+        for record in &scanned.records {
+            match *record {
+                Record::Event { id, queued_unix_us, .. } => {
+                    let age_us = clock.wall_unix_micros().saturating_sub(queued_unix_us);
+                    let event = WaitingEvent {
+                        id,
+                        number: None,
+                        body: encode(record),
+                        since: clock.monotonic(),
+                        earlier_age: Duration::from_micros(age_us),
+                    };
+                    by_id.insert(id, event);
+                }
+                Record::Number { id, number } => {
+                    by_id.entry(id).and_modify(|event| event.number = Some(number));
+                }
+            }
+        }
+
+        // An event whose number was damaged gets a new one, so it must go behind the others.
+        let next_id = by_id.last_key_value().map_or(0, |(id, _)| id.saturating_add(1));
+        let mut waiting: Vec<WaitingEvent> = by_id.into_values().collect();
+        waiting.sort_by_key(|event| event.number.unwrap_or(u64::MAX));
+
+        Ok(Self {
+            disk,
+            clock,
+            path,
+            waiting_bytes: waiting.iter().map(|event| event.body.len()).sum(),
+            waiting: waiting.into(),
+            committed_bytes: 0,
+            next_id,
+            committed_number: None,
+            needs_rewrite: !scanned.clean,
+        })
+    }
+
+    /// Adds `event`, which must be valid, and returns when it is on disk.
+    ///
+    /// Fails if the outbox is full or cannot be written.
+    pub fn push(&mut self, event: MinionEvent) -> Result<(), QueueError> {
+        let mut event = self.prepare(event);
+        let bytes = event.body.len();
+        if self.waiting_bytes + bytes > WAITING_BYTES_MAX {
+            return Err(QueueError::Full(self.waiting.len()));
+        }
+
+        // Writing the number together with the event saves a sync.
+        event.number = self.next_number(self.waiting.len());
+        let mut records = Vec::new();
+        event.append_to(&mut records);
+        self.waiting.push_back(event);
+
+        if let Err(error) = self.write(&records) {
+            self.waiting.pop_back();
+            return Err(error.into());
+        }
+        self.waiting_bytes += bytes;
+        Ok(())
+    }
+
+    /// Adds an event of the agent itself, even if the outbox is full or the disk is not writable
+    /// now. The event is written before it is sent.
+    pub fn push_own(&mut self, event: MinionEvent) {
+        let event = self.prepare(event);
+        self.waiting_bytes += event.body.len();
+        self.waiting.push_back(event);
+        self.needs_rewrite = true;
+    }
+
+    /// Returns the events for the next call to the master, or `None` if no event is waiting. The
+    /// list is empty if the master must first name the cluster's highest number.
+    ///
+    /// Fails if the events' numbers cannot be written.
+    pub fn next_call(&mut self) -> io::Result<Option<Vec<NumberedEvent>>> {
+        if self.waiting.is_empty() {
+            return Ok(None);
+        }
+
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut records = Vec::new();
+        for index in 0..self.waiting.len().min(CALL_EVENTS_MAX) {
+            let Some(number) = self.waiting[index].number.or_else(|| self.next_number(index))
+            else {
+                break;
+            };
+
+            let waiting = &mut self.waiting[index];
+            let Ok(Record::Event { event, .. }) = decode::<Record>(&waiting.body) else {
+                return Err(io::ErrorKind::InvalidData.into());
+            };
+            bytes += event.bytes();
+            if bytes > CALL_BYTES_MAX && !events.is_empty() {
+                break;
+            }
+
+            if waiting.number.replace(number).is_none() {
+                waiting.append_number_to(&mut records);
+            }
+            let age = waiting.earlier_age + self.clock.monotonic().saturating_sub(waiting.since);
+            events.push(NumberedEvent { number, age_ms: cast::millis(age), event });
+        }
+
+        if !events.is_empty() && (self.needs_rewrite || !records.is_empty()) {
+            self.write(&records)?;
+        }
+        Ok(Some(events))
+    }
+
+    /// Records that the highest number among the committed events is `number`, and removes the
+    /// events up to that number.
+    pub fn handle_committed(&mut self, number: u64) {
+        self.committed_number = Some(number);
+        self.remove_through(number);
+    }
+
+    /// Forgets the number that the master has named, because its session has ended.
+    pub fn handle_session_over(&mut self) {
+        self.committed_number = None;
+    }
+
+    /// Removes the events up to `number`, and shortens the file if that is worthwhile.
+    pub fn remove_through(&mut self, number: u64) {
+        let is_done = |event: &mut WaitingEvent| event.number.is_some_and(|own| own <= number);
+        while let Some(event) = self.waiting.pop_front_if(is_done) {
+            self.waiting_bytes -= event.body.len();
+            self.committed_bytes += event.body.len();
+        }
+
+        let bytes_kept =
+            if self.waiting.is_empty() { 0 } else { self.waiting_bytes.max(COMMITTED_BYTES_KEPT) };
+        if self.committed_bytes > bytes_kept
+            && let Err(error) = self.rewrite()
+        {
+            tracing::warn!(%error, "cannot remove delivered events from the event outbox, but none \
+                                    is lost or repeated; check that the data directory is writable");
+        }
+    }
+
+    /// Returns the number of waiting events.
+    pub fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns whether no event is waiting.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Encodes `event` under a new id.
+    fn prepare(&mut self, event: MinionEvent) -> WaitingEvent {
+        let id = self.next_id;
+        self.next_id = id.saturating_add(1);
+
+        let queued_unix_us = self.clock.wall_unix_micros();
+        WaitingEvent {
+            id,
+            number: None,
+            body: encode(&Record::Event { id, queued_unix_us, event }),
+            since: self.clock.monotonic(),
+            earlier_age: Duration::ZERO,
+        }
+    }
+
+    /// Returns the number for an event at `index` of the queue. Returns `None` if the master has
+    /// not named a number yet, or if the previous event has none.
+    fn next_number(&self, index: usize) -> Option<u64> {
+        let previous = match index.checked_sub(1) {
+            Some(previous) => self.waiting.get(previous)?.number?,
+            None => 0,
+        };
+        Some(previous.max(self.committed_number?).saturating_add(1))
+    }
+
+    /// Appends `records`, whose changes must already be in `waiting`. Rewrites the whole file
+    /// instead if its contents are not known.
+    fn write(&mut self, records: &[u8]) -> io::Result<()> {
+        if self.needs_rewrite {
+            return self.rewrite();
+        }
+
+        self.needs_rewrite = true;
+        self.disk.append(&self.path, records)?;
+        self.needs_rewrite = false;
+        Ok(())
+    }
+
+    /// Replaces the file with one that has only the waiting events.
+    fn rewrite(&mut self) -> io::Result<()> {
+        let mut records = Vec::new();
+        for event in &self.waiting {
+            event.append_to(&mut records);
+        }
+
+        self.needs_rewrite = true;
+        self.disk.replace(&self.path, &records)?;
+        self.needs_rewrite = false;
+        self.committed_bytes = 0;
+        Ok(())
+    }
+}
+
+impl WaitingEvent {
+    /// Appends the records of the event and of its number to `out`.
+    fn append_to(&self, out: &mut Vec<u8>) {
+        record_file::append(out, &self.body);
+        self.append_number_to(out);
+    }
+
+    /// Appends the record of the event's number to `out`, if the event has a number.
+    fn append_number_to(&self, out: &mut Vec<u8>) {
+        if let Some(number) = self.number {
+            record_file::append(out, &encode(&Record::Number { id: self.id, number }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::MemoryDisk;
+    use saltern_pubsub::clock::SystemClock;
+    use serde_json::json;
+    use std::path::Path;
+
+    const PATH: &str = "/events";
+
+    fn open(disk: &Arc<MemoryDisk>) -> EventOutbox {
+        EventOutbox::open(disk.clone(), Arc::new(SystemClock::new()), PATH.into()).expect("opens")
+    }
+
+    fn push(outbox: &mut EventOutbox, tag: &str) {
+        outbox.push(MinionEvent::new(tag, json!({}))).expect("written");
+    }
+
+    /// Returns the events of the next call, each as its tag followed by its number.
+    fn next_call(outbox: &mut EventOutbox) -> Vec<String> {
+        let events = outbox.next_call().expect("written").expect("events are waiting");
+        events.iter().map(|sent| format!("{}{}", sent.event.tag, sent.number)).collect()
+    }
+
+    fn contents(disk: &MemoryDisk) -> Vec<u8> {
+        disk.read(Path::new(PATH), FILE_BYTES_MAX).expect("read").unwrap_or_default()
+    }
+
+    #[test]
+    fn an_event_keeps_its_number_after_a_restart() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut outbox = open(&disk);
+        push(&mut outbox, "a");
+        assert!(next_call(&mut outbox).is_empty(), "the first call asks for the number");
+        outbox.handle_committed(7);
+        assert_eq!(next_call(&mut outbox), ["a8"]);
+        push(&mut outbox, "b");
+
+        let mut outbox = open(&disk);
+        push(&mut outbox, "c");
+        assert_eq!(next_call(&mut outbox), ["a8", "b9"]);
+        outbox.handle_committed(9);
+        assert_eq!(next_call(&mut outbox), ["c10"]);
+
+        outbox.handle_committed(10);
+        assert!(outbox.next_call().expect("nothing to write").is_none());
+        assert!(contents(&disk).is_empty());
+    }
+
+    #[test]
+    fn an_older_copy_of_the_file_neither_repeats_events_nor_hides_new_ones() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut outbox = open(&disk);
+        outbox.handle_committed(0);
+        push(&mut outbox, "a");
+
+        // The cluster has since committed this event and 99 others.
+        let mut restored = open(&disk);
+        push(&mut restored, "b");
+        assert_eq!(next_call(&mut restored), ["a1"]);
+        restored.handle_committed(100);
+        assert_eq!(next_call(&mut restored), ["b101"]);
+    }
+
+    #[test]
+    fn a_new_session_asks_for_the_number_again() {
+        let mut outbox = open(&Arc::new(MemoryDisk::default()));
+        outbox.handle_committed(3);
+        outbox.handle_session_over();
+
+        outbox.push_own(MinionEvent::new("a", json!(1)));
+
+        assert!(next_call(&mut outbox).is_empty());
+    }
+
+    #[test]
+    fn no_torn_or_damaged_byte_loses_more_than_one_event() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut outbox = open(&disk);
+        outbox.handle_committed(0);
+        ["a", "b", "c"].into_iter().for_each(|tag| push(&mut outbox, tag));
+        let intact = contents(&disk);
+
+        for position in 0..intact.len() {
+            let mut damaged = intact.clone();
+            damaged[position] ^= 1;
+            disk.replace(Path::new(PATH), &damaged).expect("written");
+            let mut outbox = open(&disk);
+            outbox.handle_committed(0);
+
+            let events = outbox.next_call().expect("written").expect("events are waiting");
+            assert!(events.len() >= 2, "{position}");
+            assert!(events.is_sorted_by(|first, second| first.number < second.number));
+
+            // An event that is appended to a torn file must be readable.
+            disk.replace(Path::new(PATH), &intact[..position]).expect("written");
+            let mut outbox = open(&disk);
+            push(&mut outbox, "d");
+            assert_eq!(open(&disk).len(), outbox.len(), "{position}");
+        }
+    }
+
+    #[test]
+    fn a_full_outbox_refuses_new_events_and_a_call_stays_within_its_limit() {
+        let mut outbox = open(&Arc::new(MemoryDisk::default()));
+        let large = MinionEvent::new("a", json!("x".repeat(60_000)));
+        let error = (0..1000).find_map(|_| outbox.push(large.clone()).err()).expect("it fills up");
+        let expected = "the event was not sent, because the minion's event outbox is full with";
+        assert!(error.to_string().contains(expected), "{error}");
+
+        outbox.handle_committed(0);
+        assert_eq!(next_call(&mut outbox), ["a1", "a2"]);
+        outbox.handle_committed(2);
+        outbox.push(large).expect("there is space again");
+    }
+
+    #[test]
+    fn an_event_that_cannot_be_written_is_refused() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = Arc::new(saltern_pubsub::disk::SystemDisk);
+        let path = dir.path().join("missing/events");
+        let mut outbox =
+            EventOutbox::open(disk, Arc::new(SystemClock::new()), path).expect("opens");
+
+        let error = outbox.push(MinionEvent::new("a", json!(1))).expect_err("no directory");
+
+        let expected = "cannot save the event in the minion's data directory";
+        assert!(error.to_string().contains(expected), "{error}");
+        assert!(outbox.is_empty());
+    }
+}

@@ -1,0 +1,269 @@
+//! The events that minions send, and the rules that the minion and the masters both apply to them.
+//!
+//! ```text
+//!   event.send ─▶ MinionEvent ─▶ event outbox ─▶ NumberedEvent ─▶ log ─▶ envelope ─▶ event stream
+//! ```
+//!
+//! **Invariants.** A minion chooses the tag and the data of an event, but not its sender. The
+//! masters write the envelope, and take its `id` from the session. A minion cannot use the tags of
+//! the cluster or of another minion (see [`check_tag_owner`]).
+
+use crate::codec::Encoded;
+use crate::target::Glob;
+use crate::value::{TooDeep, check_depth, is_hidden};
+use crate::{JobId, Map, MinionId, Value};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// The maximum length of a tag, in bytes.
+pub const TAG_BYTES_MAX: usize = 255;
+
+/// The maximum size of an event as JSON, in bytes. Every master stores every event for a day.
+pub const EVENT_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum number of events in one call to a master. At a minion's sustained rate, they take
+/// ten seconds.
+pub const CALL_EVENTS_MAX: usize = 100;
+
+/// The maximum total size of the events in one call, in bytes. Two of the largest events fit.
+pub const CALL_BYTES_MAX: usize = 2 * EVENT_BYTES_MAX;
+
+/// The maximum number of patterns in the setting `minion_event_tags`. The state machine may have to
+/// try all of them on each event.
+const PATTERNS_MAX: usize = 64;
+
+/// The fields of the envelope that only the masters write.
+const ENVELOPE_FIELDS: [&str; 5] = ["id", "tag", "data", "cmd", "_stamp"];
+
+/// An event as a minion's function produces it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MinionEvent {
+    /// The event's tag.
+    pub tag: String,
+    /// The value of the envelope's field `data`.
+    pub data: Value,
+    /// Further fields of the envelope, as in Salt's argument of the same name.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub preload: Map,
+    /// The job that sends the event. If a reaction opened that job, the event has the same cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
+}
+
+impl Encoded for MinionEvent {
+    const KIND: u8 = 145;
+}
+
+/// An event on its way from a minion to the log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NumberedEvent {
+    /// The event's number. The cluster skips the event unless the number is above that of the
+    /// minion's previous event, so sending an event again is harmless.
+    pub number: u64,
+    /// The time for which the event has waited on the minion, in milliseconds.
+    pub age_ms: u64,
+    /// The event itself.
+    pub event: MinionEvent,
+}
+
+/// The reason why a minion cannot send an event.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidEvent {
+    /// The tag is empty, too long or has hidden characters. Contains the beginning of the tag.
+    #[error(
+        "invalid event tag {0:?}; use 1 to {TAG_BYTES_MAX} bytes of text without control \
+         characters"
+    )]
+    Tag(String),
+    /// The event is too large. Contains its size in bytes.
+    #[error(
+        "the event has {0} bytes, which exceeds the limit of {EVENT_BYTES_MAX}; send less data, \
+         such as only the grains that the reaction needs"
+    )]
+    TooLarge(usize),
+    /// The data is nested too deeply.
+    #[error(transparent)]
+    TooDeep(#[from] TooDeep),
+    /// `preload` has a field that only the masters write.
+    #[error("preload cannot set the field {0:?}, which the masters write; put the value into data")]
+    Preload(String),
+    /// The tag belongs to the cluster or to another minion.
+    #[error(
+        "this minion is not allowed to send events with the tag {0:?}; use a tag that begins with \
+         neither salt/ nor saltern/, or add this one to the cluster setting minion_event_tags"
+    )]
+    Reserved(String),
+}
+
+impl MinionEvent {
+    /// Creates an event that belongs to no job.
+    pub fn new(tag: impl Into<String>, data: Value) -> Self {
+        Self { tag: tag.into(), data, preload: Map::new(), job: None }
+    }
+
+    /// Returns the size in bytes that the event counts towards limits, which is its length as JSON.
+    pub fn bytes(&self) -> usize {
+        serde_json::to_vec(self).map_or(usize::MAX, |json| json.len())
+    }
+
+    /// Checks the form and the size of the event, but not who may use its tag.
+    ///
+    /// Fails with any error but `Reserved`.
+    pub fn check(&self) -> Result<(), InvalidEvent> {
+        check_tag(&self.tag)?;
+        check_depth(self.preload.values().chain([&self.data]))?;
+        if let Some(field) = ENVELOPE_FIELDS.iter().find(|field| self.preload.contains_key(**field))
+        {
+            return Err(InvalidEvent::Preload((*field).to_owned()));
+        }
+
+        let bytes = self.bytes();
+        if bytes > EVENT_BYTES_MAX { Err(InvalidEvent::TooLarge(bytes)) } else { Ok(()) }
+    }
+
+    /// Returns the data that reactions and the event stream see, in Salt's format and without
+    /// `_stamp`.
+    pub fn envelope(&self, sender: &MinionId) -> Value {
+        let mut envelope = self.preload.clone();
+        envelope.insert("id".into(), json!(sender));
+        envelope.insert("cmd".into(), "_minion_event".into());
+        envelope.entry("pretag").or_insert(Value::Null);
+        envelope.insert("data".into(), self.data.clone());
+        envelope.insert("tag".into(), self.tag.clone().into());
+        envelope.into()
+    }
+}
+
+/// Checks the length and the characters of `tag`.
+///
+/// Fails with [`InvalidEvent::Tag`].
+pub fn check_tag(tag: &str) -> Result<(), InvalidEvent> {
+    if tag.is_empty() || tag.len() > TAG_BYTES_MAX || tag.chars().any(is_hidden) {
+        return Err(InvalidEvent::Tag(tag.chars().take(80).collect()));
+    }
+    Ok(())
+}
+
+/// Returns the tag of the event that `minion` sends when it has started.
+pub fn start_tag(minion: &MinionId) -> String {
+    format!("salt/minion/{minion}/start")
+}
+
+/// Checks that `minion` may send events with `tag`. `patterns` is the setting `minion_event_tags`.
+///
+/// Fails with [`InvalidEvent::Reserved`] for a tag under `salt/` or `saltern/`, unless it is one of
+/// the minion's own tags or matches a pattern.
+pub fn check_tag_owner(
+    tag: &str,
+    minion: &MinionId,
+    patterns: &[String],
+) -> Result<(), InvalidEvent> {
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let segments: Vec<&str> = tag.split('/').collect();
+    let is_own = match segments[..] {
+        ["salt", "minion", id, "start"]
+        | ["salt", "beacon", id, _, ..]
+        | ["salt", "state_result", _, id, _, ..] => id == minion.as_str(),
+        ["salt", "job", _, "prog", id, number] => id == minion.as_str() && is_number(number),
+        ["salt" | "saltern", _, ..] => false,
+        _ => true,
+    };
+
+    if is_own || patterns.iter().any(|pattern| Glob::new(pattern).matches(tag)) {
+        return Ok(());
+    }
+    Err(InvalidEvent::Reserved(tag.to_owned()))
+}
+
+/// Returns the reason why `value` is not a valid value of the setting `minion_event_tags`, or
+/// `None` if it is valid.
+pub(crate) fn problem_with_patterns(value: &Value) -> Option<String> {
+    let is_pattern = |item: &Value| item.as_str().is_some_and(|text| check_tag(text).is_ok());
+    let is_valid = value
+        .as_array()
+        .is_some_and(|items| items.len() <= PATTERNS_MAX && items.iter().all(is_pattern));
+
+    (!is_valid).then(|| {
+        format!("it must be a list of at most {PATTERNS_MAX} globs, such as [\"salt/custom/*\"]")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn web_1() -> MinionId {
+        MinionId::new("web-1").expect("an id")
+    }
+
+    #[test]
+    fn under_salt_a_minion_may_use_only_its_own_tags() {
+        for (tag, expected) in [
+            ("shop/order", true),
+            ("salty/order", true),
+            ("salt/minion/web-1/start", true),
+            ("salt/beacon/web-1/load/", true),
+            ("salt/state_result/1/web-1//etc/hosts", true),
+            ("salt/job/1/prog/web-1/0", true),
+            ("salt/custom/ready", true),
+            ("salt/key", false),
+            ("salt/auth", false),
+            ("salt/gap", false),
+            ("saltern/notice/quorum_lost", false),
+            ("salt/minion/web-2/start", false),
+            ("salt/minion/web-1/refresh", false),
+            ("salt/minion/web-1/web-2/start", false),
+            ("salt/beacon/web-2/load/", false),
+            ("salt/state_result/web-1/web-2/a", false),
+            ("salt/job/1/ret/web-1", false),
+            ("salt/job/1/prog/web-1/new", false),
+        ] {
+            let result = check_tag_owner(tag, &web_1(), &["salt/custom/*".into()]);
+            assert_eq!(result.is_ok(), expected, "{tag}");
+        }
+    }
+
+    #[test]
+    fn the_envelope_names_the_sender_whatever_the_event_says() {
+        let mut event = MinionEvent::new("a", json!({"id": "web-2"}));
+        event.preload.extend([("id".into(), json!("web-2")), ("jid".into(), json!("1"))]);
+
+        let expected = json!({
+            "id": "web-1", "jid": "1", "cmd": "_minion_event", "pretag": null, "tag": "a",
+            "data": {"id": "web-2"},
+        });
+        assert_eq!(event.envelope(&web_1()), expected);
+    }
+
+    #[test]
+    fn an_invalid_event_is_refused_with_the_remedy() {
+        let preload = Map::from_iter([("id".to_owned(), json!("web-2"))]);
+        for (event, expected) in [
+            (
+                MinionEvent::new("a\nb", json!(1)),
+                "invalid event tag \"a\\nb\"; use 1 to 255 bytes of text without control characters",
+            ),
+            (MinionEvent::new("", json!(1)), "invalid event tag"),
+            (
+                MinionEvent::new("a", json!("x".repeat(EVENT_BYTES_MAX))),
+                "which exceeds the limit of 65536; send less data, such as only the grains",
+            ),
+            (
+                MinionEvent { preload, ..MinionEvent::new("a", json!(1)) },
+                "preload cannot set the field \"id\", which the masters write; put the value into",
+            ),
+        ] {
+            let error = event.check().expect_err(expected).to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_setting_is_a_list_of_globs() {
+        assert_eq!(problem_with_patterns(&json!(["salt/custom/*"])), None);
+        for value in [json!("salt/*"), json!([""]), json!([1]), json!(vec!["a"; 65])] {
+            let problem = problem_with_patterns(&value).expect("a problem");
+            assert!(problem.contains("it must be a list of at most 64 globs"), "{problem}");
+        }
+    }
+}
