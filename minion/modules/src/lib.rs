@@ -31,6 +31,7 @@ mod dnsutil;
 mod docker;
 pub mod documentation;
 mod environ;
+mod event;
 mod file;
 mod gem;
 mod git;
@@ -147,6 +148,7 @@ pub const STATES: &[&[StateFunction]] = &[
     cron::STATES,
     debconf::STATES,
     environ::STATES,
+    event::STATES,
     file::STATES,
     gem::STATES,
     git::STATES,
@@ -306,6 +308,9 @@ pub fn unavailable(function: &str) -> Outcome {
     let advice = match function {
         "state.pause" | "state.resume" | "state.soft_kill" | "state.get_pauses" => {
             " To stop state runs on a host, including one in progress, use `saltern freeze`."
+        }
+        "event.fire" => {
+            " A minion has no event bus of its own; send the event to the masters with event.send."
         }
         _ => "",
     };

@@ -6,6 +6,7 @@ mod binary;
 mod blackout;
 mod common;
 mod disk;
+mod events;
 mod faulty_masters;
 mod files;
 mod forwarded;

@@ -4,6 +4,7 @@
 use super::aggregate::Aggregate;
 use super::condition;
 use super::engine::{Engine, RunWarnings, TemplateCommands};
+use super::events::StateEvents;
 use super::functions::{MASK, mask};
 use super::live::sources_of_state;
 use super::lock::RunLock;
@@ -64,6 +65,7 @@ impl Engine {
         let mut shown = run.finished().len();
         let mut cleared = run.finished().len();
         let mut aggregate = Aggregate::default();
+        let mut events = StateEvents::new(self, total, !test && !mock);
         let mut parallel = ParallelStates::default();
         loop {
             parallel.collect(self, &mut run, observer);
@@ -72,6 +74,9 @@ impl Engine {
             self.clear_owed_reactions(&run.finished()[cleared..]);
             cleared = run.finished().len();
             self.show_finished(&run.finished()[shown..]);
+            for finished in &run.finished()[shown..] {
+                events.send(self, &finished.state, || return_entry(finished, &started_at, test));
+            }
             shown = run.finished().len();
 
             // The run may be killed while it waits for a parallel state, too.

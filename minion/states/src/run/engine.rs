@@ -115,6 +115,8 @@ pub(super) struct RunContext {
     pub is_mocked: Cell<bool>,
     /// The call's argument `failhard`, which overrides both the minion's and the cluster's option.
     pub call_failhard: Cell<Option<bool>>,
+    /// The call's argument `state_events`, which overrides both options in the same way.
+    pub call_state_events: Cell<Option<bool>>,
     /// The pillar that a master has rendered for this call, once it has been fetched.
     pub master_pillar: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
     pub secrets: Arc<KnownSecrets>,
@@ -222,6 +224,7 @@ impl Engine {
             pillar_override: RefCell::default(),
             is_mocked: Cell::default(),
             call_failhard: Cell::default(),
+            call_state_events: Cell::default(),
             master_pillar: RefCell::default(),
             secrets,
             renderer: RefCell::default(),
@@ -560,6 +563,9 @@ impl modules::Tree for RunContext {
         if call.function == "saltutil.clear_cache" {
             return Some(self.clear_cache(&*HOST.with_borrow(Weak::upgrade)?));
         }
+        if matches!(call.function.as_str(), "event.send" | "event.fire_master") {
+            return Some(self.call_event_function(call));
+        }
         if call.function == "cp.push" {
             return Some(push::push(
                 &*HOST.with_borrow(Weak::upgrade)?,
@@ -600,7 +606,11 @@ impl TemplateHost {
             Some(Runner::Module) => true,
             // `mine.get` also works on a minion that has no master.
             Some(Runner::Agent) => self.masters.is_some() || function == "mine.get",
-            Some(Runner::Engine) => function.starts_with("saltutil.") || function == "cp.push",
+            Some(Runner::Engine) => {
+                function.starts_with("saltutil.")
+                    || function.starts_with("event.")
+                    || function == "cp.push"
+            }
             None => false,
         }
     }
@@ -683,7 +693,8 @@ impl saltern_sls::Host for TemplateHost {
 
         // Record calls that may change the host, so that a dry run can report them.
         let may_change_host = catalog::find(&call.function)
-            .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly));
+            .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly))
+            || call.function.starts_with("event.");
         if may_change_host {
             let first = call
                 .arguments
@@ -761,6 +772,7 @@ mod tests {
             // itself, and passes the others to the renderer.
             let is_handled = catalog::is_in_state_module(name)
                 || name.starts_with("saltutil.sync_")
+                || matches!(name, "event.send" | "event.fire_master")
                 || matches!(name, "cp.push" | "saltutil.clear_cache" | "saltutil.refresh_pillar");
             assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");
         }

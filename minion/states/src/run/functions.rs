@@ -84,7 +84,10 @@ impl Engine {
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
 
         // These functions have arguments with the names of run options, but with other meanings.
-        if entry.name != "pillar.filter_by" && !entry.name.starts_with("slsutil.") {
+        let has_own_meanings = entry.name == "pillar.filter_by"
+            || entry.name.starts_with("slsutil.")
+            || entry.name.starts_with("event.");
+        if !has_own_meanings {
             self.apply_call_options(&args)?;
         }
         if matches!(entry.name, "pillar.items" | "pillar.data") && args.rest().is_empty() {
@@ -161,6 +164,7 @@ impl Engine {
 
         reject_ambiguous_test(args)?;
         self.run_context.call_failhard.set(args.optional_flag("failhard")?);
+        self.run_context.call_state_events.set(args.optional_flag("state_events")?);
         for name in ["test", "failhard"] {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }

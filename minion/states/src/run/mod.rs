@@ -24,6 +24,7 @@ mod condition;
 mod controls;
 mod disabled;
 mod engine;
+mod events;
 mod freeze;
 mod functions;
 mod grains;

@@ -43,12 +43,8 @@ const GLOBAL_ARGUMENTS: [&str; 21] = [
     "saltenv",
 ];
 
-/// The global state arguments that are supported neither by the built-in engine nor when stock Salt
-/// runs the state.
-const UNSUPPORTED_ARGUMENTS: [&str; 1] = ["fire_event"];
-
 /// The state modules that need Salt's own master or minion daemon.
-const DAEMON_STATE_MODULES: [&str; 4] = ["salt", "event", "schedule", "beacon"];
+const DAEMON_STATE_MODULES: [&str; 3] = ["salt", "schedule", "beacon"];
 
 /// The reasons why a state cannot run with built-in functions alone, grouped by what the bridge to
 /// stock Salt can do about them.
@@ -183,17 +179,7 @@ impl Engine {
             }
         }
 
-        // Reject unsupported global arguments, unless the function handles them itself.
-        let is_set = |key: &&&str| {
-            state.flag(key) == Some(true)
-                && !function.is_some_and(|function| function.has_parameter(key))
-        };
-        let unsupported = UNSUPPORTED_ARGUMENTS.iter().filter(is_set);
-        problems.fatal.extend(unsupported.map(|key| {
-            refuse(format!(
-                "the global argument '{key}' is not supported; remove it from the state"
-            ))
-        }));
+        problems.fatal.extend(super::events::problem_with_fire_event(state).map(refuse));
 
         // Check the execution functions that `module.run`, conditions and slots call.
         for (calls, errors) in [

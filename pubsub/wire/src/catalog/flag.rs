@@ -56,7 +56,8 @@ pub enum Flag {
 
     /// The named parameter can run any command, so a caller that passes it also needs unrestricted
     /// permission for `cmd.run`. Examples are pillar data, which templates write into states, and a
-    /// package file that no repository vouches for.
+    /// package file that no repository vouches for. A parameter that reveals secrets of the host
+    /// needs the same permission, and has this flag too.
     RunsCodeIn(&'static str),
 
     /// The function returns secrets of the host, which permission for its module is not meant to

@@ -220,6 +220,7 @@ fn these_parameters_need_the_grant_for_any_command() {
     }
 
     let expected = "
+        event.send:with_env event.send:with_pillar
         mount.fstab:config mount.rm_fstab:config
         mount.mount:device mount.remount:device mount.set_fstab:device
         archive.cmd_unzip:template archive.cmd_zip:template archive.gunzip:template

@@ -13,6 +13,7 @@ mod ca_shares;
 mod congestion;
 mod holds;
 mod judge;
+mod minion_events;
 mod pillar;
 mod probe;
 
@@ -176,6 +177,7 @@ pub(super) async fn examine(
         client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
+    findings.extend(minion_events::judge(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
 
     let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;

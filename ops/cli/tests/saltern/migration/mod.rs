@@ -189,7 +189,7 @@ db-1: {role: db}
 -- asks/b.sls
 {{ salt['cmd.run']('touch TMP/ran') }}
 -- daemons/c.sls
-a: event.send
+a: beacon.present
 b: {module.run: [publish.publish: []]}
 -- daemons/_matchers/x.py",
     );
@@ -214,7 +214,7 @@ b: {module.run: [publish.publish: []]}
         ],
     );
     let expected = [
-        "'event.send' is not supported, because it needs Salt's own daemons",
+        "'beacon.present' is not supported, because it needs Salt's own daemons",
         "'publish.publish' is not available to states",
         "custom modules in _matchers are not supported",
     ];
@@ -252,7 +252,7 @@ base: {'db-*': [a]}
 prod: {'db-*': [absent]}
 -- salt/a.sls
 include: [b]
-a: event.send
+a: beacon.present
 {% if grains.id == 'db-2' %}b: schedule.present{% endif %}
 -- salt/b.sls
 #!py
@@ -281,7 +281,7 @@ db-2: {}";
     // SLS.
     let expected = [
         "top.sls:1: no highstate was checked",
-        "Refused\n  a.sls:2: state 'a': the state function 'event.send'",
+        "Refused\n  a.sls:2: state 'a': the state function 'beacon.present'",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];

@@ -1,5 +1,5 @@
-//! The rows of the functions that the state engine runs: `config.*`, `pillar.*`, `state.*`, and
-//! some of `cp.*` and `saltutil.*`.
+//! The rows of the functions that the state engine runs: `config.*`, `event.*`, `pillar.*`,
+//! `state.*`, and some of `cp.*` and `saltutil.*`.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
@@ -49,6 +49,25 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!("path, keep_symlinks=False, upload_path=None, remove_source=False"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "event.fire_master",
+        parameters: parameters!("data: any, tag, preload: any=None"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "event.send",
+        parameters: parameters!(
+            "tag, data: any=None, preload: any=None, with_env: any=False, \
+             with_grains: any=False, with_pillar: any=False, with_env_opts=False, **kwargs"
+        ),
+        runner: Runner::Engine,
+        flags: &[
+            Flag::RunsCodeIn("with_env"),
+            Flag::RunsCodeIn("with_pillar"),
+            Flag::NeedsRevisions,
+        ],
     },
     Entry {
         name: "pillar.get",
@@ -160,7 +179,7 @@ pub(super) const ROWS: &[Entry] = &[
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
              pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
              terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None, \
-             time_limit: any=None"
+             time_limit: any=None, state_events: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -262,7 +281,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
              pillar: any=None, failhard: any=None, concurrent=False, mock=False, terse=False, \
-             whitelist: any=None, timeout: any=None, time_limit: any=None"
+             whitelist: any=None, timeout: any=None, time_limit: any=None, state_events: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -427,7 +446,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
              pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, sync_mods: any=None, timeout: any=None, time_limit: any=None"
+             terse=False, sync_mods: any=None, timeout: any=None, \
+             time_limit: any=None, state_events: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -443,7 +463,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "id_, mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
              pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, \
-             time_limit: any=None"
+             time_limit: any=None, state_events: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
