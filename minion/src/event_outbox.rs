@@ -17,9 +17,8 @@ use crate::record_file;
 use saltern_wire::cast;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::io::{Clock, Disk};
-use saltern_wire::minion_event::{
-    CALL_BYTES_MAX, CALL_EVENTS_MAX, EVENT_BYTES_MAX, MinionEvent, NumberedEvent,
-};
+use saltern_wire::limits::EVENT_BYTES_MAX;
+use saltern_wire::minion_event::{CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

@@ -30,7 +30,7 @@ fn check_send(_: &Host, args: &Args) -> CheckResult {
     };
 
     // A dry run must find the mistakes that would keep the event from being sent.
-    saltern_wire::minion_event::check_tag(&tag)
+    saltern_wire::event::check_tag(&tag)
         .map_err(|error| crate::ArgumentError(error.to_string()))?;
     args.mapping("data")?;
 

@@ -36,6 +36,9 @@ pub type Field = (&'static str, &'static str);
 
 const JID: Field = ("jid", "The id of the job.");
 const MINION: Field = ("id", "The id of the minion.");
+const MINION_TAG: Field = ("tag", "The event's tag again, as in Salt.");
+const MINION_CMD: Field = ("cmd", "Always `_minion_event`, as in Salt.");
+const PRETAG: Field = ("pretag", "Null, as in Salt.");
 const FUNCTION: Field = ("fun", "The name of the function.");
 const SUBMITTER: Field = ("user", "The user or token that submitted the job.");
 const TRACE: Field = ("traceparent", "The job's W3C trace context, if it has one.");
@@ -190,14 +193,45 @@ pub const EVENT_TYPES: &[EventType] = &[
     EventType {
         tag: "salt/minion/<id>/start",
         salt_tag: Some("salt/minion/<id>/start"),
-        source: Source::Master,
-        description: "A minion connected. The event is left out if more than 100 minions connect \
-                      at once. Use `salt/minion/connected` to see every minion.",
+        source: Source::Log,
+        description: "A minion's service has started, its key is accepted, and it has reported \
+                      its grains. The minion does not send the event again when it reconnects.",
         fields: &[
             MINION,
             ("data", "A sentence with the minion's id and the time."),
-            ("cmd", "Always `_minion_event`, as in Salt."),
-            ("pretag", "Always null, as in Salt."),
+            ("grains", "The grains that the minion's `start_event_grains` lists, if any."),
+            MINION_TAG,
+            MINION_CMD,
+            PRETAG,
+        ],
+    },
+    EventType {
+        tag: "salt/state_result/<jid>/<id>/<name>",
+        salt_tag: Some("salt/state_result/<jid>/<id>/<name>"),
+        source: Source::Log,
+        description: "A state with `fire_event` has finished. `<name>` is the state's name or the \
+                      value of `fire_event`, and may contain slashes.",
+        fields: &[
+            MINION,
+            JID,
+            ("data", "A mapping with the state's result in `ret`."),
+            MINION_TAG,
+            MINION_CMD,
+            PRETAG,
+        ],
+    },
+    EventType {
+        tag: "salt/job/<jid>/prog/<id>/<number>",
+        salt_tag: Some("salt/job/<jid>/prog/<id>/<number>"),
+        source: Source::Log,
+        description: "A state has finished in a run with `state_events`.",
+        fields: &[
+            MINION,
+            JID,
+            ("data", "The state's result in `ret`, and the number of states in `len`."),
+            MINION_TAG,
+            MINION_CMD,
+            PRETAG,
         ],
     },
     EventType {
@@ -400,14 +434,17 @@ pub const EVENT_TYPES: &[EventType] = &[
 /// Returns whether [`EVENT_TYPES`] describes the tag of `event` and every field of its data. An
 /// event with a tag of the sender's own choice needs no description.
 pub fn is_documented(event: &Event) -> bool {
+    // A minion can be allowed any tag, and can add fields of its own.
+    if matches!(event.origin, Origin::Minion(_)) && event.data["cmd"] == "_minion_event" {
+        return true;
+    }
     if !event.origin.is_cluster() && check_custom_tag(&event.tag).is_ok() {
         return true;
     }
 
     let Some(event_type) = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, &event.tag))
     else {
-        // A minion can be allowed any tag, and some of its own have further segments.
-        return matches!(event.origin, Origin::Minion(_));
+        return false;
     };
 
     let mut names = event.data.as_object().into_iter().flat_map(|fields| fields.keys());

@@ -9,17 +9,13 @@
 //! the cluster or of another minion (see [`check_tag_owner`]).
 
 use crate::codec::Encoded;
+use crate::event::{EventError, check_tag};
+use crate::limits::EVENT_BYTES_MAX;
 use crate::target::Glob;
-use crate::value::{TooDeep, check_depth, is_hidden};
+use crate::value::check_depth;
 use crate::{JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-
-/// The maximum length of a tag, in bytes.
-pub const TAG_BYTES_MAX: usize = 255;
-
-/// The maximum size of an event as JSON, in bytes. Every master stores every event for a day.
-pub const EVENT_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum number of events in one call to a master. At a minion's sustained rate, they take
 /// ten seconds.
@@ -69,21 +65,9 @@ pub struct NumberedEvent {
 /// The reason why a minion cannot send an event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidEvent {
-    /// The tag is empty, too long or has hidden characters. Contains the beginning of the tag.
-    #[error(
-        "invalid event tag {0:?}; use 1 to {TAG_BYTES_MAX} bytes of text without control \
-         characters"
-    )]
-    Tag(String),
-    /// The event is too large. Contains its size in bytes.
-    #[error(
-        "the event has {0} bytes, which exceeds the limit of {EVENT_BYTES_MAX}; send less data, \
-         such as only the grains that the reaction needs"
-    )]
-    TooLarge(usize),
-    /// The data is nested too deeply.
+    /// The tag is malformed, or the event is too large or nested too deeply.
     #[error(transparent)]
-    TooDeep(#[from] TooDeep),
+    Form(#[from] EventError),
     /// `preload` has a field that only the masters write.
     #[error("preload cannot set the field {0:?}, which the masters write; put the value into data")]
     Preload(String),
@@ -111,14 +95,14 @@ impl MinionEvent {
     /// Fails with any error but `Reserved`.
     pub fn check(&self) -> Result<(), InvalidEvent> {
         check_tag(&self.tag)?;
-        check_depth(self.preload.values().chain([&self.data]))?;
+        check_depth(self.preload.values().chain([&self.data])).map_err(EventError::Deep)?;
         if let Some(field) = ENVELOPE_FIELDS.iter().find(|field| self.preload.contains_key(**field))
         {
             return Err(InvalidEvent::Preload((*field).to_owned()));
         }
 
         let bytes = self.bytes();
-        if bytes > EVENT_BYTES_MAX { Err(InvalidEvent::TooLarge(bytes)) } else { Ok(()) }
+        if bytes > EVENT_BYTES_MAX { Err(EventError::Large(bytes).into()) } else { Ok(()) }
     }
 
     /// Returns the data that reactions and the event stream see, in Salt's format and without
@@ -132,16 +116,6 @@ impl MinionEvent {
         envelope.insert("tag".into(), self.tag.clone().into());
         envelope.into()
     }
-}
-
-/// Checks the length and the characters of `tag`.
-///
-/// Fails with [`InvalidEvent::Tag`].
-pub fn check_tag(tag: &str) -> Result<(), InvalidEvent> {
-    if tag.is_empty() || tag.len() > TAG_BYTES_MAX || tag.chars().any(is_hidden) {
-        return Err(InvalidEvent::Tag(tag.chars().take(80).collect()));
-    }
-    Ok(())
 }
 
 /// Returns the tag of the event that `minion` sends when it has started.
@@ -241,12 +215,12 @@ mod tests {
         for (event, expected) in [
             (
                 MinionEvent::new("a\nb", json!(1)),
-                "invalid event tag \"a\\nb\"; use 1 to 255 bytes of text without control characters",
+                "invalid event tag \"a\\nb\"; use 1 to 255 bytes without control characters",
             ),
             (MinionEvent::new("", json!(1)), "invalid event tag"),
             (
                 MinionEvent::new("a", json!("x".repeat(EVENT_BYTES_MAX))),
-                "which exceeds the limit of 65536; send less data, such as only the grains",
+                "which exceeds the limit of 65536",
             ),
             (
                 MinionEvent { preload, ..MinionEvent::new("a", json!(1)) },

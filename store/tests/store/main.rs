@@ -25,6 +25,7 @@ mod kv;
 mod levels;
 mod logs;
 mod marks;
+mod minion_events;
 mod properties;
 mod requests;
 mod retention;

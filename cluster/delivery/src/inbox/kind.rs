@@ -3,7 +3,9 @@
 
 use super::batch_queue::BatchLimits;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
-use saltern_store::command::{Command, JobCommand, MineAffirmation, MineCommand, MinionCommand, MinionEvents, Reply};
+use saltern_store::command::{
+    Command, JobCommand, MineAffirmation, MineCommand, MinionCommand, MinionEvents, Reply,
+};
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};

@@ -33,7 +33,9 @@ use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest};
 use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
-use saltern_store::command::{Command, CommandError, MineAffirmation, MineCommand, MinionEvents, Reply};
+use saltern_store::command::{
+    Command, CommandError, MineAffirmation, MineCommand, MinionEvents, Reply,
+};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;

@@ -11,11 +11,9 @@ use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::MinionEvents;
-use saltern_wire::minion_event::{
-    self, CALL_BYTES_MAX, CALL_EVENTS_MAX, NumberedEvent, check_tag_owner,
-};
+use saltern_wire::minion_event::{CALL_BYTES_MAX, CALL_EVENTS_MAX, NumberedEvent, check_tag_owner};
 use saltern_wire::session::{CallError, CallResponse};
-use saltern_wire::{LogIndex, Ordinal, cast};
+use saltern_wire::{LogIndex, Ordinal, cast, event};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -147,10 +145,9 @@ pub(super) fn check_tag(
 ) -> Result<(CallResponse, LogIndex), CallError> {
     let revision = shared.replica.revision();
     let patterns = shared.replica.tables().settings().minion_event_tags;
-    let checked =
-        minion_event::check_tag(tag).and_then(|()| check_tag_owner(tag, caller.minion, &patterns));
+    event::check_tag(tag).map_err(|error| CallError::Invalid(error.to_string()))?;
 
-    if let Err(error) = checked {
+    if let Err(error) = check_tag_owner(tag, caller.minion, &patterns) {
         shared.rejections.count_and_report(Reason::EventTag, caller.minion.as_str());
         return Err(CallError::Invalid(error.to_string()));
     }

@@ -2,6 +2,7 @@
 
 mod cloned;
 mod crashes;
+mod events;
 mod frozen_masters;
 mod host_failures;
 mod kill_at_every_step;

@@ -10,7 +10,8 @@ use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, Funct
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
 use saltern_wire::function::Invocation;
-use saltern_wire::minion_event::{EVENT_BYTES_MAX, MinionEvent, TAG_BYTES_MAX};
+use saltern_wire::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
+use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::value::is_hidden;
 use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
@@ -214,7 +215,7 @@ pub(super) fn problem_with_fire_event(state: &State) -> Option<String> {
 fn shorten_tag(text: &str) -> String {
     let mut tag: String =
         text.chars().map(|character| if is_hidden(character) { ' ' } else { character }).collect();
-    tag.truncate(tag.floor_char_boundary(TAG_BYTES_MAX));
+    tag.truncate(tag.floor_char_boundary(EVENT_TAG_BYTES_MAX));
     tag
 }
 
@@ -223,8 +224,7 @@ fn shorten_tag(text: &str) -> String {
 fn omit_details(data: &mut Value) {
     let note = format!("The result exceeds the limit of {EVENT_BYTES_MAX} bytes for an event");
     let result = &data["ret"];
-    let changes =
-        if result["changes"] == json!({}) { json!({}) } else { json!({"omitted": note}) };
+    let changes = if result["changes"] == json!({}) { json!({}) } else { json!({"omitted": note}) };
     let short = |key: &str| result[key].as_str().map(shorten_tag);
 
     let reduced = json!({

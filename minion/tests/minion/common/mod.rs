@@ -25,8 +25,8 @@ use saltern_wire::job::{Job, Outcome, ReturnVerdict};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
-use saltern_wire::pillar::PillarPart;
 use saltern_wire::minion_event::NumberedEvent;
+use saltern_wire::pillar::PillarPart;
 use saltern_wire::session::{
     Call, CallError, CallResponse, FanoutGrant, KeyStatus, ToMaster, ToMinion,
 };

@@ -260,7 +260,7 @@ mod tests {
             freezes: Vec::new(),
             storage_error: None,
             fanout_error: None,
-        events_throttled: None,
+            events_throttled: None,
             congestion_refusal: None,
         }
     }
