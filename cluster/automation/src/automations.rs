@@ -1,0 +1,84 @@
+//! The handle through which a master starts its automations and the API asks about them.
+
+use crate::context::Context;
+use crate::driver::{Supervisor, Waiting};
+use crate::{explain, retry, status, trial};
+use saltern_wire::access::Actor;
+use saltern_wire::api::ApiError;
+use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
+use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::{Automation, AutomationId, Definition};
+use saltern_wire::event::Cursor;
+use saltern_wire::{LogIndex, RequestId};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// A handle to a master's automations. It is cheap to clone, and works on every master. Its methods
+/// do not check what the caller may read.
+#[derive(Clone)]
+pub struct Automations {
+    context: Arc<Context>,
+    waiting: Waiting,
+}
+
+impl Automations {
+    /// Spawns the task that drives the automations whenever this master leads. The task is tracked
+    /// by `tasks`, and runs until `stop` is cancelled.
+    pub fn start(context: Context, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
+        let context = Arc::new(context);
+        let waiting = Waiting::default();
+        let supervisor = Supervisor::new(Arc::clone(&context), Arc::clone(&waiting));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(supervisor.run()));
+        Self { context, waiting }
+    }
+
+    /// Returns the progress of `automation`. Only the leader knows every reason for waiting.
+    ///
+    /// Fails if the tables cannot be read.
+    pub async fn status(&self, automation: &Automation) -> Result<AutomationStatus, ApiError> {
+        let waiting_for = self.waiting.lock().get(&automation.definition.id).cloned();
+        status::status(&self.context, automation, waiting_for).await
+    }
+
+    /// Returns what the rule `definition` would have done about past events, oldest first. Nothing
+    /// runs and nothing is written.
+    ///
+    /// The result covers up to `limit` events after `after`, or the newest ones if that is `None`.
+    /// Files, targets and labels are the current ones, and each event counts as fresh.
+    ///
+    /// Fails with `Invalid` if `definition` is not a rule or `limit` is out of range, and with
+    /// `Busy` if the files cannot be rendered at the moment.
+    pub async fn try_rule(
+        &self,
+        definition: &Definition,
+        after: Option<Cursor>,
+        limit: usize,
+    ) -> Result<Vec<Trial>, ApiError> {
+        trial::try_rule(&self.context, definition, after, limit).await
+    }
+
+    /// Returns, for every rule, what it did about `event` or why it did nothing. The rules that
+    /// reacted come first.
+    ///
+    /// Fails with `NotFound` if the event does not exist or is no longer retained.
+    pub fn explain(&self, event: Cursor) -> Result<Vec<Explanation>, ApiError> {
+        explain::explain(self.context.tables(), event)
+    }
+
+    /// Renders the files again in which the reaction of rule `id` to `event` failed, and carries
+    /// out only the actions that failed. Returns the updated record and the index of the log entry.
+    ///
+    /// Fails with `NotFound` if the rule, the event or the reaction is unknown, `Conflict` if
+    /// nothing is left to retry, and `Forbidden` if `actor` may not retry. After `Unknown`, call
+    /// again with the same `request` id.
+    pub async fn retry(
+        &self,
+        actor: Actor,
+        id: &AutomationId,
+        event: Cursor,
+        request: RequestId,
+    ) -> Result<(ReactionRecord, LogIndex), ApiError> {
+        retry::retry(&self.context, actor, id, event, request).await
+    }
+}

@@ -1,0 +1,107 @@
+//! The parts of a master that automations work with.
+
+use saltern_consensus::replica::Replica;
+use saltern_delivery::presence::Presence;
+use saltern_delivery::submit::Jobs;
+use saltern_pillar::reactions::Reactions;
+use saltern_store::{StoreError, Tables};
+use saltern_wire::Map;
+use saltern_wire::access::Grant;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::reaction::RenderedFile;
+use saltern_wire::event::Event;
+use saltern_wire::io::Io;
+use std::sync::Arc;
+
+/// The services that automations need from their master.
+pub struct Context {
+    /// The replicated state.
+    pub replica: Arc<dyn Replica>,
+    /// The clock and the entropy source.
+    pub io: Io,
+    /// The service that resolves targets and signs jobs.
+    pub jobs: Arc<Jobs>,
+    /// The renderer of reaction files and conditions.
+    pub reactions: Arc<dyn Renderer>,
+    /// The record of which minions are connected.
+    pub presence: Presence,
+}
+
+impl Context {
+    /// Returns this master's tables.
+    pub(crate) fn tables(&self) -> &Tables {
+        self.replica.tables()
+    }
+
+    /// Returns whether this master is the leader, in contact with a majority and up to date. This
+    /// only avoids wasted work: the version of a row decides whether a step counts.
+    pub(crate) fn is_leader(&self) -> bool {
+        let quorum = self.replica.quorum();
+        quorum.fresh && quorum.leader == Some(self.replica.id())
+    }
+}
+
+/// The reason why an automation cannot continue at the moment. The driver tries again later, and no
+/// event is lost meanwhile.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Blocked(pub String);
+
+impl From<StoreError> for Blocked {
+    fn from(error: StoreError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<Blocked> for ApiError {
+    fn from(blocked: Blocked) -> Self {
+        Self::new(ApiErrorCode::Busy, blocked.0)
+    }
+}
+
+/// The template engine. In a master, it runs in worker processes ([`Reactions`]).
+#[async_trait::async_trait]
+pub trait Renderer: Send + Sync + 'static {
+    /// Renders `files` for each of `events`, and returns one list of files for each event.
+    ///
+    /// Fails if rendering is not possible at the moment. A broken file is an error in its result.
+    async fn render(
+        &self,
+        files: &[String],
+        events: &[Event],
+        grant: &Grant,
+        variables: &Map,
+    ) -> Result<Vec<Vec<RenderedFile>>, Blocked>;
+
+    /// Evaluates each Jinja expression to a boolean or an error message.
+    ///
+    /// Fails if evaluating is not possible at the moment.
+    async fn evaluate(
+        &self,
+        expressions: &[String],
+        variables: &Map,
+    ) -> Result<Vec<Result<bool, String>>, Blocked>;
+}
+
+#[async_trait::async_trait]
+impl Renderer for Reactions {
+    async fn render(
+        &self,
+        files: &[String],
+        events: &[Event],
+        grant: &Grant,
+        variables: &Map,
+    ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
+        let rendered = Reactions::render(self, files, events, grant, variables).await;
+        rendered.map_err(|error| Blocked(error.to_string()))
+    }
+
+    async fn evaluate(
+        &self,
+        expressions: &[String],
+        variables: &Map,
+    ) -> Result<Vec<Result<bool, String>>, Blocked> {
+        let evaluated = Reactions::evaluate(self, expressions, variables).await;
+        evaluated.map_err(|error| Blocked(error.to_string()))
+    }
+}

@@ -1,0 +1,133 @@
+//! Explains why each rule did or did not react to an event.
+//!
+//! What a rule did is in its record. Why it did nothing follows from its current definition and its
+//! cursor, so an event that no rule matches costs no storage.
+
+use crate::filter::{CHAIN_MAX, TagPattern, sender_name};
+use crate::kinds::phases::{Exits, Position, due_tag};
+use saltern_store::Tables;
+use saltern_wire::api::automation::{Explanation, Verdict};
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::definition::{PhasedRule, Trigger};
+use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord, SkipReason};
+use saltern_wire::automation::{Automation, DefinitionKind};
+use saltern_wire::event::{Cursor, Event};
+
+/// Returns the event `id`, or a `NotFound` error.
+pub(crate) fn find_event(tables: &Tables, id: Cursor) -> Result<Event, ApiError> {
+    tables.event(id)?.ok_or_else(|| {
+        let message = format!(
+            "event {id} does not exist or is no longer kept; see `saltern event list` for the \
+             events that are"
+        );
+        ApiError::new(ApiErrorCode::NotFound, message)
+    })
+}
+
+/// Returns one explanation for each current rule, and for each deleted rule that has a record.
+pub(crate) fn explain(tables: &Tables, id: Cursor) -> Result<Vec<Explanation>, ApiError> {
+    let event = find_event(tables, id)?;
+
+    // Read the rows first. A cursor that has passed the event then implies that its record is seen.
+    let rows = tables.automations();
+    let records = tables.reactions_to(id)?;
+
+    let mut explanations = Vec::new();
+    for row in rows {
+        let has_record = records.iter().any(|record| record.rule == row.definition.id);
+        if !has_record && let Some((verdict, reason)) = why_not(tables, &row, &event) {
+            let rule = row.definition.id;
+            explanations.push(Explanation { rule, verdict, reason, record: None });
+        }
+    }
+
+    explanations.extend(records.into_iter().map(|record| from_record(record, &event)));
+    explanations.sort_by(|a, b| (a.verdict, &a.rule).cmp(&(b.verdict, &b.rule)));
+    Ok(explanations)
+}
+
+fn from_record(record: ReactionRecord, event: &Event) -> Explanation {
+    let actions = record.actions.len();
+    let outcomes = record.actions.iter().map(|action| &action.outcome);
+    let failed = outcomes.filter(|outcome| matches!(outcome, ActionOutcome::Failed(_))).count();
+
+    let (verdict, reason) = match record.skipped {
+        Some(reason) => (Verdict::Skipped, describe_skip(reason, event)),
+        None if actions == 0 => (Verdict::Reacted, "its files rendered to no action".into()),
+        None if failed > 0 => (Verdict::Reacted, format!("{failed} of {actions} actions failed")),
+        None if actions == 1 => (Verdict::Reacted, "carried out 1 action".into()),
+        None => (Verdict::Reacted, format!("carried out {actions} actions")),
+    };
+    Explanation { rule: record.rule.clone(), verdict, reason, record: Some(record) }
+}
+
+fn describe_skip(reason: SkipReason, event: &Event) -> String {
+    let sender = sender_name(&event.origin);
+    match reason {
+        SkipReason::Sender => format!("the sender, {sender}, does not match `from`"),
+        SkipReason::OnceWithin => format!("it had reacted to {sender} within `once_within`"),
+        SkipReason::MaxAge => "the event was older than `max_age`".into(),
+        SkipReason::OwnCause => "the rule caused the event itself, and is not `recursive`".into(),
+        SkipReason::ChainTooLong => format!("the event ends a chain of {CHAIN_MAX} reactions"),
+        SkipReason::Gap => "the event was deleted before the rule had read it".into(),
+    }
+}
+
+/// Explains why the rule in `row` has no record of `event`. Returns `None` if it is not a rule.
+fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict, String)> {
+    let mismatch = match &row.definition.kind {
+        DefinitionKind::Rule(rule) => (!TagPattern::new(&rule.tag).matches(&event.tag))
+            .then(|| (Verdict::NoMatch, format!("the tag does not match {}", rule.tag))),
+        DefinitionKind::Phases(rule) => why_no_transition(tables, row, rule, event),
+        DefinitionKind::Presence | DefinitionKind::Runner(_) => return None,
+    };
+
+    let (verdict, reason) = match mismatch {
+        Some(mismatch) if mismatch.0 == Verdict::NoMatch => return Some(mismatch),
+        _ if event.cursor() <= row.began => {
+            (Verdict::DefinedLater, "the rule was defined after the event")
+        }
+        Some(mismatch) => return Some(mismatch),
+        None if event.cursor() <= row.cursor => (
+            Verdict::Passed,
+            "the rule had another definition at the time, or skipped the event after a restore",
+        ),
+        None if row.paused.is_some() => (Verdict::Paused, "the rule is paused before this event"),
+        None => (Verdict::Pending, "the rule has not reached the event yet"),
+    };
+    Some((verdict, reason.into()))
+}
+
+/// Explains why `event` does not end a phase. Returns `None` if it still may.
+fn why_no_transition(
+    tables: &Tables,
+    row: &Automation,
+    rule: &PhasedRule,
+    event: &Event,
+) -> Option<(Verdict, String)> {
+    let id = &row.definition.id;
+    let matches = |pattern: &str| TagPattern::new(pattern).matches(&event.tag);
+    let mut transitions = rule.phases.iter().flat_map(|phase| &phase.transitions);
+    let is_awaited = event.tag == due_tag(id)
+        || transitions.any(|transition| {
+            matches!(&transition.trigger, Trigger::Event { tag, .. } if matches(tag))
+        });
+
+    if !is_awaited {
+        return Some(match rule.values.iter().find(|(_, source)| matches(&source.tag)) {
+            Some((name, _)) => {
+                (Verdict::Passed, format!("the event can only update the value `{name}`"))
+            }
+            None => (Verdict::NoMatch, "no phase waits for this tag".into()),
+        });
+    }
+
+    if event.cursor() > row.cursor {
+        let position = Position::load(tables, id, rule).ok()??;
+        let exits = Exits::new(tables, id, rule, position).ok()?;
+        if exits.find(tables, event).ok()?.is_some() {
+            return None;
+        }
+    }
+    Some((Verdict::Passed, "the rule's phase did not wait for this event or its sender".into()))
+}

@@ -1,0 +1,162 @@
+//! Decides which events a rule hears, and which of those it skips.
+
+use crate::context::Blocked;
+use saltern_store::Tables;
+use saltern_wire::Map;
+use saltern_wire::automation::AutomationId;
+use saltern_wire::automation::definition::Rule;
+use saltern_wire::automation::reaction::SkipReason;
+use saltern_wire::event::{Cause, Event, Origin};
+use saltern_wire::pillar::set_labels;
+use saltern_wire::target::{Budget, Glob, Matcher, Target, TargetError};
+use saltern_wire::time::LogicalTime;
+use std::time::Duration;
+
+/// The maximum number of rules in a chain in which each one reacts to what the previous one caused.
+pub(crate) const CHAIN_MAX: usize = 8;
+
+/// The age beyond which a beacon event is skipped, unless the rule sets `max_age`. A host that was
+/// cut off must not be restarted once for each alarm of the last hour.
+const BEACON_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// The tag under which Salt sends a second copy of each minion's start event.
+const OLD_START_TAG: &str = "minion_start";
+
+/// A compiled tag pattern.
+pub(crate) struct TagPattern {
+    glob: Glob,
+    matches_old_start_tag: bool,
+}
+
+impl TagPattern {
+    pub(crate) fn new(pattern: &str) -> Self {
+        let glob = Glob::new(pattern);
+        Self { matches_old_start_tag: glob.matches(OLD_START_TAG), glob }
+    }
+
+    /// Returns whether the pattern matches `tag`. A start event also matches under its old tag.
+    pub(crate) fn matches(&self, tag: &str) -> bool {
+        self.glob.matches(tag) || (self.matches_old_start_tag && is_start_tag(tag))
+    }
+
+    /// Returns a matching event as its templates see it, which is with the tag that matched.
+    pub(crate) fn for_template(&self, event: &Event) -> Event {
+        let mut event = event.clone();
+        if is_start_tag(&event.tag) && !self.glob.matches(&event.tag) {
+            OLD_START_TAG.clone_into(&mut event.tag);
+            if let Some(tag) = event.data.get_mut("tag") {
+                *tag = OLD_START_TAG.into();
+            }
+        }
+        event
+    }
+}
+
+fn is_start_tag(tag: &str) -> bool {
+    tag.strip_prefix("salt/minion/").is_some_and(|rest| rest.ends_with("/start"))
+}
+
+/// A compiled tag pattern, together with the `from` that limits the senders.
+pub(crate) struct EventFilter {
+    pub(crate) tag: TagPattern,
+    from: Option<Matcher>,
+}
+
+impl EventFilter {
+    /// Compiles a filter with the current node groups.
+    ///
+    /// Fails if `from` is no longer valid, for example because its node group was deleted.
+    pub(crate) fn new(tables: &Tables, tag: &str, from: Option<&Target>) -> Result<Self, Blocked> {
+        let compile = |target: &Target| {
+            let matcher = target.matcher(&tables.nodegroups(), &mut Budget::full());
+            matcher.map_err(|error: TargetError| {
+                Blocked(format!("cannot use `from: {}`: {error}", target.expression))
+            })
+        };
+        Ok(Self { tag: TagPattern::new(tag), from: from.map(compile).transpose()? })
+    }
+
+    /// Returns whether the filter's `from` allows the sender of `event`.
+    ///
+    /// Only the minion's id and labels count, because a minion chooses its other grains itself.
+    pub(crate) fn allows_sender(&self, tables: &Tables, event: &Event) -> Result<bool, Blocked> {
+        let Some(from) = &self.from else { return Ok(true) };
+        let Origin::Minion(minion) = &event.origin else { return Ok(false) };
+
+        let mut grains = Map::new();
+        if from.needs_grains() {
+            grains.insert("id".into(), minion.as_str().into());
+            set_labels(&mut grains, &tables.labels(minion)?);
+        }
+
+        // An id that exhausts the budget is not known to match, and must not stop the rule.
+        Ok(from.matches(minion, &grains, &mut Budget::full()).unwrap_or(false))
+    }
+
+    /// Returns whether `event` matches both the tag pattern and `from`.
+    pub(crate) fn matches(&self, tables: &Tables, event: &Event) -> Result<bool, Blocked> {
+        Ok(self.tag.matches(&event.tag) && self.allows_sender(tables, event)?)
+    }
+}
+
+/// Returns the name under which `once_within` and the values of phases remember a sender. Only the
+/// names of senders other than minions contain a space, so a minion cannot pose as one of those.
+pub(crate) fn sender_name(origin: &Origin) -> String {
+    match origin {
+        Origin::Minion(minion) => minion.to_string(),
+        Origin::Cluster => "the cluster".into(),
+        Origin::User(name) => format!("user {name}"),
+        Origin::Webhook(name) => format!("webhook {name}"),
+        Origin::Automation(name) => format!("rule {name}"),
+    }
+}
+
+/// Returns the rules that led to `event`, oldest first.
+fn chain(event: &Event) -> impl Iterator<Item = &AutomationId> {
+    event.cause.iter().flat_map(|cause| cause.earlier_rules.iter().chain([&cause.rule]))
+}
+
+/// Returns the cause of everything that `rule` does about `event`.
+pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
+    Cause {
+        rule: rule.clone(),
+        event: event.cursor(),
+        tag: event.tag.clone(),
+        earlier_rules: chain(event).cloned().collect(),
+    }
+}
+
+/// Returns why no rule may react to `event` at the time `now`, if the event is too old or ends too
+/// long a chain of rules.
+pub(crate) fn exceeded_limit(
+    event: &Event,
+    max_age_ms: Option<u64>,
+    now: LogicalTime,
+) -> Option<SkipReason> {
+    if chain(event).count() >= CHAIN_MAX {
+        return Some(SkipReason::ChainTooLong);
+    }
+
+    let default_age_max = event.tag.starts_with("salt/beacon/").then_some(BEACON_AGE_MAX);
+    let age_max = max_age_ms.map(Duration::from_millis).or(default_age_max)?;
+    (now.since(event.time) > age_max).then_some(SkipReason::MaxAge)
+}
+
+/// Returns why the rule `id` skips `event`, whose tag it matches, at the time `now`. This covers
+/// every reason except `once_within`, which depends on earlier reactions.
+pub(crate) fn skip_reason(
+    tables: &Tables,
+    id: &AutomationId,
+    rule: &Rule,
+    filter: &EventFilter,
+    event: &Event,
+    now: LogicalTime,
+) -> Result<Option<SkipReason>, Blocked> {
+    if !filter.allows_sender(tables, event)? {
+        return Ok(Some(SkipReason::Sender));
+    }
+    if !rule.recursive && chain(event).any(|earlier| earlier == id) {
+        return Ok(Some(SkipReason::OwnCause));
+    }
+    Ok(exceeded_limit(event, rule.max_age_ms, now))
+}

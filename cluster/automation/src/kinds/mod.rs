@@ -1,0 +1,48 @@
+//! The kinds of automations. Each kind computes the next step from its row and the tables.
+//!
+//! **Invariant.** A kind keeps nothing in memory that a new leader could not rebuild or do without.
+//! It never learns whether its step was committed. It only sees the row again.
+
+mod feed;
+pub(crate) mod phases;
+pub(crate) mod presence;
+pub(crate) mod rule;
+mod step;
+
+pub(crate) use crate::context::Blocked;
+pub(crate) use feed::{just_before, read_page};
+pub(crate) use step::WAITING_FOR_SLOTS;
+
+use crate::context::Context;
+use saltern_wire::automation::{Automation, Step};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// What an automation does next.
+#[derive(Debug)]
+pub(crate) enum Next {
+    /// Proposes this step.
+    Step(Step),
+    /// Waits for a new event, a change of the row, or the end of `wake_after`.
+    Idle { wake_after: Option<Duration> },
+}
+
+/// The logic of one automation. The value lives for as long as this master leads and the
+/// automation's definition is unchanged.
+#[async_trait::async_trait]
+pub(crate) trait Kind: Send {
+    /// Computes what the automation does next. The driver calls this again after every proposal,
+    /// whatever its outcome, and cancels it only when the master stops.
+    async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked>;
+}
+
+/// Returns a step from `row` that changes nothing.
+pub(crate) fn step_from(row: &Automation) -> Step {
+    Step {
+        id: row.definition.id.clone(),
+        version: row.version,
+        cursor: row.cursor,
+        memory: BTreeMap::new(),
+        decisions: Vec::new(),
+    }
+}

@@ -1,0 +1,235 @@
+//! Reactor rules: for each matching event, in order, render the files and carry out their calls.
+//!
+//! A rule's memory maps each sender to the time of the last reaction to it, for `once_within`.
+
+use super::feed::{Feed, just_before, read_page, skip_gap};
+use super::step::{StepBuilder, skip};
+use super::{Blocked, Kind, Next};
+use crate::context::Context;
+use crate::filter::{EventFilter, cause_of, sender_name, skip_reason};
+use crate::reaction::{self, Call};
+use saltern_store::Tables;
+use saltern_wire::automation::definition::Rule;
+use saltern_wire::automation::reaction::SkipReason;
+use saltern_wire::automation::step::Decision;
+use saltern_wire::automation::{Automation, Step};
+use saltern_wire::event::{Cursor, Event};
+use saltern_wire::{LogicalTime, Map, Value, cast};
+use std::time::Duration;
+
+/// The number of events in a rule's first batch, before it is known how fast its files render.
+const BATCH_FIRST: usize = 16;
+
+/// The maximum number of events that are rendered and committed together.
+const BATCH_MAX: usize = 128;
+
+/// The rendering time above which the next batch is a single event. The reactions of a batch wait
+/// for each other, so a slow template would otherwise delay them for minutes.
+const SLOW_BATCH: Duration = Duration::from_millis(900);
+
+/// The minimum time between two searches for senders that `once_within` no longer needs.
+const FORGET_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The maximum number of senders that one step forgets. Together with a batch, that is 256 keys.
+const FORGET_MAX: usize = 128;
+
+/// The leader's state for one reactor rule.
+pub(crate) struct RuleKind {
+    rule: Rule,
+    feed: Feed,
+    batch_size: usize,
+    /// The version from which the last step was computed.
+    proposed_from: Option<u64>,
+    /// The cluster time from which the next step also forgets senders.
+    forget_at: LogicalTime,
+}
+
+#[async_trait::async_trait]
+impl Kind for RuleKind {
+    async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
+        // The last step was refused, for example for its many runner calls. A smaller one may fit.
+        if self.proposed_from.take() == Some(row.version) {
+            self.batch_size = (self.batch_size / 4).max(1);
+        }
+
+        let mut next = self.handle_events(context, row).await?;
+        if let Next::Step(step) = &mut next {
+            self.proposed_from = Some(row.version);
+            self.forget_senders(context.tables(), step, context.replica.now())?;
+        }
+        Ok(next)
+    }
+}
+
+impl RuleKind {
+    pub(crate) fn new(rule: Rule) -> Self {
+        Self { rule, feed: Feed::default(), batch_size: BATCH_FIRST, proposed_from: None, forget_at: LogicalTime::ZERO }
+    }
+
+    /// Makes the rule ignore the events up to `position`, which only a planted bug asks for.
+    pub(crate) fn skipping_to(mut self, position: Cursor) -> Self {
+        self.feed.pass(position);
+        self
+    }
+
+    async fn handle_events(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+    ) -> Result<Next, Blocked> {
+        let tables = context.tables();
+        let filter = EventFilter::new(tables, &self.rule.tag, self.rule.from.as_ref())?;
+        let (page, is_last) =
+            read_page(tables, self.feed.position(row), &|tag| filter.tag.matches(tag))?;
+        if let Some(gap) = page.gap {
+            return Ok(Next::Step(skip_gap(row, gap)));
+        }
+
+        let Some(first) = page.events.first() else {
+            self.feed.pass(page.next);
+            if !is_last {
+                return Ok(Next::Idle { wake_after: Some(Duration::ZERO) });
+            }
+            return Ok(self.feed.rest(tables, row, context.io.clock.monotonic()));
+        };
+        self.feed.pass(just_before(first.cursor()));
+
+        // Render no more events than are likely to get a job slot.
+        let mut builder = StepBuilder::new(tables, row);
+        let count = cast::saturating::<usize>(builder.free_slots()).clamp(1, self.batch_size);
+        let batch = &page.events[..count.min(page.events.len())];
+
+        // If an event has to wait, the decisions before it still count.
+        match self.decide(context, row, &filter, batch, &mut builder).await {
+            Err(blocked) if builder.step.decisions.is_empty() => self.feed.wait(row, blocked),
+            Ok(()) | Err(_) => Ok(Next::Step(builder.step)),
+        }
+    }
+
+    /// Adds a decision for each of `events` to the step. Fails at the first one that has to wait.
+    async fn decide(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+        filter: &EventFilter,
+        events: &[Event],
+        builder: &mut StepBuilder,
+    ) -> Result<(), Blocked> {
+        let tables = context.tables();
+        let id = &row.definition.id;
+        let now = context.replica.now();
+
+        // Render the events that are not skipped, all in one request to a worker.
+        let mut reasons = Vec::new();
+        let mut to_render = Vec::new();
+        for event in events {
+            let mut reason = skip_reason(tables, id, &self.rule, filter, event, now)?;
+            if reason.is_none() && self.has_just_reacted(tables, &builder.step, event, now)? {
+                reason = Some(SkipReason::OnceWithin);
+            }
+            if reason.is_none() {
+                to_render.push(filter.tag.for_template(event));
+            }
+            reasons.push(reason);
+        }
+        let mut rendered = self.render(context, row, &to_render).await?.into_iter();
+
+        for (event, reason) in events.iter().zip(reasons) {
+            let cause = cause_of(id, event);
+            if let Some(reason) = reason {
+                builder.push(skip(cause, reason))?;
+                continue;
+            }
+
+            // An earlier event of this batch may have come from the same sender.
+            let Some(calls) = rendered.next() else { break };
+            if self.has_just_reacted(tables, &builder.step, event, now)? {
+                builder.push(skip(cause, SkipReason::OnceWithin))?;
+                continue;
+            }
+
+            let actions = reaction::plan(context, &row.definition, event, calls).await?;
+            let acts = reaction::acts(&actions);
+            builder.push(Decision { cause, skipped: None, actions })?;
+
+            // A template that renders to nothing does not use up the sender's turn.
+            if acts && self.rule.once_within_ms.is_some() {
+                let time = Value::from(now.unix_micros());
+                builder.step.memory.insert(sender_name(&event.origin), Some(time));
+            }
+        }
+        Ok(())
+    }
+
+    /// Renders the rule's files for `events`, and adapts the size of the next batch.
+    async fn render(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+        events: &[Event],
+    ) -> Result<Vec<Vec<Call>>, Blocked> {
+        let started = context.io.clock.monotonic();
+        let rendered =
+            reaction::render(context, &row.definition, &self.rule.files, events, &Map::new()).await;
+
+        let is_slow = context.io.clock.monotonic().saturating_sub(started) > SLOW_BATCH;
+        self.batch_size = if is_slow { 1 } else { (self.batch_size + events.len().min(self.batch_size)).min(BATCH_MAX) };
+        rendered
+    }
+
+    /// Returns whether the rule has reacted to the sender of `event` within `once_within`, either
+    /// in `step` or in an earlier one.
+    fn has_just_reacted(
+        &self,
+        tables: &Tables,
+        step: &Step,
+        event: &Event,
+        now: LogicalTime,
+    ) -> Result<bool, Blocked> {
+        if self.rule.once_within_ms.is_none() {
+            return Ok(false);
+        }
+
+        let sender = sender_name(&event.origin);
+        if step.memory.contains_key(&sender) {
+            return Ok(true);
+        }
+        let last = tables.automation_memory_value(&step.id, &sender)?;
+        Ok(last.is_some_and(|last| self.is_recent(&last, now)))
+    }
+
+    /// Returns whether a time from the rule's memory lies within `once_within`.
+    fn is_recent(&self, time: &Value, now: LogicalTime) -> bool {
+        let time = time.as_u64().map(LogicalTime::from_unix_micros);
+        time.is_some_and(|time| is_within(&self.rule, time, now))
+    }
+
+    /// Makes `step` delete the senders whose last reaction no longer matters.
+    fn forget_senders(
+        &mut self,
+        tables: &Tables,
+        step: &mut Step,
+        now: LogicalTime,
+    ) -> Result<(), Blocked> {
+        if now < self.forget_at {
+            return Ok(());
+        }
+
+        let memory = tables.automation_memory(&step.id)?;
+        let expired = memory.into_iter().filter(|(_, time)| !self.is_recent(time, now));
+        let expired: Vec<String> = expired.map(|(sender, _)| sender).take(FORGET_MAX).collect();
+        if expired.len() < FORGET_MAX {
+            self.forget_at = now.plus(FORGET_INTERVAL);
+        }
+
+        for sender in expired {
+            step.memory.entry(sender).or_insert(None);
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a reaction at the time `last` still prevents another one at the time `now`.
+pub(crate) fn is_within(rule: &Rule, last: LogicalTime, now: LogicalTime) -> bool {
+    rule.once_within_ms.is_some_and(|window_ms| now.since(last) < Duration::from_millis(window_ms))
+}

@@ -1,0 +1,254 @@
+//! Turns the calls of rendered reaction files into the actions of a step.
+//!
+//! A call that stays wrong becomes [`Action::Fail`], so that the rule moves on. A problem that may
+//! pass is [`Blocked`], so that the rule waits.
+
+use crate::context::{Blocked, Context};
+use crate::filter::cause_of;
+use crate::runners;
+use saltern_store::Tables;
+use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_wire::automation::reaction::{
+    ActionSource, REACTION_ACTIONS_MAX, RenderedFile, Request,
+};
+use saltern_wire::automation::runner::{Client, RunnerAction, RunnerCall};
+use saltern_wire::automation::step::Action;
+use saltern_wire::automation::{Definition, DefinitionKind};
+use saltern_wire::crypto::Fingerprint;
+use saltern_wire::event::{Event, Origin};
+use saltern_wire::io::draw;
+use saltern_wire::job::Job;
+use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
+use saltern_wire::{Map, MinionId, RequestId};
+
+/// The maximum size of the actions in one step. The rest of the log entry is left for the step's
+/// memory, its causes and error messages.
+pub(crate) const STEP_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 8 * 5;
+
+/// The maximum length of a failed action's message, which may quote an event's data.
+const MESSAGE_BYTES_MAX: usize = 1_000;
+
+/// One call of a reaction, or a file that failed as a whole.
+pub(crate) struct Call {
+    pub(crate) source: ActionSource,
+    pub(crate) request: Result<Request, String>,
+    /// Whether the call contains free text that the event's sender wrote.
+    untrusted: bool,
+}
+
+/// Renders `files` for each of `events`, and returns the calls for each event in their order.
+pub(crate) async fn render(
+    context: &Context,
+    definition: &Definition,
+    files: &[String],
+    events: &[Event],
+    variables: &Map,
+) -> Result<Vec<Vec<Call>>, Blocked> {
+    if files.is_empty() || events.is_empty() {
+        return Ok(events.iter().map(|_| Vec::new()).collect());
+    }
+
+    let rendered = context.reactions.render(files, events, &definition.grant, variables).await?;
+    Ok(rendered.into_iter().map(calls_of).collect())
+}
+
+/// Lists the calls of all files of one reaction. A file that would bring the reaction above its
+/// limit fails as a whole.
+fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
+    let mut calls = Vec::new();
+    for RenderedFile { file, calls: rendered } in files {
+        let rendered = rendered.and_then(|rendered| {
+            if calls.len() + rendered.len() <= REACTION_ACTIONS_MAX {
+                return Ok(rendered);
+            }
+            Err(format!(
+                "this file brings the reaction above the limit of {REACTION_ACTIONS_MAX} actions; \
+                 target several minions with one job, or split the rule"
+            ))
+        });
+
+        match rendered {
+            Ok(rendered) => calls.extend(rendered.into_iter().map(|call| {
+                let function = call.request.as_ref().ok().map(function_name);
+                let source = ActionSource { file: file.clone(), id: Some(call.id), function };
+                Call { source, request: call.request, untrusted: call.untrusted }
+            })),
+            Err(message) => calls.push(Call {
+                source: ActionSource { file, id: None, function: None },
+                request: Err(message),
+                untrusted: false,
+            }),
+        }
+    }
+    calls
+}
+
+/// Returns the function of `request` as a reaction file names it, such as `local.state.apply`.
+fn function_name(request: &Request) -> String {
+    match request {
+        Request::Job(job) => format!("local.{}", job.function),
+        Request::Runner(call) => match call.client {
+            Client::Runner => format!("runner.{}", call.function),
+            Client::Wheel => format!("wheel.{}", call.function),
+        },
+    }
+}
+
+/// Plans the actions for all `calls` of the reaction to `event`. They fit into one step.
+pub(crate) async fn plan(
+    context: &Context,
+    definition: &Definition,
+    event: &Event,
+    calls: Vec<Call>,
+) -> Result<Vec<(ActionSource, Action)>, Blocked> {
+    let mut actions = Vec::new();
+    let mut bytes = 0;
+    for Call { source, request, untrusted } in calls {
+        let is_restricted = untrusted && !trusts_data(definition);
+        let mut action = match request {
+            Err(message) => fail(message),
+            Ok(Request::Job(job)) => {
+                plan_job(context, definition, event, *job, is_restricted).await?
+            }
+            Ok(Request::Runner(_)) if is_restricted => refuse_untrusted(&source),
+            Ok(Request::Runner(call)) => plan_runner(context, definition, event, call),
+        };
+
+        let is_failure = matches!(action, Action::Fail(_));
+        if !is_failure && bytes + size_of_action(&source, &action) > STEP_BYTES_MAX {
+            action = fail(format!(
+                "this action brings the reaction above the limit of {STEP_BYTES_MAX} bytes; pass \
+                 smaller arguments"
+            ));
+        }
+        bytes += size_of_action(&source, &action);
+        actions.push((source, action));
+    }
+    Ok(actions)
+}
+
+fn trusts_data(definition: &Definition) -> bool {
+    match &definition.kind {
+        DefinitionKind::Rule(rule) => rule.trust_data,
+        DefinitionKind::Phases(rule) => rule.trust_data,
+        DefinitionKind::Presence | DefinitionKind::Runner(_) => false,
+    }
+}
+
+/// Resolves and signs a job. If `is_restricted`, the job may target only the event's sender.
+async fn plan_job(
+    context: &Context,
+    definition: &Definition,
+    event: &Event,
+    request: SubmitJobRequest,
+    is_restricted: bool,
+) -> Result<Action, Blocked> {
+    let cause = cause_of(&definition.id, event);
+    let seed = RequestId::from_bytes(draw(&*context.io.entropy));
+    let target = request.target.expression.clone();
+
+    let prepared = match context.jobs.prepare(request, &definition.grant, &cause, seed).await {
+        Ok(prepared) => prepared,
+        Err(error) => return job_failure(error, &target),
+    };
+
+    if is_restricted && !targets_only_sender(context.tables(), &prepared.job, event) {
+        return Ok(untrusted_failure(&format!("local.{}", prepared.job.function)));
+    }
+    Ok(Action::OpenJob { job: prepared.signed, batch: prepared.batch })
+}
+
+/// Separates the errors of a job that stay from those that may pass.
+fn job_failure(error: ApiError, target: &str) -> Result<Action, Blocked> {
+    match error.code {
+        ApiErrorCode::NoQuorum
+        | ApiErrorCode::Unknown
+        | ApiErrorCode::Busy
+        | ApiErrorCode::Internal => Err(Blocked(error.message)),
+        ApiErrorCode::NoMatch => Ok(fail(format!(
+            "no accepted minion matches the target {target:?}; check `tgt` and `tgt_type`"
+        ))),
+        ApiErrorCode::Invalid
+        | ApiErrorCode::NotFound
+        | ApiErrorCode::Denied
+        | ApiErrorCode::Forbidden
+        | ApiErrorCode::Conflict => Ok(fail(error.message)),
+    }
+}
+
+fn targets_only_sender(tables: &Tables, job: &Job, event: &Event) -> bool {
+    let Origin::Minion(sender) = &event.origin else { return false };
+    let sender = tables.ordinal_of(sender);
+    job.targets.len() == 1 && sender.is_some_and(|sender| job.targets.contains(sender.0))
+}
+
+fn refuse_untrusted(source: &ActionSource) -> Action {
+    untrusted_failure(source.function.as_deref().unwrap_or_default())
+}
+
+fn untrusted_failure(function: &str) -> Action {
+    fail(format!(
+        "{function} contains free text from the event, which is allowed only in a job for the \
+         minion that sent it; leave that text out, or set `trust_data: true` on the rule if you \
+         trust every sender"
+    ))
+}
+
+fn plan_runner(
+    context: &Context,
+    definition: &Definition,
+    event: &Event,
+    call: RunnerCall,
+) -> Action {
+    match runners::plan(context.tables(), &call, &definition.grant, key_of(event)) {
+        Ok(work) => {
+            Action::Runner(Box::new(RunnerAction { jid: context.jobs.new_jid(), call, work }))
+        }
+        Err(message) => fail(message),
+    }
+}
+
+/// Returns the key that `event` is about, if it is the event of a key. A reaction to that event
+/// must not accept another key that has since been submitted under the same id.
+fn key_of(event: &Event) -> Option<(MinionId, Fingerprint)> {
+    if !matches!(event.tag.as_str(), "salt/auth" | "salt/key") {
+        return None;
+    }
+
+    let minion = MinionId::new(event.data.get("id")?.as_str()?).ok()?;
+    let fingerprint = serde_json::from_value(event.data.get("finger")?.clone()).ok()?;
+    Some((minion, fingerprint))
+}
+
+/// Returns the action that records a failure, with `message` cut to a bounded length.
+pub(crate) fn fail(mut message: String) -> Action {
+    if message.len() > MESSAGE_BYTES_MAX {
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        message.push('…');
+    }
+    Action::Fail(message)
+}
+
+/// Returns whether any of `actions` does more than record a failure.
+pub(crate) fn acts(actions: &[(ActionSource, Action)]) -> bool {
+    actions.iter().any(|(_, action)| !matches!(action, Action::Fail(_)))
+}
+
+/// Returns an upper estimate of the bytes that an action adds to a log entry.
+pub(crate) fn size_of_action(source: &ActionSource, action: &Action) -> usize {
+    let body = match action {
+        // The allowance covers the batch policy and the names of the fields.
+        Action::OpenJob { job, .. } => job.len() + 200,
+        Action::Runner(_)
+        | Action::FinishRunner(_)
+        | Action::SendEvent { .. }
+        | Action::Fail(_) => encoded_size(action),
+    };
+    body + encoded_size(source)
+}
+
+/// Returns the size of `value` in the encoding of log entries.
+pub(crate) fn encoded_size(value: &impl serde::Serialize) -> usize {
+    // The type only selects the two bytes of the header.
+    saltern_wire::codec::encode_as::<Job>(value).len()
+}

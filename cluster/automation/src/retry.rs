@@ -1,0 +1,128 @@
+//! Retries the failed part of a reaction, for example after its file has been corrected.
+//!
+//! The state machine replaces each failure with the new outcome, and refuses an action that has not
+//! failed. Two operators who retry at once therefore cause one job.
+
+use crate::context::Context;
+use crate::explain::find_event;
+use crate::filter::{TagPattern, cause_of};
+use crate::kinds::phases::{VALUE_PAGES_MAX, stored_values};
+use crate::reaction::{self, Call};
+use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_store::Tables;
+use saltern_store::command::{AutomationCommand, Command};
+use saltern_wire::access::Actor;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, ReactionRecord};
+use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
+use saltern_wire::event::{Cursor, Event};
+use saltern_wire::{LogIndex, Map, RequestId};
+
+/// Retries the failed actions of the rule `id` for the event `cursor`.
+pub(crate) async fn retry(
+    context: &Context,
+    actor: Actor,
+    id: &AutomationId,
+    cursor: Cursor,
+    request: RequestId,
+) -> Result<(ReactionRecord, LogIndex), ApiError> {
+    let tables = context.tables();
+    context.replica.confirm(PROPOSE_TIMEOUT).await?;
+
+    // A repeated request finds nothing left to retry, so it gets its first result.
+    if let Some((revision, applied)) = tables.stored_reply(request)? {
+        applied?;
+        return Ok((find_record(tables, id, cursor)?, revision));
+    }
+
+    let record = find_record(tables, id, cursor)?;
+    let event = find_event(tables, cursor)?;
+    let row = tables.automation(id).ok_or_else(|| {
+        let message = format!("rule {id} has been deleted; push it again to retry its reactions");
+        ApiError::new(ApiErrorCode::NotFound, message)
+    })?;
+
+    let failed = record.actions.iter().filter(|a| matches!(a.outcome, ActionOutcome::Failed(_)));
+    let failed: Vec<&ActionSource> = failed.map(|action| &action.source).collect();
+    if failed.is_empty() {
+        let message =
+            format!("nothing has failed in the reaction of rule {id} to event {cursor}");
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
+    }
+
+    let calls = render_again(context, &row, &event, &failed).await?;
+    if calls.is_empty() {
+        let message = format!(
+            "the files of rule {id} no longer ask for the actions that failed for event {cursor}, \
+             so nothing was retried; check them with `saltern reactor try`"
+        );
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
+    }
+
+    let actions = reaction::plan(context, &row.definition, &event, calls).await?;
+    let command = AutomationCommand::Retry { id: id.clone(), cause: cause_of(id, &event), actions };
+    let proposal =
+        ProposeRequest::control(Command::Automation(command)).with_id(request).on_behalf_of(actor);
+    let committed = context.replica.propose(proposal).await?;
+    committed.applied?;
+    Ok((find_record(tables, id, cursor)?, committed.revision))
+}
+
+fn find_record(
+    tables: &Tables,
+    id: &AutomationId,
+    event: Cursor,
+) -> Result<ReactionRecord, ApiError> {
+    tables.reactions_to(event)?.into_iter().find(|record| record.rule == *id).ok_or_else(|| {
+        let message = format!(
+            "rule {id} has not reacted to event {event}; see `saltern event why {event}`"
+        );
+        ApiError::new(ApiErrorCode::NotFound, message)
+    })
+}
+
+/// Renders the files of the `failed` actions, and returns only the calls that replace those.
+async fn render_again(
+    context: &Context,
+    row: &Automation,
+    event: &Event,
+    failed: &[&ActionSource],
+) -> Result<Vec<Call>, ApiError> {
+    let tables = context.tables();
+    let (shown, variables) = match &row.definition.kind {
+        DefinitionKind::Rule(rule) => (TagPattern::new(&rule.tag).for_template(event), Map::new()),
+        DefinitionKind::Phases(rule) => {
+            let mut values = stored_values(tables, row, rule)?;
+            values.catch_up(tables, rule, VALUE_PAGES_MAX).await?;
+            values.expire(context.replica.now());
+            (event.clone(), values.variables())
+        }
+        DefinitionKind::Presence | DefinitionKind::Runner(_) => return Ok(Vec::new()),
+    };
+
+    let mut files: Vec<String> = Vec::new();
+    for source in failed {
+        if !files.contains(&source.file) {
+            files.push(source.file.clone());
+        }
+    }
+
+    let rendered = reaction::render(context, &row.definition, &files, &[shown], &variables).await?;
+    let mut calls: Vec<Call> = rendered.into_iter().flatten().collect();
+
+    // A file that is broken now, although only some of its calls had failed, must say so.
+    for call in &calls {
+        let failed_as_whole =
+            failed.iter().any(|source| source.file == call.source.file && source.id.is_none());
+        if let (None, Err(message), false) = (&call.source.id, &call.request, failed_as_whole) {
+            return Err(ApiError::new(ApiErrorCode::Invalid, message.clone()));
+        }
+    }
+
+    calls.retain(|call| {
+        failed.iter().any(|source| {
+            source.file == call.source.file && (source.id.is_none() || source.id == call.source.id)
+        })
+    });
+    Ok(calls)
+}

@@ -1,0 +1,108 @@
+//! Works out the progress of an automation from the tables, so that every master can report it.
+
+use crate::context::{Blocked, Context};
+use crate::filter::TagPattern;
+use crate::kinds::phases::{Exits, Position, VALUE_PAGES_MAX, stored_values};
+use crate::kinds::{WAITING_FOR_SLOTS, read_page};
+use saltern_store::Tables;
+use saltern_wire::api::ApiError;
+use saltern_wire::api::automation::{AutomationStatus, PhaseStatus};
+use saltern_wire::automation::definition::PhasedRule;
+use saltern_wire::automation::{Automation, DefinitionKind};
+use saltern_wire::event::{Cursor, Event};
+use saltern_wire::{LogicalTime, cast};
+
+/// The maximum number of pages of events that are read to count a rule's backlog. Each scrape of
+/// the metrics does so for every rule.
+const BACKLOG_PAGES_MAX: usize = 4;
+
+/// The events that a rule has not handled yet.
+#[derive(Default)]
+struct Backlog {
+    count: u64,
+    first: Option<LogicalTime>,
+}
+
+/// Returns the progress of `row`. `waiting_for` is what this master's driver knows, if it leads.
+pub(crate) async fn status(
+    context: &Context,
+    row: &Automation,
+    mut waiting_for: Option<String>,
+) -> Result<AutomationStatus, ApiError> {
+    let tables = context.tables();
+    let now = context.replica.now();
+
+    let progress = match &row.definition.kind {
+        DefinitionKind::Rule(rule) => {
+            let pattern = TagPattern::new(&rule.tag);
+            let backlog = backlog(tables, row.cursor, &|tag| pattern.matches(tag), |_| Ok(true));
+            backlog.map(|backlog| (backlog, None))
+        }
+        DefinitionKind::Phases(rule) => phase_progress(tables, row, rule, now).await,
+        DefinitionKind::Presence | DefinitionKind::Runner(_) => Ok((Backlog::default(), None)),
+    };
+    tokio::task::yield_now().await;
+
+    // Whatever blocks this reading also blocks the rule, and must not hide the other rules.
+    let (backlog, phase) = progress.unwrap_or_else(|Blocked(reason)| {
+        waiting_for = Some(reason);
+        (Backlog::default(), None)
+    });
+
+    let lacks_slots = backlog.count > 0
+        && row.paused.is_none()
+        && tables.free_job_slots(&row.definition.id) == 0;
+    Ok(AutomationStatus {
+        lag_events: backlog.count,
+        lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),
+        waiting_for: waiting_for.or_else(|| lacks_slots.then(|| WAITING_FOR_SLOTS.into())),
+        phase,
+    })
+}
+
+async fn phase_progress(
+    tables: &Tables,
+    row: &Automation,
+    rule: &PhasedRule,
+    now: LogicalTime,
+) -> Result<(Backlog, Option<PhaseStatus>), Blocked> {
+    let id = &row.definition.id;
+    let Some(position) = Position::load(tables, id, rule)? else {
+        return Ok((Backlog::default(), None));
+    };
+
+    let mut values = stored_values(tables, row, rule)?;
+    values.catch_up(tables, rule, VALUE_PAGES_MAX).await?;
+    values.expire(now);
+    let name = position.name(rule).to_owned();
+    let phase = PhaseStatus { name, since: position.since, values: values.by_sender() };
+
+    let exits = Exits::new(tables, id, rule, position)?;
+    let ends_phase = |event: &Event| Ok(exits.find(tables, event)?.is_some());
+    Ok((backlog(tables, row.cursor, &|tag| exits.wants(tag), ends_phase)?, Some(phase)))
+}
+
+/// Counts the events after `cursor` whose tags are `wanted` and that `count`.
+fn backlog(
+    tables: &Tables,
+    mut cursor: Cursor,
+    wanted: &dyn Fn(&str) -> bool,
+    counts: impl Fn(&Event) -> Result<bool, Blocked>,
+) -> Result<Backlog, Blocked> {
+    let mut backlog = Backlog::default();
+    for _ in 0..BACKLOG_PAGES_MAX {
+        let (page, is_last) = read_page(tables, cursor, wanted)?;
+        for event in &page.events {
+            if counts(event)? {
+                backlog.count += 1;
+                backlog.first.get_or_insert(event.time);
+            }
+        }
+
+        if is_last {
+            break;
+        }
+        cursor = page.next;
+    }
+    Ok(backlog)
+}
