@@ -112,7 +112,7 @@ async fn try_phases(
     rule: &PhasedRule,
     after: Option<Cursor>,
     limit: usize,
-) -> Result<Vec<Trial>, Blocked> {
+) -> Result<Vec<Trial>, ApiError> {
     let tables = context.tables();
     let mut patterns: Vec<TagPattern> =
         rule.values.values().map(|source| TagPattern::new(&source.tag)).collect();
@@ -168,14 +168,14 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     /// Performs the checks that the driver would have made before the time `end`.
-    async fn run_until(&mut self, end: LogicalTime) -> Result<(), Blocked> {
+    async fn run_until(&mut self, end: LogicalTime) -> Result<(), ApiError> {
         while let Some(now) = self.check_at.filter(|time| *time < end)
             && self.trials.len() < TRIAL_EVENTS_MAX
         {
             let renderer = &*self.context.reactions;
             let check = self.timer.check(renderer, self.rule, &mut self.values, now).await?;
             if let Some(error) = check.error {
-                return Err(Blocked(error));
+                return Err(ApiError::new(ApiErrorCode::Invalid, error));
             }
 
             self.check_at = check.again_at;
@@ -197,7 +197,7 @@ impl Replay<'_> {
     }
 
     /// Takes the transition that `event` triggers, if there is one.
-    async fn handle_event(&mut self, event: &Event) -> Result<(), Blocked> {
+    async fn handle_event(&mut self, event: &Event) -> Result<(), ApiError> {
         let context = self.context;
         let definition = self.definition;
         let exits = Exits::new(context.tables(), &definition.id, self.rule, self.timer.position)?;

@@ -1,0 +1,259 @@
+//! Tests of the driver with real tables, a log in memory, a paused clock and a fake renderer.
+
+mod operators;
+mod phases;
+mod rules;
+
+use crate::context::{Blocked, Renderer};
+use crate::runners::Runners;
+use crate::{Automations, Context};
+use parking_lot::Mutex;
+use saltern_consensus::replica::Replica;
+use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
+use saltern_delivery::presence::Presence;
+use saltern_delivery::submit::Jobs;
+use saltern_pubsub::clock::SystemEntropy;
+use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::memory::MemoryNetwork;
+use saltern_store::command::{AutomationCommand, Command, EventCommand};
+use saltern_wire::access::{Actor, Grant, Role};
+use saltern_wire::api::automation::AutomationStatus;
+use saltern_wire::automation::reaction::{
+    ActionOutcome, ReactionRecord, RenderedCall, RenderedFile, Request, SkipReason,
+};
+use saltern_wire::automation::{self, Automation, AutomationId};
+use saltern_wire::crypto::Identity;
+use saltern_wire::event::{Cursor, Event};
+use saltern_wire::io::Io;
+use saltern_wire::job::Job;
+use saltern_wire::settings::Settings;
+use saltern_wire::{Map, MinionId, Value};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+/// A renderer whose files do what their names say.
+///
+/// - `job.sls` opens a job for `data.tgt`, or else for web-1. It is empty if `data.ignore` is set.
+/// - `broken.sls` fails until it is repaired, and then does the same.
+/// - `echo.sls` sends the event `shop/echo`.
+///
+/// The condition `load` is true if a number in `load` is above 4. Any other condition fails.
+#[derive(Default)]
+struct FakeRenderer {
+    is_repaired: Mutex<bool>,
+    is_unavailable: Mutex<bool>,
+}
+
+fn job_call(target: &str, argument: &Value, untrusted: bool) -> RenderedCall {
+    let job = json!({
+        "target": { "expression": target },
+        "function": "test.echo",
+        "arguments": [argument],
+    });
+    let request = Request::Job(serde_json::from_value(job).unwrap());
+    RenderedCall { id: "echo".into(), request: Ok(request), untrusted }
+}
+
+fn runner_call(call: Value, untrusted: bool) -> RenderedCall {
+    let request = Request::Runner(serde_json::from_value(call).unwrap());
+    RenderedCall { id: "run".into(), request: Ok(request), untrusted }
+}
+
+impl FakeRenderer {
+    fn render_file(&self, file: &str, event: &Event, variables: &Map) -> RenderedFile {
+        let calls = match file {
+            "broken.sls" if !*self.is_repaired.lock() => Err("line 1: syntax error".to_owned()),
+            "echo.sls" => {
+                let call = json!({ "function": "event.send", "arguments": ["shop/echo"] });
+                Ok(vec![runner_call(call, false)])
+            }
+            _ if event.data.get("ignore").is_some() => Ok(Vec::new()),
+            _ => {
+                let target = event.data["tgt"].as_str().unwrap_or("web-1");
+                Ok(vec![job_call(target, &Value::Object(variables.clone()), false)])
+            }
+        };
+        RenderedFile { file: file.into(), calls }
+    }
+}
+
+#[async_trait::async_trait]
+impl Renderer for FakeRenderer {
+    async fn render(
+        &self,
+        files: &[String],
+        events: &[Event],
+        _grant: &Grant,
+        variables: &Map,
+    ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
+        if *self.is_unavailable.lock() {
+            return Err(Blocked("the revision has not arrived".into()));
+        }
+        let render = |event: &Event| -> Vec<RenderedFile> {
+            files.iter().map(|file| self.render_file(file, event, variables)).collect()
+        };
+        Ok(events.iter().map(render).collect())
+    }
+
+    async fn evaluate(
+        &self,
+        expressions: &[String],
+        variables: &Map,
+    ) -> Result<Vec<Result<bool, String>>, Blocked> {
+        let mut load = variables["load"].as_array().into_iter().flatten();
+        let is_high = load.any(|number| number.as_f64() > Some(4.0));
+        let evaluate = |text: &String| {
+            if text == "load" { Ok(is_high) } else { Err("undefined value".to_owned()) }
+        };
+        Ok(expressions.iter().map(evaluate).collect())
+    }
+}
+
+/// A leader with the minions web-1 and web-2.
+struct World {
+    replica: MemoryReplica,
+    renderer: Arc<FakeRenderer>,
+    jobs: Arc<Jobs>,
+}
+
+/// A running driver, which stops when this value is dropped.
+struct Driver {
+    automations: Automations,
+    _stop: DropGuard,
+}
+
+fn id(name: &str) -> AutomationId {
+    AutomationId(name.into())
+}
+
+fn minion(name: &str) -> MinionId {
+    MinionId::new(name).unwrap()
+}
+
+fn admin(name: &str) -> Actor {
+    Actor { name: name.into(), role: Role::Admin, token: None }
+}
+
+/// Lets `seconds` of the paused clock pass, during which the driver does all that it can.
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+/// Returns the definitions with one rule, which is called `shop`.
+fn shop(tag: &str, mut rule: Value) -> Value {
+    rule["name"] = "shop".into();
+    json!({ "reactor": [{ tag: rule }] })
+}
+
+#[track_caller]
+fn assert_failed(outcome: &ActionOutcome, expected: &str) {
+    let is_expected = matches!(outcome, ActionOutcome::Failed(text) if text.contains(expected));
+    assert!(is_expected, "{outcome:?}");
+}
+
+impl World {
+    fn new(config: &Value) -> Self {
+        Self::with_settings(config, Settings::default())
+    }
+
+    fn with_settings(config: &Value, settings: Settings) -> Self {
+        let replica = MemoryReplica::bootstrap_with(1, settings).remove(0);
+        replica.enrol(&minion("web-1"), &Identity::from_seed([11; 32]));
+        replica.enrol(&minion("web-2"), &Identity::from_seed([12; 32]));
+
+        let jobs = Jobs::signing_with(replica.replica(), CLUSTER, Arc::new(master_key(1)));
+        let world = Self { replica, renderer: Arc::default(), jobs: Arc::new(jobs) };
+        world.push(config);
+        world
+    }
+
+    fn context(&self) -> Context {
+        let io = Io {
+            transport: Arc::new(MemoryNetwork::new().host("m1")),
+            clock: Arc::new(self.replica.clock()),
+            entropy: Arc::new(SystemEntropy),
+            disk: Arc::new(SystemDisk),
+        };
+        let presence = Presence::new(self.replica.replica(), io.clone());
+        Context {
+            replica: self.replica.replica(),
+            jobs: Arc::clone(&self.jobs),
+            reactions: Arc::clone(&self.renderer) as Arc<dyn Renderer>,
+            runners: Runners::new(self.replica.replica(), presence.clone(), io.clone()),
+            presence,
+            io,
+        }
+    }
+
+    /// Starts a driver. Like a new leader, it knows only what the tables hold.
+    fn start(&self) -> Driver {
+        Driver::start(self.context())
+    }
+
+    fn apply(&self, command: AutomationCommand) {
+        self.replica.apply(Command::Automation(command), None).applied.unwrap();
+    }
+
+    fn push(&self, config: &Value) {
+        let definitions = automation::parse(config).unwrap();
+        self.apply(AutomationCommand::Push { definitions, based_on: None });
+    }
+
+    /// Sends an event as the operator `sender`, and returns its id.
+    fn send_as(&self, sender: &str, tag: &str, data: Value) -> Cursor {
+        let command = Command::Event(EventCommand::Send { tag: tag.into(), data });
+        let committed = self.replica.apply_as(Some(admin(sender)), command, None);
+        committed.applied.unwrap();
+        Cursor { revision: committed.revision.0, position: 0 }
+    }
+
+    fn send(&self, tag: &str) -> Cursor {
+        self.send_as("ann", tag, json!({}))
+    }
+
+    fn row(&self, name: &str) -> Automation {
+        self.replica.tables().automation(&id(name)).unwrap()
+    }
+
+    /// Returns the open jobs, oldest first. No minion ever answers them.
+    fn opened(&self) -> Vec<Job> {
+        let tables = self.replica.tables();
+        let mut jids = tables.open_jobs();
+        jids.sort();
+        let signed = jids.iter().map(|jid| tables.signed_job(jid).unwrap().unwrap());
+        signed.map(|job| job.decode_unverified().unwrap()).collect()
+    }
+
+    /// Returns the event that caused each open job.
+    fn causes(&self) -> Vec<Cursor> {
+        self.opened().into_iter().map(|job| job.cause.unwrap().event).collect()
+    }
+
+    fn record(&self, event: Cursor) -> ReactionRecord {
+        self.replica.tables().reactions_to(event).unwrap().remove(0)
+    }
+
+    fn skipped(&self, reason: SkipReason) -> u64 {
+        self.row("shop").counts.skipped.get(&reason).copied().unwrap_or(0)
+    }
+
+    fn events(&self, tag: &str) -> Vec<Event> {
+        let tables = self.replica.tables();
+        tables.events_after(Cursor::default(), 10_000, &|other| other == tag).unwrap().events
+    }
+}
+
+impl Driver {
+    fn start(context: Context) -> Self {
+        let stop = CancellationToken::new();
+        let automations = Automations::start(context, &TaskTracker::new(), &stop);
+        Self { automations, _stop: stop.drop_guard() }
+    }
+
+    async fn status(&self, row: &Automation) -> AutomationStatus {
+        self.automations.status(row).await.unwrap()
+    }
+}

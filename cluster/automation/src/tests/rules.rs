@@ -1,0 +1,347 @@
+//! Tests of reactor rules and of presence events.
+
+use super::*;
+use crate::filter::{EventFilter, TagPattern, exceeded_limit};
+use crate::reaction;
+use saltern_consensus::handle::ProposeError;
+use saltern_wire::automation::step::Action;
+use saltern_wire::event::Origin;
+use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::{LogIndex, LogicalTime};
+
+fn event_from(sender: &str, tag: &str) -> Event {
+    Event {
+        tag: tag.into(),
+        revision: LogIndex(7),
+        position: 0,
+        time: LogicalTime::ZERO,
+        data: json!({ "tag": tag }),
+        origin: Origin::Minion(minion(sender)),
+        cause: None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_event_opens_one_job_in_order_although_two_leaders_compete() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    let mut sent: Vec<Cursor> = (0..40).map(|_| world.send("shop/order")).collect();
+    world.send("other");
+
+    let _old = world.start();
+    let _new = world.start();
+    pass(1).await;
+    sent.push(world.send("shop/order"));
+    pass(1).await;
+
+    assert_eq!(world.causes(), sent);
+    assert!(world.opened().iter().all(|job| job.user == "Reactor" && !job.by_admin));
+    assert!(world.replica.proposed_commands().len() < 20, "events share steps");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_waits_out_passing_problems_and_loses_nothing() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    let driver = world.start();
+    *world.renderer.is_unavailable.lock() = true;
+    let event = world.send("shop/order");
+    pass(5).await;
+
+    let status = driver.status(&world.row("shop")).await;
+    assert_eq!(status.waiting_for.as_deref(), Some("the revision has not arrived"));
+    assert_eq!((status.lag_events, status.lag_ms / 1000), (1, 5));
+
+    *world.renderer.is_unavailable.lock() = false;
+    world.replica.fail(Some(ProposeError::Unknown));
+    pass(5).await;
+    let waiting_for = driver.status(&world.row("shop")).await.waiting_for.unwrap();
+    assert!(waiting_for.contains("cannot commit the next step"), "{waiting_for}");
+
+    world.replica.fail(None);
+    pass(5).await;
+    assert_eq!(world.causes(), [event]);
+    assert_eq!(driver.status(&world.row("shop")).await, AutomationStatus::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_fills_its_share_of_jobs_and_then_waits() {
+    let settings = Settings { open_jobs_max: 16, ..Settings::default() };
+    let world = World::with_settings(&shop("shop/*", json!({ "files": "job.sls" })), settings);
+    let slots = usize::try_from(world.replica.tables().job_slots_max()).unwrap();
+    let sent: Vec<Cursor> = (0..20).map(|_| world.send("shop/order")).collect();
+    let driver = world.start();
+    pass(3).await;
+
+    assert_eq!(world.causes(), sent[..slots]);
+    assert_eq!(world.replica.proposed_commands().len(), 1, "a waiting rule writes nothing");
+    let status = driver.status(&world.row("shop")).await;
+    assert!(status.waiting_for.unwrap().contains("waiting for a free job slot"));
+    assert_eq!(status.lag_events, (20 - slots) as u64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_that_match_no_rule_cost_one_entry_a_minute_and_idleness_none() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    let _driver = world.start();
+    pass(300).await;
+    assert!(world.replica.proposed_commands().is_empty());
+
+    let mut last = Cursor::default();
+    for _ in 0..50 {
+        last = world.send("other");
+        pass(1).await;
+    }
+    pass(600).await;
+    assert_eq!(world.replica.proposed_commands().len(), 2);
+    assert!(world.row("shop").cursor >= last);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_rule_continues_at_its_cursor_with_its_edited_definition() {
+    let world = World::new(&shop("shop/*", json!({ "files": "broken.sls" })));
+    let _driver = world.start();
+    pass(1).await;
+    world.apply(AutomationCommand::SetPaused { id: id("shop"), paused: true });
+    let event = world.send("shop/order");
+    pass(30).await;
+    assert!(world.replica.proposed_commands().is_empty());
+
+    world.push(&shop("shop/*", json!({ "files": "job.sls" })));
+    world.apply(AutomationCommand::SetPaused { id: id("shop"), paused: false });
+    pass(1).await;
+    assert_eq!(world.causes(), [event]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn once_within_holds_for_each_sender_across_leaders() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls", "once_within": "5m" })));
+    world.send_as("ann", "shop/order", json!({ "ignore": true }));
+    let mut expected = vec![world.send("shop/order")];
+    world.send("shop/order");
+    expected.push(world.send_as("bob", "shop/order", json!({})));
+    let first = world.start();
+    pass(10).await;
+
+    drop(first);
+    let _second = world.start();
+    world.send("shop/order");
+    pass(300).await;
+    expected.push(world.send("shop/order"));
+    pass(1).await;
+
+    assert_eq!(world.causes().last(), expected.last());
+    let records = expected.iter().map(|event| world.record(*event));
+    assert!(records.into_iter().all(|record| record.actions.len() == 1));
+    assert_eq!(world.skipped(SkipReason::OnceWithin), 2);
+    assert_eq!(world.replica.tables().automation_memory(&id("shop")).unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_events_and_other_senders_are_skipped_with_their_reason() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls", "max_age": "1m" })));
+    let old = world.send("shop/order");
+    pass(61).await;
+    let _driver = world.start();
+    pass(1).await;
+    assert_eq!(world.record(old).skipped, Some(SkipReason::MaxAge));
+
+    world.push(&shop("shop/*", json!({ "files": "job.sls", "from": "*" })));
+    let from_operator = world.send("shop/order");
+    pass(1).await;
+    assert_eq!(world.record(from_operator).skipped, Some(SkipReason::Sender));
+    assert!(world.opened().is_empty());
+
+    let later = LogicalTime::ZERO.plus(Duration::from_secs(601));
+    let beacon = event_from("web-1", "salt/beacon/web-1/load/");
+    assert_eq!(exceeded_limit(&beacon, None, later), Some(SkipReason::MaxAge));
+    assert_eq!(exceeded_limit(&beacon, Some(3_600_000), later), None);
+    assert_eq!(exceeded_limit(&event_from("web-1", "shop"), None, later), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn from_selects_minions_and_an_unknown_node_group_blocks_the_rule() {
+    let world = World::new(&json!({}));
+    let tables = world.replica.tables();
+    let filter = EventFilter::new(tables, "shop", Some(&Target::glob("web-1"))).unwrap();
+    assert!(filter.matches(tables, &event_from("web-1", "shop")).unwrap());
+    assert!(!filter.matches(tables, &event_from("web-2", "shop")).unwrap());
+
+    let group = Target::new(TargetKind::Compound, "N@gone");
+    let error = EventFilter::new(tables, "shop", Some(&group)).err().unwrap();
+    assert!(error.0.contains("cannot use `from: N@gone`"), "{error}");
+}
+
+#[test]
+fn a_start_event_also_matches_under_its_old_tag() {
+    let start = event_from("web-1", "salt/minion/web-1/start");
+    let old = TagPattern::new("minion_start");
+    assert!(old.matches(&start.tag) && !old.matches("salt/minion/web-1/refresh"));
+    assert_eq!(old.for_template(&start).data["tag"], "minion_start");
+    assert_eq!(TagPattern::new("*").for_template(&start), start);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_that_triggers_itself_stops_at_once_or_after_eight_reactions() {
+    let world = World::new(&shop("shop/*", json!({ "files": "echo.sls" })));
+    let _driver = world.start();
+    world.send("shop/order");
+    pass(1).await;
+    assert_eq!((world.events("shop/echo").len(), world.skipped(SkipReason::OwnCause)), (1, 1));
+
+    world.push(&shop("shop/*", json!({ "files": "echo.sls", "recursive": true })));
+    world.send("shop/order");
+    pass(1).await;
+    assert_eq!(world.events("shop/echo").len(), 1 + 8);
+    assert_eq!(world.skipped(SkipReason::ChainTooLong), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_affects_only_its_own_file_and_event() {
+    let world = World::new(&shop("shop/*", json!({ "files": ["broken.sls", "job.sls"] })));
+    let _driver = world.start();
+    let unmatched = world.send_as("ann", "shop/order", json!({ "tgt": "db-*" }));
+    let good = world.send("shop/order");
+    pass(1).await;
+
+    let actions = world.record(unmatched).actions;
+    assert_failed(&actions[0].outcome, "line 1: syntax error");
+    assert_failed(&actions[1].outcome, "no accepted minion matches the target \"db-*\"");
+    assert_eq!(world.causes(), [good]);
+}
+
+/// A renderer that returns the same files for every event.
+struct Fixed(Vec<RenderedFile>);
+
+#[async_trait::async_trait]
+impl Renderer for Fixed {
+    async fn render(
+        &self,
+        _: &[String],
+        _: &[Event],
+        _: &Grant,
+        _: &Map,
+    ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
+        Ok(vec![self.0.clone()])
+    }
+
+    async fn evaluate(&self, _: &[String], _: &Map) -> Result<Vec<Result<bool, String>>, Blocked> {
+        Ok(Vec::new())
+    }
+}
+
+/// Plans the calls of `files` for `event`, and returns the error message of each action.
+async fn errors(world: &World, event: &Event, files: Vec<Vec<RenderedCall>>) -> Vec<String> {
+    let file = |calls| RenderedFile { file: "a.sls".into(), calls: Ok(calls) };
+    let reactions = Arc::new(Fixed(files.into_iter().map(file).collect()));
+    let context = Context { reactions, ..world.context() };
+    let definition = world.row("shop").definition;
+
+    let events = std::slice::from_ref(event);
+    let names = ["a.sls".to_owned()];
+    let mut calls =
+        reaction::render(&context, &definition, &names, events, &Map::new()).await.unwrap();
+    let actions = reaction::plan(&context, &definition, event, calls.remove(0)).await.unwrap();
+    let message = |action| if let Action::Fail(message) = action { message } else { String::new() };
+    actions.into_iter().map(|(_, action)| message(action)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn free_text_reaches_only_a_job_for_its_sender_unless_the_rule_trusts_it() {
+    let world = World::new(&shop("shop/*", json!({ "files": "a.sls" })));
+    let text = json!("a; b");
+    let calls = vec![
+        job_call("web-1", &text, true),
+        job_call("web-2", &text, true),
+        job_call("web-*", &text, true),
+        runner_call(json!({ "function": "event.send", "arguments": ["shop"] }), true),
+    ];
+    let mut event = event_from("web-1", "shop/order");
+    let is_refused = |message: &String| message.contains("contains free text from the event");
+
+    let messages = errors(&world, &event, vec![calls.clone()]).await;
+    assert!(messages[0].is_empty() && messages[1..].iter().all(is_refused), "{messages:?}");
+
+    event.origin = Origin::Webhook("web-1".into());
+    assert!(errors(&world, &event, vec![calls.clone()]).await.iter().all(is_refused));
+
+    world.push(&shop("shop/*", json!({ "files": "a.sls", "trust_data": true })));
+    assert!(errors(&world, &event, vec![calls]).await.iter().all(String::is_empty));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reaction_always_fits_into_one_log_entry() {
+    let world = World::new(&shop("shop/*", json!({ "files": "a.sls" })));
+    let event = event_from("web-1", "shop/order");
+
+    let many = vec![job_call("web-1", &Value::Null, false); 40];
+    let messages = errors(&world, &event, vec![many.clone(), many]).await;
+    assert_eq!(messages.len(), 41);
+    assert!(messages[40].contains("this file brings the reaction above the limit of 64 actions"));
+
+    let large = job_call("web-1", &"x".repeat(200_000).into(), false);
+    let messages = errors(&world, &event, vec![vec![large; 2]]).await;
+    assert!(messages[0].is_empty());
+    assert!(messages[1].contains("this action brings the reaction above the limit of"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reaction_to_a_key_event_accepts_no_other_key() {
+    let world = World::new(&shop("salt/auth", json!({ "files": "a", "allow": { "keys": ["*"] } })));
+    let submit = |name: &str, seed| {
+        let public_key = Identity::from_seed([seed; 32]).public_key();
+        let minion = minion(name);
+        let submit = saltern_store::command::KeyCommand::Submit { minion, public_key, source: None };
+        world.replica.apply(Command::Key(submit), None).applied.unwrap();
+    };
+    submit("new-1", 21);
+
+    let accept = json!({ "client": "wheel", "function": "key.accept", "arguments": ["new-*"] });
+    let file = RenderedFile { file: "a".into(), calls: Ok(vec![runner_call(accept, false)]) };
+    let context = Context { reactions: Arc::new(Fixed(vec![file])), ..world.context() };
+
+    // Another key matches the same glob before the rule reacts to the first.
+    submit("new-2", 22);
+    let first = world.events("salt/auth").into_iter().find(|event| event.data["id"] == "new-1");
+    let first = [first.unwrap()];
+    let definition = world.row("shop").definition;
+    let files = ["a".to_owned()];
+    let mut calls =
+        reaction::render(&context, &definition, &files, &first, &Map::new()).await.unwrap();
+    let actions = reaction::plan(&context, &definition, &first[0], calls.remove(0)).await.unwrap();
+
+    let planned = format!("{:?}", actions[0].1);
+    assert!(planned.contains("new-1") && !planned.contains("new-2"), "{planned}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_that_is_gone_is_reported_once_across_leaders() {
+    let world = World::new(&json!({ "presence_events": true }));
+    let mut step = crate::kinds::step_from(&world.row("presence"));
+    step.memory.insert("web-1".into(), Some(true.into()));
+    world.apply(AutomationCommand::Step(step));
+
+    let first = world.start();
+    pass(25).await;
+    assert!(world.events("salt/presence/change").is_empty());
+    pass(20).await;
+    drop(first);
+    let _second = world.start();
+    pass(120).await;
+
+    let events = world.events("salt/presence/change");
+    assert_eq!(events.len(), 1);
+    assert_eq!((&events[0].data["new"], &events[0].data["lost"]), (&json!([]), &json!(["web-1"])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn presence_waits_for_a_silent_master_until_it_counts_as_dead() {
+    let mut world = World::new(&json!({}));
+    world.replica = MemoryReplica::bootstrap(2).remove(0);
+    world.push(&json!({ "presence_events": true }));
+    let driver = world.start();
+
+    pass(30).await;
+    let waiting_for = driver.status(&world.row("presence")).await.waiting_for.unwrap();
+    assert!(waiting_for.contains("a master that does not report its minions"), "{waiting_for}");
+    pass(60).await;
+    assert_eq!(driver.status(&world.row("presence")).await.waiting_for, None);
+}
