@@ -1,11 +1,12 @@
 //! Reads automations, their memory, and the history of their reactions and runner calls.
 
 use crate::error::StoreError;
-use crate::machine::automation::shares;
+use crate::machine::automation::{refusal, shares};
 use crate::table::automation;
 use crate::tables::Tables;
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
-use saltern_wire::automation::{Automation, AutomationId};
+use saltern_wire::automation::step::Action;
+use saltern_wire::automation::{Automation, AutomationId, Definition};
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, Map, Value};
 
@@ -52,6 +53,19 @@ impl Tables {
     /// reaction that needs more cannot wait for them, so its jobs are recorded as failed.
     pub fn job_slots_max(&self) -> u64 {
         shares::job_slots_max(&self.live().index)
+    }
+
+    /// Returns the message with which `action` would fail for lack of a permission in `definition`,
+    /// or `None` if the rule may perform it.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn action_refusal(
+        &self,
+        definition: &Definition,
+        action: &Action,
+    ) -> Result<Option<String>, StoreError> {
+        let refused = self.read_checked(|live| refusal(&live.kv, &live.index, definition, action))?;
+        Ok(refused.map(|error| error.to_string()))
     }
 
     /// Returns what each rule has done about `event`, sorted by rule.

@@ -23,6 +23,7 @@ mod step;
 
 pub(super) use history::expire as expire_history;
 pub(super) use runner::cancel_unclaimed;
+pub(crate) use step::refusal;
 
 use super::{ApplyError, Transaction};
 use crate::command::{AutomationCommand, CommandError, Effect, Reply};

@@ -11,8 +11,10 @@
 use super::{history, runner, shares};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
+use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, job};
 use crate::table::automation::{self, AutomationRow};
+use crate::table::overlay::Read;
 use saltern_wire::access::Denied;
 use saltern_wire::audit::DONE;
 use saltern_wire::automation::reaction::{
@@ -322,6 +324,10 @@ fn perform(
     action: &Action,
     opens_jobs: bool,
 ) -> Result<ActionOutcome, ApplyError> {
+    if let Some(refusal) = refusal(&tx.overlay, tx.index, definition, action)? {
+        return Err(refusal.into());
+    }
+
     match action {
         Action::OpenJob { job, batch } if opens_jobs => open_job(tx, definition, job, *batch),
         Action::OpenJob { .. } => Ok(ActionOutcome::Failed(format!(
@@ -330,8 +336,6 @@ fn perform(
             shares::job_slots_max(tx.index)
         ))),
         Action::Runner(call) => {
-            let caller = format!("rule {}", definition.id);
-            runner::authorize(&definition.grant, &caller, call).map_err(denied)?;
             runner::run(tx, call, &definition.grant, None, Some(cause.clone()))
         }
         Action::SendEvent { tag, data } => {
@@ -345,6 +349,28 @@ fn perform(
         Action::Fail(message) => Ok(ActionOutcome::Failed(message.clone())),
         Action::FinishRunner(_) => Err(malformed(definition)),
     }
+}
+
+/// Returns why the grant of `definition` does not allow `action`, or `None` if it does.
+pub(crate) fn refusal(
+    read: &impl Read,
+    index: &Index,
+    definition: &Definition,
+    action: &Action,
+) -> Result<Option<CommandError>, StoreError> {
+    let caller = format!("rule {}", definition.id);
+    let allowed = match action {
+        // A job that is malformed or has no targets is refused when it is opened.
+        Action::OpenJob { job, .. } => match job.decode_unverified() {
+            Ok(job) if !job.targets.is_empty() => {
+                access::may_open_job(read, index, &definition.grant, &caller, job)?
+            }
+            Ok(_) | Err(_) => Ok(()),
+        },
+        Action::Runner(call) => runner::authorize(&definition.grant, &caller, call),
+        Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => Ok(()),
+    };
+    Ok(allowed.err().map(denied))
 }
 
 fn open_job(
@@ -362,12 +388,8 @@ fn open_job(
         return Err(CommandError::NoTargets.into());
     }
 
-    let jid = job.jid;
-    let caller = format!("rule {}", definition.id);
-    access::may_open_job(&tx.overlay, tx.index, &definition.grant, &caller, job)?
-        .map_err(denied)?;
     job::open(tx, signed, batch, None)?;
-    Ok(ActionOutcome::Opened(jid))
+    Ok(ActionOutcome::Opened(job.jid))
 }
 
 /// Writes the audit entry for a rule's call, if the call changes keys or reaches the outside.
