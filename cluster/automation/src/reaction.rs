@@ -5,7 +5,6 @@
 
 use crate::context::{Blocked, Context};
 use crate::filter::cause_of;
-use crate::runners;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::reaction::{
@@ -110,7 +109,9 @@ pub(crate) async fn plan(
             Ok(Request::Job(job)) => {
                 plan_job(context, definition, event, *job, is_restricted).await?
             }
-            Ok(Request::Runner(_)) if is_restricted => refuse_untrusted(&source),
+            Ok(Request::Runner(_)) if is_restricted => {
+                untrusted_failure(source.function.as_deref().unwrap_or_default())
+            }
             Ok(Request::Runner(call)) => plan_runner(context, definition, event, call),
         };
 
@@ -182,10 +183,6 @@ fn targets_only_sender(tables: &Tables, job: &Job, event: &Event) -> bool {
     job.targets.len() == 1 && sender.is_some_and(|sender| job.targets.contains(sender.0))
 }
 
-fn refuse_untrusted(source: &ActionSource) -> Action {
-    untrusted_failure(source.function.as_deref().unwrap_or_default())
-}
-
 fn untrusted_failure(function: &str) -> Action {
     fail(format!(
         "{function} contains free text from the event, which is allowed only in a job for the \
@@ -200,10 +197,9 @@ fn plan_runner(
     event: &Event,
     call: RunnerCall,
 ) -> Action {
-    match runners::plan(context.tables(), &call, &definition.grant, key_of(event)) {
-        Ok(work) => {
-            Action::Runner(Box::new(RunnerAction { jid: context.jobs.new_jid(), call, work }))
-        }
+    let jid = context.jobs.new_jid();
+    match context.runners.plan(jid, &call, &definition.grant, key_of(event)) {
+        Ok(work) => Action::Runner(Box::new(RunnerAction { jid, call, work })),
         Err(message) => fail(message),
     }
 }

@@ -6,7 +6,7 @@
 use crate::context::Context;
 use crate::explain::find_event;
 use crate::filter::{TagPattern, cause_of};
-use crate::kinds::phases::{VALUE_PAGES_MAX, stored_values};
+use crate::kinds::phases::values::Values;
 use crate::reaction::{self, Call};
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
 use saltern_store::Tables;
@@ -92,9 +92,7 @@ async fn render_again(
     let (shown, variables) = match &row.definition.kind {
         DefinitionKind::Rule(rule) => (TagPattern::new(&rule.tag).for_template(event), Map::new()),
         DefinitionKind::Phases(rule) => {
-            let mut values = stored_values(tables, row, rule)?;
-            values.catch_up(tables, rule, VALUE_PAGES_MAX).await?;
-            values.expire(context.replica.now());
+            let values = Values::current(tables, rule, context.replica.now()).await?;
             (event.clone(), values.variables())
         }
         DefinitionKind::Presence | DefinitionKind::Runner(_) => return Ok(Vec::new()),

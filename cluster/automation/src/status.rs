@@ -2,7 +2,8 @@
 
 use crate::context::{Blocked, Context};
 use crate::filter::TagPattern;
-use crate::kinds::phases::{Exits, Position, VALUE_PAGES_MAX, stored_values};
+use crate::kinds::phases::values::Values;
+use crate::kinds::phases::{Exits, Position};
 use crate::kinds::{WAITING_FOR_SLOTS, read_page};
 use saltern_store::Tables;
 use saltern_wire::api::ApiError;
@@ -71,9 +72,7 @@ async fn phase_progress(
         return Ok((Backlog::default(), None));
     };
 
-    let mut values = stored_values(tables, row, rule)?;
-    values.catch_up(tables, rule, VALUE_PAGES_MAX).await?;
-    values.expire(now);
+    let values = Values::current(tables, rule, now).await?;
     let name = position.name(rule).to_owned();
     let phase = PhaseStatus { name, since: position.since, values: values.by_sender() };
 

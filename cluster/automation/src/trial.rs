@@ -6,8 +6,8 @@ use crate::filter::{EventFilter, TagPattern, exceeded_limit, sender_name, skip_r
 use crate::kinds::phases::timer::Timer;
 use crate::kinds::phases::values::{self, Values};
 use crate::kinds::phases::{self, Exits, Position, due_tag};
-use crate::kinds::read_page;
 use crate::kinds::rule::is_within;
+use crate::kinds::{PAGE_ENTRIES, read_page};
 use crate::reaction::{self, Call};
 use saltern_store::Tables;
 use saltern_wire::api::automation::{TRIAL_EVENTS_MAX, Trial, TrialAction};
@@ -17,15 +17,12 @@ use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::{Definition, DefinitionKind};
 use saltern_wire::event::{Cursor, Event, Origin};
-use saltern_wire::{LogIndex, LogicalTime, Map};
+use saltern_wire::{LogicalTime, Map};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of log entries that are searched at a time, going back from the newest one.
-const WINDOW_ENTRIES: u64 = 1024;
-
-/// The maximum number of pages, or of windows, that one search reads.
-const SEARCH_ROUNDS_MAX: usize = 2048;
+/// The maximum number of pages that one search reads, which covers a million log entries.
+const SEARCH_PAGES_MAX: usize = 4096;
 
 /// The time after which a trial stops, because slow templates keep workers from real reactions.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -180,14 +177,10 @@ impl Replay<'_> {
 
             self.check_at = check.again_at;
             if let Some(index) = check.due {
+                let data = self.timer.position.due_data(self.rule, index);
                 let event = Event {
-                    tag: due_tag(&self.definition.id),
-                    revision: LogIndex(0),
-                    position: 0,
-                    time: now,
-                    data: self.timer.position.due_data(self.rule, index),
                     origin: Origin::Automation(self.definition.id.clone()),
-                    cause: None,
+                    ..Event::unlogged(due_tag(&self.definition.id), data, now)
                 };
                 self.handle_event(&event).await?;
             }
@@ -242,7 +235,11 @@ async fn try_calls(
             minions = tables.sorted_names(&job.targets);
         }
 
-        let error = tables.action_refusal(definition, &action)?;
+        let error = if let Action::Fail(message) = action {
+            Some(message)
+        } else {
+            tables.action_refusal(definition, &action)?
+        };
         actions.push(TrialAction { source, request, minions, error });
     }
     Ok(actions)
@@ -260,7 +257,7 @@ async fn search(
     let mut events = Vec::new();
 
     if let Some(mut cursor) = after {
-        for _ in 0..SEARCH_ROUNDS_MAX {
+        for _ in 0..SEARCH_PAGES_MAX {
             let (page, is_last) = read_page(tables, cursor, &wanted)?;
             events.extend(page.events);
             cursor = page.next;
@@ -273,30 +270,17 @@ async fn search(
         return Ok(events);
     }
 
-    // Events can only be read forwards, so go back one window at a time.
-    let mut end = tables.newest_event();
-    for _ in 0..SEARCH_ROUNDS_MAX {
-        let start = end.saturating_sub(WINDOW_ENTRIES);
-        let mut has_reached_oldest = start == 0;
-        let mut window = Vec::new();
-        let mut cursor = Cursor::after_entry(start);
-        while cursor < Cursor::after_entry(end) {
-            let (page, is_last) = read_page(tables, cursor, &wanted)?;
-            has_reached_oldest |= page.gap.is_some();
-            window.extend(page.events.into_iter().filter(|event| event.revision.0 <= end));
-            window.drain(..window.len().saturating_sub(limit - events.len()));
-            if is_last {
-                break;
-            }
-            cursor = page.next;
-            tokio::task::yield_now().await;
-        }
-
-        events.splice(..0, window);
-        if has_reached_oldest || events.len() >= limit {
+    let mut before = None;
+    for _ in 0..SEARCH_PAGES_MAX {
+        let page = tables.events_before(before, PAGE_ENTRIES, &wanted)?;
+        events.extend(page.events);
+        before = page.next;
+        if before.is_none() || events.len() >= limit {
             break;
         }
-        end = start;
+        tokio::task::yield_now().await;
     }
+    events.truncate(limit);
+    events.reverse();
     Ok(events)
 }

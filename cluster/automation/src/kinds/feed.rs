@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The maximum number of log entries whose events are read at once. It bounds the time for which
 /// reading occupies a thread of the runtime.
-const PAGE_ENTRIES: usize = 256;
+pub(crate) const PAGE_ENTRIES: usize = 256;
 
 /// The minimum time between a step and a later one that only moves the cursor.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ pub(crate) fn read_page(
 }
 
 /// Returns the position from which the next event is the one with the id `event`.
-pub(crate) fn just_before(event: Cursor) -> Cursor {
+pub(super) fn just_before(event: Cursor) -> Cursor {
     match event.position.checked_sub(1) {
         Some(position) => Cursor { position, ..event },
         None => Cursor::after_entry(event.revision.saturating_sub(1)),
@@ -72,7 +72,7 @@ impl Feed {
             self.version = (row.version, now);
         }
 
-        if tables.newest_event() <= row.cursor.revision || self.passed <= row.cursor {
+        if Cursor::after_entry(tables.newest_event()) <= row.cursor || self.passed <= row.cursor {
             return Next::Idle { wake_after: None };
         }
 

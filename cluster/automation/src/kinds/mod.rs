@@ -7,10 +7,11 @@ mod feed;
 pub(crate) mod phases;
 pub(crate) mod presence;
 pub(crate) mod rule;
+pub(crate) mod runner;
 mod step;
 
 pub(crate) use crate::context::Blocked;
-pub(crate) use feed::{just_before, read_page};
+pub(crate) use feed::{PAGE_ENTRIES, read_page};
 pub(crate) use step::WAITING_FOR_SLOTS;
 
 use crate::context::Context;

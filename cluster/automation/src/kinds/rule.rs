@@ -102,6 +102,9 @@ impl RuleKind {
         // If an event has to wait, the decisions before it still count.
         match self.decide(context, row, &filter, batch, &mut builder).await {
             Err(blocked) if builder.step.decisions.is_empty() => self.feed.wait(row, blocked),
+            Ok(()) if batch.len() == page.events.len() => {
+                Ok(Next::Step(Step { cursor: page.next, ..builder.step }))
+            }
             Ok(()) | Err(_) => Ok(Next::Step(builder.step)),
         }
     }
@@ -142,7 +145,7 @@ impl RuleKind {
             }
 
             // An earlier event of this batch may have come from the same sender.
-            let Some(calls) = rendered.next() else { break };
+            let calls = rendered.next().unwrap_or_default();
             if self.has_just_reacted(tables, &builder.step, event, now)? {
                 builder.push(skip(cause, SkipReason::OnceWithin))?;
                 continue;

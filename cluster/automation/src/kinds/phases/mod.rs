@@ -5,8 +5,7 @@
 //! then reacts to that event like to any other. Its jobs thus name a cause that operators can look
 //! up, and the log decides whether a timeout or an event came first.
 //!
-//! The rule's memory holds the phase, the time at which the phase began, and the position from
-//! which the values can be rebuilt.
+//! The rule's memory holds only the phase and the time at which it began.
 
 pub(crate) mod timer;
 pub(crate) mod values;
@@ -22,7 +21,7 @@ use saltern_wire::automation::definition::{PhasedRule, Transition, Trigger};
 use saltern_wire::automation::reaction::ActionSource;
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{Automation, AutomationId, Definition, Step};
-use saltern_wire::event::{Cursor, Event, Origin};
+use saltern_wire::event::{Event, Origin};
 use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -33,11 +32,6 @@ use values::Values;
 /// the same name may have left.
 const PHASE: &str = "current phase";
 const SINCE: &str = "phase since";
-const VALUES_FROM: &str = "values from";
-
-/// The maximum number of pages of events that are read for the values before the driver gets its
-/// turn again.
-pub(crate) const VALUE_PAGES_MAX: usize = 256;
 
 /// The minimum time between two log entries that report a broken condition.
 const ERROR_INTERVAL: Duration = Duration::from_secs(60);
@@ -89,17 +83,6 @@ impl Position {
 /// Returns the tag of the event in which the rule `id` says that a `when` or `after` is due.
 pub(crate) fn due_tag(id: &AutomationId) -> String {
     format!("salt/reactor/{id}/due")
-}
-
-/// Creates the empty values of the rule in `row`, at the position from which they are rebuilt.
-pub(crate) fn stored_values(
-    tables: &Tables,
-    row: &Automation,
-    rule: &PhasedRule,
-) -> Result<Values, Blocked> {
-    let stored = tables.automation_memory_value(&row.definition.id, VALUES_FROM)?;
-    let position = stored.and_then(|text| text.as_str()?.parse::<Cursor>().ok());
-    Ok(Values::new(rule, position.unwrap_or(row.cursor)))
 }
 
 /// The events that end one stay in a phase.
@@ -196,13 +179,10 @@ impl Kind for PhasesKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let mut values = match self.values.take() {
             Some(values) => values,
-            None => stored_values(context.tables(), row, &self.rule)?,
+            None => Values::recent(context.tables(), &self.rule, context.replica.now())?,
         };
 
-        let mut next = self.advance(context, row, &mut values).await;
-        if let Ok(Next::Step(step)) = &mut next {
-            step.memory.insert(VALUES_FROM.into(), Some(values.rebuild_from().to_string().into()));
-        }
+        let next = self.advance(context, row, &mut values).await;
         self.values = Some(values);
         next
     }
@@ -233,7 +213,7 @@ impl PhasesKind {
             return Ok(Next::Step(step));
         };
 
-        if !values.catch_up(tables, &self.rule, VALUE_PAGES_MAX).await? {
+        if !values.catch_up(tables, &self.rule).await? {
             return Ok(read_on);
         }
 

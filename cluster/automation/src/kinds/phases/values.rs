@@ -4,7 +4,7 @@
 
 use crate::context::Blocked;
 use crate::filter::{EventFilter, sender_name};
-use crate::kinds::{just_before, read_page};
+use crate::kinds::read_page;
 use saltern_store::Tables;
 use saltern_wire::automation::definition::PhasedRule;
 use saltern_wire::event::{Cursor, Event};
@@ -13,12 +13,14 @@ use serde_json::Number;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The maximum number of pages of events that are read in one go, which is 65,536 log entries.
+const PAGES_MAX: usize = 256;
+
 /// One sender's newest number.
 struct Sample {
     number: Number,
     /// The cluster time from which the number no longer counts.
     expires: LogicalTime,
-    event: Cursor,
 }
 
 /// The numbers of all values of one rule.
@@ -42,20 +44,41 @@ impl Values {
         Self { samples, position }
     }
 
-    /// Reads the new events, but no more than `pages_max` pages. Returns whether that was all.
+    /// Creates empty values, which are filled from the events that may be fresh at the time `now`.
+    pub(crate) fn recent(
+        tables: &Tables,
+        rule: &PhasedRule,
+        now: LogicalTime,
+    ) -> Result<Self, Blocked> {
+        let fresh_ms = rule.values.values().map(|source| source.fresh_ms).max().unwrap_or(0);
+        let oldest = now.unix_micros().saturating_sub(fresh_ms.saturating_mul(1000));
+        Ok(Self::new(rule, tables.event_cursor_at(LogicalTime::from_unix_micros(oldest))?))
+    }
+
+    /// Returns the values at the time `now`, as a master that does not drive the rule sees them.
+    pub(crate) async fn current(
+        tables: &Tables,
+        rule: &PhasedRule,
+        now: LogicalTime,
+    ) -> Result<Self, Blocked> {
+        let mut values = Self::recent(tables, rule, now)?;
+        values.catch_up(tables, rule).await?;
+        values.expire(now);
+        Ok(values)
+    }
+
+    /// Reads the new events, but no more than [`PAGES_MAX`] pages. Returns whether that was all.
     pub(crate) async fn catch_up(
         &mut self,
         tables: &Tables,
         rule: &PhasedRule,
-        pages_max: usize,
     ) -> Result<bool, Blocked> {
         let filters = filters(tables, rule)?;
         if filters.is_empty() {
-            self.position = Cursor::after_entry(tables.newest_event());
             return Ok(true);
         }
 
-        for _ in 0..pages_max {
+        for _ in 0..PAGES_MAX {
             let (page, is_last) = read_page(tables, self.position, &|tag| {
                 filters.iter().any(|filter| filter.tag.matches(tag))
             })?;
@@ -86,7 +109,7 @@ impl Values {
                 && let Some(number) = number_at(&event.data, &source.key)
             {
                 let expires = event.time.plus(Duration::from_millis(source.fresh_ms));
-                let sample = Sample { number, expires, event: event.cursor() };
+                let sample = Sample { number, expires };
                 samples.insert(sender_name(&event.origin), sample);
             }
         }
@@ -134,12 +157,6 @@ impl Values {
             values.insert(name.clone(), numbers.collect());
         }
         values
-    }
-
-    /// Returns the position from which reading the events rebuilds all current numbers.
-    pub(super) fn rebuild_from(&self) -> Cursor {
-        let samples = self.samples.values().flat_map(BTreeMap::values);
-        samples.map(|sample| just_before(sample.event)).min().unwrap_or(self.position)
     }
 }
 
