@@ -1,6 +1,5 @@
 //! The parts of a master that automations work with.
 
-use crate::runners::Runners;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
@@ -24,8 +23,6 @@ pub struct Context {
     pub jobs: Arc<Jobs>,
     /// The renderer of reaction files and conditions.
     pub reactions: Arc<dyn Renderer>,
-    /// The runner and wheel functions.
-    pub runners: Runners,
     /// The record of which minions are connected.
     pub presence: Presence,
 }

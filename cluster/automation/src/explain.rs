@@ -109,9 +109,9 @@ fn why_no_transition(
     let matches = |pattern: &str| TagPattern::new(pattern).matches(&event.tag);
     let mut transitions = rule.phases.iter().flat_map(|phase| &phase.transitions);
     let is_awaited = event.tag == due_tag(id)
-        || transitions.any(|transition| {
-            matches!(&transition.trigger, Trigger::Event { tag, .. } if matches(tag))
-        });
+        || transitions.any(
+            |transition| matches!(&transition.trigger, Trigger::Event { tag, .. } if matches(tag)),
+        );
 
     if !is_awaited {
         return Some(match rule.values.iter().find(|(_, source)| matches(&source.tag)) {

@@ -1,1 +1,30 @@
 //! Drives the cluster's automations, and runs runner and wheel functions.
+//!
+//! An automation is a row in the replicated state: a reactor rule, a rule with phases, presence
+//! events, or a runner call in progress. The leader computes each row's next step, and the state
+//! machine applies a step only if the row is unchanged ([`saltern_wire::automation`]).
+//!
+//! ```text
+//!   driver ─▶ kinds ─▶ filter     which events a rule hears, and which it skips
+//!      │        └────▶ reaction   rendered calls become signed jobs and runner calls
+//!      └─▶ propose
+//! ```
+//!
+//! [`Automations`] starts the driver. It also answers operators on any master: how far a rule is,
+//! why it did or did not react, and what it would have done about past events.
+
+mod automations;
+mod context;
+mod driver;
+mod explain;
+mod filter;
+mod kinds;
+mod reaction;
+mod retry;
+mod status;
+#[cfg(test)]
+mod tests;
+mod trial;
+
+pub use automations::Automations;
+pub use context::{Blocked, Context, Renderer};

@@ -198,7 +198,7 @@ fn plan_runner(
     call: RunnerCall,
 ) -> Action {
     let jid = context.jobs.new_jid();
-    match context.runners.plan(jid, &call, &definition.grant, key_of(event)) {
+    match crate::runners::plan(context.tables(), &call, &definition.grant, key_of(event)) {
         Ok(work) => Action::Runner(Box::new(RunnerAction { jid, call, work })),
         Err(message) => fail(message),
     }

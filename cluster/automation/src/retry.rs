@@ -45,8 +45,7 @@ pub(crate) async fn retry(
     let failed = record.actions.iter().filter(|a| matches!(a.outcome, ActionOutcome::Failed(_)));
     let failed: Vec<&ActionSource> = failed.map(|action| &action.source).collect();
     if failed.is_empty() {
-        let message =
-            format!("nothing has failed in the reaction of rule {id} to event {cursor}");
+        let message = format!("nothing has failed in the reaction of rule {id} to event {cursor}");
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
@@ -74,9 +73,8 @@ fn find_record(
     event: Cursor,
 ) -> Result<ReactionRecord, ApiError> {
     tables.reactions_to(event)?.into_iter().find(|record| record.rule == *id).ok_or_else(|| {
-        let message = format!(
-            "rule {id} has not reacted to event {event}; see `saltern event why {event}`"
-        );
+        let message =
+            format!("rule {id} has not reacted to event {event}; see `saltern event why {event}`");
         ApiError::new(ApiErrorCode::NotFound, message)
     })
 }

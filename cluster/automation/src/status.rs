@@ -50,9 +50,8 @@ pub(crate) async fn status(
         (Backlog::default(), None)
     });
 
-    let lacks_slots = backlog.count > 0
-        && row.paused.is_none()
-        && tables.free_job_slots(&row.definition.id) == 0;
+    let lacks_slots =
+        backlog.count > 0 && row.paused.is_none() && tables.free_job_slots(&row.definition.id) == 0;
     Ok(AutomationStatus {
         lag_events: backlog.count,
         lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),

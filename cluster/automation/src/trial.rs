@@ -41,7 +41,9 @@ pub(crate) async fn try_rule(
 
     let trying = async {
         Ok(match &definition.kind {
-            DefinitionKind::Rule(rule) => try_plain(context, definition, rule, after, limit).await?,
+            DefinitionKind::Rule(rule) => {
+                try_plain(context, definition, rule, after, limit).await?
+            }
             DefinitionKind::Phases(rule) => {
                 try_phases(context, definition, rule, after, limit).await?
             }

@@ -12,6 +12,7 @@ use crate::background;
 use crate::error::{NodeError, StartError};
 use crate::raft_watch::watch_core;
 use crate::service::MasterService;
+use saltern_automation::Automations;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::handle::{Consensus, Expelled, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::server::{MeshService, serve};
@@ -142,6 +143,8 @@ pub struct Node {
     pub sessions: Sessions,
     /// The service through which jobs are submitted.
     pub jobs: Arc<Jobs>,
+    /// The reactor and the other automations, which run whenever this master leads.
+    pub automations: Automations,
     /// The source of job and event streams for clients.
     pub watch: Watch,
     /// This master's identity, certificates and secrets.
@@ -339,6 +342,17 @@ impl Node {
         let jobs =
             Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
         sessions.enable_startup_states(Arc::clone(&jobs));
+
+        // Drive the reactor whenever this master leads.
+        let automation_context = saltern_automation::Context {
+            replica: Arc::clone(&replica),
+            io: io.clone(),
+            jobs: Arc::clone(&jobs),
+            reactions: Arc::new(pillar.reactions()),
+            presence: presence.clone(),
+        };
+        let automations = Automations::start(automation_context, &tasks, &stop);
+
         let watch = Watch::new(replica, presence.clone(), Arc::clone(consensus.rejections()));
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
 
@@ -349,6 +363,7 @@ impl Node {
             presence,
             sessions,
             jobs,
+            automations,
             watch,
             credentials,
             io,

@@ -64,7 +64,8 @@ impl Tables {
         definition: &Definition,
         action: &Action,
     ) -> Result<Option<String>, StoreError> {
-        let refused = self.read_checked(|live| refusal(&live.kv, &live.index, definition, action))?;
+        let refused =
+            self.read_checked(|live| refusal(&live.kv, &live.index, definition, action))?;
         Ok(refused.map(|error| error.to_string()))
     }
 

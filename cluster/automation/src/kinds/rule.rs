@@ -63,7 +63,13 @@ impl Kind for RuleKind {
 
 impl RuleKind {
     pub(crate) fn new(rule: Rule) -> Self {
-        Self { rule, feed: Feed::default(), batch_size: BATCH_FIRST, proposed_from: None, forget_at: LogicalTime::ZERO }
+        Self {
+            rule,
+            feed: Feed::default(),
+            batch_size: BATCH_FIRST,
+            proposed_from: None,
+            forget_at: LogicalTime::ZERO,
+        }
     }
 
     /// Makes the rule ignore the events up to `position`, which only a planted bug asks for.
@@ -176,7 +182,11 @@ impl RuleKind {
             reaction::render(context, &row.definition, &self.rule.files, events, &Map::new()).await;
 
         let is_slow = context.io.clock.monotonic().saturating_sub(started) > SLOW_BATCH;
-        self.batch_size = if is_slow { 1 } else { (self.batch_size + events.len().min(self.batch_size)).min(BATCH_MAX) };
+        self.batch_size = if is_slow {
+            1
+        } else {
+            (self.batch_size + events.len().min(self.batch_size)).min(BATCH_MAX)
+        };
         rendered
     }
 

@@ -5,7 +5,6 @@ mod phases;
 mod rules;
 
 use crate::context::{Blocked, Renderer};
-use crate::runners::Runners;
 use crate::{Automations, Context};
 use parking_lot::Mutex;
 use saltern_consensus::replica::Replica;
@@ -182,7 +181,6 @@ impl World {
             replica: self.replica.replica(),
             jobs: Arc::clone(&self.jobs),
             reactions: Arc::clone(&self.renderer) as Arc<dyn Renderer>,
-            runners: Runners::new(self.replica.replica(), presence.clone(), io.clone()),
             presence,
             io,
         }

@@ -289,7 +289,8 @@ async fn a_reaction_to_a_key_event_accepts_no_other_key() {
     let submit = |name: &str, seed| {
         let public_key = Identity::from_seed([seed; 32]).public_key();
         let minion = minion(name);
-        let submit = saltern_store::command::KeyCommand::Submit { minion, public_key, source: None };
+        let submit =
+            saltern_store::command::KeyCommand::Submit { minion, public_key, source: None };
         world.replica.apply(Command::Key(submit), None).applied.unwrap();
     };
     submit("new-1", 21);

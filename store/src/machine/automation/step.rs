@@ -335,9 +335,7 @@ fn perform(
              open_jobs_max, or target several minions with one job",
             shares::job_slots_max(tx.index)
         ))),
-        Action::Runner(call) => {
-            runner::run(tx, call, &definition.grant, None, Some(cause.clone()))
-        }
+        Action::Runner(call) => runner::run(tx, call, &definition.grant, None, Some(cause.clone())),
         Action::SendEvent { tag, data } => {
             let cause = has_event(cause).then(|| cause.clone());
             let origin = Origin::Automation(definition.id.clone());
