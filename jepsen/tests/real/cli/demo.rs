@@ -35,12 +35,17 @@ fn the_demo_loses_no_returns_when_its_leader_dies() {
         assert!(report[gap].is_f64(), "{gap} is a number: {report}");
     }
 
+    // Each event that was sent just before the leader died had exactly one reaction.
+    let reactions = ["events", "lost", "duplicates"].map(|name| report["reactions"][name].as_u64());
+    assert_eq!(reactions, [Some(20), Some(0), Some(0)], "{report}");
+
     // The text for the operator shows the demo's state run and the drift that it detects.
     for part in [
         "intended: file.managed /etc/shop.conf",
         "8 with changes",
         "drift: file.managed",
         "-workers = 64",
+        "$ saltern event why",
     ] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }

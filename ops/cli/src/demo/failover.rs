@@ -6,6 +6,7 @@
 //! writes pause, and how long the leader's minions take to reconnect.
 
 use super::DemoNarrator;
+use super::reactor::ReactorDemo;
 use super::report::FailoverReport;
 use super::states::StatesDemo;
 use anyhow::Context;
@@ -33,13 +34,14 @@ const JOB_SECONDS: f64 = 0.2;
 const JOB_PAUSE: Duration = Duration::from_millis(60);
 
 /// Submits a burst of jobs and kills the leader halfway through. Just before the kill, it starts
-/// the Salt state run that `states` has prepared. Returns a report on lost and duplicated returns
-/// and on the length of the outage.
+/// the Salt state run that `states` has prepared, and sends the events for `reactor`. Returns a
+/// report on lost and duplicated returns and reactions, and on the length of the outage.
 ///
 /// Fails if the cluster has only one master, or if a request to the surviving masters fails.
 pub async fn kill_leader_during_burst(
     cluster: &mut Cluster,
     states: &mut StatesDemo,
+    mut reactor: ReactorDemo,
     clock: &(impl Clock + Clone),
     narrator: &mut DemoNarrator,
 ) -> anyhow::Result<FailoverReport> {
@@ -79,6 +81,7 @@ pub async fn kill_leader_during_burst(
     for index in 0..job_count {
         if index == job_count / 2 {
             states.start_applying(narrator).await?;
+            reactor.send_events(&client, narrator).await?;
             let process = cluster.fleet.masters[leader].process.take().context(
                 "cannot kill the demo's leader because it is not running; this is a bug",
             )?;
@@ -116,6 +119,8 @@ pub async fn kill_leader_during_burst(
         tallies.push(burst.tally(&mut client).await?);
     }
 
+    let reactions = reactor.finish(&mut client, narrator).await?;
+
     Ok(FailoverReport {
         masters: cluster.fleet.masters.len(),
         minions: minion_count,
@@ -128,6 +133,7 @@ pub async fn kill_leader_during_burst(
         write_gap_ms: write_gap.as_secs_f64() * 1e3,
         minion_gap_ms_p99: percentile(reconnect_ms, 99),
         minions_moved: orphaned.len(),
+        reactions,
         load: load(),
     })
 }

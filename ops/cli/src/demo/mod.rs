@@ -1,21 +1,25 @@
 //! `saltern demo` starts a new cluster of real processes on this machine, shows some commands, and
-//! then kills the leader to show that no job is lost.
+//! then kills the leader to show that no job and no reaction is lost.
 //!
 //! The demo has five steps:
 //!
 //! 1. Start the masters and minions.
 //! 2. Show keys, `test.ping`, `cmd.run`, targeting by grain, and the mine.
-//! 3. Push a state tree and make a plan, which is a dry run that can be applied later.
-//! 4. Kill the leader with `kill -9` during a burst of jobs, while the plan is being applied.
+//! 3. Push a state tree and make a plan, which is a dry run that can be applied later. Define a
+//!    reactor rule.
+//! 4. Kill the leader with `kill -9` during a burst of jobs, while the plan is being applied and
+//!    the rule is reacting to events.
 //! 5. Show drift detection, and report the returns that the surviving masters have stored.
 //!
 //! With `--rtt`, the traffic between the masters is delayed as if they were in different regions,
 //! and the demo shows the loss of a region instead (see [`regions`]).
 //!
 //! Every figure that the demo prints was reported by a master or counted on disk. The exit code is
-//! 0 only if every targeted minion returned exactly once per job.
+//! 0 only if every targeted minion returned exactly once per job, and every event had exactly one
+//! reaction.
 
 pub mod failover;
+pub mod reactor;
 pub mod regions;
 pub mod report;
 pub mod states;
@@ -257,8 +261,10 @@ async fn start_and_demonstrate(
     // Show some commands, plan a state run, and apply it while the leader is killed.
     tour::run_tour(&mut cluster, narrator).await?;
     let mut states = states::StatesDemo::plan(&cluster, narrator).await?;
+    let reactor = reactor::ReactorDemo::define(&cluster, narrator).await?;
     let report =
-        failover::kill_leader_during_burst(&mut cluster, &mut states, clock, narrator).await?;
+        failover::kill_leader_during_burst(&mut cluster, &mut states, reactor, clock, narrator)
+            .await?;
     states.finish(narrator).await?;
     Ok((DemoOutcome::Failover(report), cluster))
 }

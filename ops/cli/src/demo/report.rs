@@ -1,6 +1,7 @@
 //! The report on killing the leader during a burst of jobs.
 
 use super::DemoNarrator;
+use super::reactor::ReactorReport;
 use saltern_wire::text::plural;
 use serde::Serialize;
 
@@ -31,19 +32,24 @@ pub struct FailoverReport {
     pub minion_gap_ms_p99: f64,
     /// The number of minions that were connected to the killed leader.
     pub minions_moved: usize,
+    /// The reactions to the events that were sent just before the leader was killed.
+    pub reactions: ReactorReport,
     /// The machine's one-minute load average when the report was made.
     pub load: f64,
 }
 
 impl FailoverReport {
     /// Returns whether the demo passed: at least 100 returns were expected, none was lost or
-    /// executed twice, and all surviving masters store the same returns.
+    /// executed twice, all surviving masters store the same returns, and every event had exactly
+    /// one reaction.
     pub fn passed(&self) -> bool {
         self.returned == self.targeted
             && self.targeted >= 100
             && self.duplicates == 0
             && self.lost == 0
             && self.identical
+            && self.reactions.lost == 0
+            && self.reactions.duplicates == 0
     }
 
     /// Prints the measurements as sentences, followed by the verdict.
@@ -60,6 +66,12 @@ impl FailoverReport {
             "NOT identical on every surviving master"
         };
         narrator.print_line(&format!("The recorded returns are {agreement}."));
+
+        let ReactorReport { events, outstanding, lost, duplicates } = self.reactions;
+        narrator.print_line(&format!(
+            "{events} events, {outstanding} still waiting for their reaction when the leader died; \
+             {lost} reactions lost, {duplicates} run twice."
+        ));
         narrator.print_line(&format!(
             "Writes paused for {:.0} ms. The killed master's {} reconnected within {:.0} ms (99th \
              percentile). Load average: {:.1}.",
@@ -103,10 +115,15 @@ mod tests {
             write_gap_ms: 1.0,
             minion_gap_ms_p99: 1.0,
             minions_moved: 3,
+            reactions: ReactorReport::default(),
             load: 1.0,
         };
 
         assert!(good.passed());
+        for (lost, duplicates) in [(1, 0), (0, 1)] {
+            let reactions = ReactorReport { lost, duplicates, ..ReactorReport::default() };
+            assert!(!FailoverReport { reactions, ..good.clone() }.passed());
+        }
         assert!(!FailoverReport { returned: 127, lost: 1, ..good.clone() }.passed());
         assert!(!FailoverReport { duplicates: 1, ..good.clone() }.passed());
         assert!(!FailoverReport { identical: false, ..good.clone() }.passed());

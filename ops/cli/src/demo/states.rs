@@ -38,7 +38,7 @@ const DESIRED_CONFIG: &str = "port = 8080\nworkers = 4\n";
 
 /// A stand-in for the operator's terminal, which runs `saltern` commands against the demo's
 /// cluster.
-struct Terminal {
+pub(super) struct Terminal {
     program: PathBuf,
     /// The masters' addresses, in the format of `SALTERN_SERVER`.
     servers: String,
@@ -77,11 +77,7 @@ impl StatesDemo {
             std::fs::write(dir.join("salt").join(name), text)?;
         }
 
-        let terminal = Terminal {
-            program: std::path::absolute(&fleet.binaries().cli)?,
-            servers: fleet.server_list(),
-            dir,
-        };
+        let terminal = Terminal::of(cluster)?;
         terminal.run("files push salt", 0, narrator).await?;
         let plan = terminal.run("plan '*'", 0, narrator).await?;
         Ok(Self { terminal, roots, plan, applying: None })
@@ -146,6 +142,16 @@ impl StatesDemo {
 }
 
 impl Terminal {
+    /// Creates a terminal whose working directory is that of the demo.
+    pub(super) fn of(cluster: &Cluster) -> anyhow::Result<Self> {
+        let fleet = &cluster.fleet;
+        Ok(Self {
+            program: std::path::absolute(&fleet.binaries().cli)?,
+            servers: fleet.server_list(),
+            dir: fleet.masters[0].dir.with_file_name(""),
+        })
+    }
+
     /// Prints `saltern <line>` as if it had been typed, and starts that command with piped output.
     fn start(&self, line: &str, narrator: &mut DemoNarrator) -> anyhow::Result<Child> {
         narrator.print_line(&format!("\n$ saltern {line}"));
@@ -157,7 +163,7 @@ impl Terminal {
 
     /// Runs `saltern <line>`, prints its output and checks that it exits with `exit_code`. Returns
     /// the id of the plan, if the command made one.
-    async fn run(
+    pub(super) async fn run(
         &self,
         line: &str,
         exit_code: i32,

@@ -1,0 +1,153 @@
+//! The part of the demo that shows the reactor. It defines a rule, and sends a series of events
+//! just before the leader is killed. The next leader must react to each of them exactly once.
+//!
+//! Every reaction appends a line to a file on this machine, so reactions are counted on disk,
+//! independently of what the cluster reports.
+
+use super::DemoNarrator;
+use super::states::Terminal;
+use futures::future::try_join_all;
+use saltern_client::Client;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_wire::Value;
+use saltern_wire::api::JobPage;
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The number of events that are sent just before the leader is killed.
+const EVENTS: usize = 20;
+
+/// The maximum time to wait for all reactions after the leader was killed.
+const REACTIONS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The pause between two checks for reactions.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The demo's rule.
+const RULES: &str = "\
+reactor:
+  - 'shop/order/*':
+      - /srv/reactor/order.sls
+";
+
+/// The reaction file. `LOG` stands for the file in which the reactions are counted.
+const REACTION: &str = "\
+ship:
+  local.cmd.run:
+    - tgt: minion-1
+    - arg:
+        - echo {{ tag }} >> LOG
+";
+
+/// The count of the reactions to the events that were sent just before the leader was killed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct ReactorReport {
+    /// The number of events that the cluster acknowledged.
+    pub events: usize,
+    /// The number of reactions that had not run yet when the leader was killed.
+    pub outstanding: usize,
+    /// The number of events whose reaction never ran.
+    pub lost: usize,
+    /// The number of reactions beyond one for each event.
+    pub duplicates: usize,
+}
+
+/// The progress of the reactor demo, from defining the rule to counting its reactions.
+pub struct ReactorDemo {
+    terminal: Terminal,
+    /// The file to which each reaction appends the tag of its event.
+    log: PathBuf,
+    /// The number of reactions that had not run yet when the leader was killed.
+    outstanding: usize,
+}
+
+impl ReactorDemo {
+    /// Writes the reaction file and the rule, and pushes both to the masters.
+    ///
+    /// Fails if a file cannot be written or a `saltern` command fails.
+    pub async fn define(cluster: &Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<Self> {
+        let dir = cluster.fleet.masters[0].dir.with_file_name("");
+        let log = dir.join("orders");
+        let reaction = REACTION.replace("LOG", &format!("'{}'", log.display()));
+        std::fs::create_dir_all(dir.join("reactor"))?;
+        std::fs::write(dir.join("reactor/order.sls"), reaction)?;
+        std::fs::write(dir.join("automation.yaml"), RULES)?;
+
+        let terminal = Terminal::of(cluster)?;
+        narrator.print_line("\nA reactor rule will run a command for each event shop/order/*.");
+        terminal.run("files push --reactor reactor", 0, narrator).await?;
+        terminal.run("automation push automation.yaml --yes", 0, narrator).await?;
+        Ok(Self { terminal, log, outstanding: 0 })
+    }
+
+    /// Sends all events at once, and returns as soon as the cluster has acknowledged them.
+    ///
+    /// Fails if an event is not acknowledged.
+    pub async fn send_events(
+        &mut self,
+        client: &Client,
+        narrator: &mut DemoNarrator,
+    ) -> anyhow::Result<()> {
+        narrator.print_line(&format!("Sending the events shop/order/1 to shop/order/{EVENTS}."));
+        let requests = (1..=EVENTS).map(|number| {
+            let mut client = client.clone();
+            let event = json!({ "tag": format!("shop/order/{number}"), "data": {} });
+            async move { client.post::<_, Value>("/v1/events", &event).await }
+        });
+
+        try_join_all(requests).await?;
+        self.outstanding = self.count().lost;
+        Ok(())
+    }
+
+    /// Waits for the reactions, and counts them. Then shows the rule and the cause of its last job.
+    ///
+    /// Fails if a request or a `saltern` command fails.
+    pub async fn finish(
+        self,
+        client: &mut Client,
+        narrator: &mut DemoNarrator,
+    ) -> anyhow::Result<ReactorReport> {
+        narrator.show_progress("waiting for every reaction");
+
+        // After a timeout, the report shows what is missing.
+        if let Ok(result) = tokio::time::timeout(REACTIONS_TIMEOUT, self.settle(client)).await {
+            result?;
+        }
+
+        self.terminal.run("reactor list", 0, narrator).await?;
+        let jobs = client.get::<JobPage>("/v1/jobs", "limit=1000").await?.value.jobs;
+        if let Some(cause) = jobs.iter().find_map(|job| job.cause.as_ref()) {
+            self.terminal.run(&format!("event why {}", cause.event), 0, narrator).await?;
+        }
+        Ok(self.count())
+    }
+
+    /// Waits until every event has had a reaction. Also waits until no job of the rule is open,
+    /// because such a job could still turn out to be a duplicate.
+    async fn settle(&self, client: &mut Client) -> anyhow::Result<()> {
+        loop {
+            let is_complete = self.count().lost == 0;
+            let open = client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
+            if is_complete && open.jobs.iter().all(|job| job.cause.is_none()) {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Counts the reactions that have run so far.
+    fn count(&self) -> ReactorReport {
+        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let distinct = log.lines().collect::<BTreeSet<_>>().len();
+        ReactorReport {
+            events: EVENTS,
+            outstanding: self.outstanding,
+            lost: EVENTS.saturating_sub(distinct),
+            duplicates: log.lines().count() - distinct,
+        }
+    }
+}
