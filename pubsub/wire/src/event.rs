@@ -143,6 +143,22 @@ pub struct Cause {
     pub earlier_rules: Vec<AutomationId>,
 }
 
+impl fmt::Display for Cause {
+    /// Writes the cause as in `rule restart, after event 4711.0 (shop/alarm)`.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "rule {}", self.rule)?;
+
+        // A change of phase may have no event.
+        if self.event != Cursor::default() {
+            write!(out, ", after event {}", self.event)?;
+        }
+        if !self.tag.is_empty() {
+            write!(out, " ({})", self.tag)?;
+        }
+        Ok(())
+    }
+}
+
 /// An event that a log entry carries in full, unlike one that describes a change to the tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SentEvent {

@@ -4,6 +4,8 @@ use super::html::Path;
 use super::session::{FORM_KEY, Viewer};
 use maud::{Markup, Render, html};
 use saltern_wire::api::Coverage;
+use saltern_wire::automation::AutomationId;
+use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
 use saltern_wire::{JobId, LogicalTime, MinionId};
@@ -144,6 +146,30 @@ pub fn minion_link(minion: &MinionId) -> Markup {
 /// Renders a minion's id as a link to its result in the job `jid`.
 pub fn result_link(jid: JobId, minion: &MinionId) -> Markup {
     html! { a href=(job_path(jid).segment(minion)) { (minion) } }
+}
+
+/// Returns the path of the page of a reactor rule.
+pub fn rule_path(rule: &AutomationId) -> Path {
+    Path::new("/ui/reactor").segment(rule)
+}
+
+/// Renders a rule's name as a link to its page.
+pub fn rule_link(rule: &AutomationId) -> Markup {
+    html! { a href=(rule_path(rule)) { (rule) } }
+}
+
+/// Renders an event's id as a link to its page.
+pub fn event_link(event: Cursor) -> Markup {
+    html! { a href=(Path::new("/ui/events").segment(event)) { (event) } }
+}
+
+/// Renders the rule and the event that caused something, with links to both.
+pub fn cause_links(cause: &Cause) -> Markup {
+    html! {
+        "rule " (rule_link(&cause.rule))
+        @if cause.event != Cursor::default() { ", after event " (event_link(cause.event)) }
+        " " (code(&cause.tag))
+    }
 }
 
 /// Renders a form control below its label. `id` must be the id of `control`.

@@ -1,7 +1,7 @@
 //! The pages for jobs: the list, one job, one minion's result, and pausing or killing a job.
 
 use super::components::{
-    Tone, badge, code, coverage_warning, fact, form_key_field, hidden_field, job_link, job_path,
+    Tone, badge, cause_links, rule_link, code, coverage_warning, fact, form_key_field, hidden_field, job_link, job_path,
     live_section, minion_path, result_link, table, timestamp, timestamp_with_age,
 };
 use super::html::Path;
@@ -142,7 +142,10 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
             th scope="row" { (job_link(job.jid)) }
             td { code { (truncate(&command_line(job), CELL_CHARS_MAX)) } }
             td { code { (truncate(&job.target.expression, CELL_CHARS_MAX)) } }
-            td class="wide" { (job.user) }
+            td class="wide" {
+                (job.user)
+                @if let Some(cause) = &job.cause { " (" (rule_link(&cause.rule)) ")" }
+            }
             td { (timestamp_with_age(job.opened, now)) }
             td { (job_badge(job)) }
             td { (progress_bar(job)) }
@@ -296,6 +299,7 @@ pub(super) fn show_body(
             (fact("Target", code(target)))
             (fact("Submitted by", html! { (job.user) " on master " (view.master) }))
             (fact("Submitted", timestamp_with_age(job.opened, now)))
+            @if let Some(cause) = &job.cause { (fact("Caused by", cause_links(cause))) }
             @if let Some(batch) = &job.batch {
                 (fact("Batch", html! {
                     (batch.slots) " at a time: " (batch.held) " queued, "

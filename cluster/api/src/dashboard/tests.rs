@@ -203,6 +203,12 @@ fn job_summary(text: &str) -> JobSummary {
         returned: 1,
         failed: 1,
         batch: None,
+        cause: Some(saltern_wire::event::Cause {
+            rule: saltern_wire::automation::AutomationId(text.to_owned()),
+            event: "7.0".parse().expect("an id"),
+            tag: text.to_owned(),
+            earlier_rules: Vec::new(),
+        }),
     }
 }
 

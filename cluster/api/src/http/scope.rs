@@ -9,7 +9,7 @@ use super::authorise::Operator;
 use super::error::HttpError;
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
-use saltern_wire::api::{ApiErrorCode, JobEvent, JobView};
+use saltern_wire::api::{ApiErrorCode, JobEvent, JobSummary, JobView};
 use saltern_wire::cast;
 use saltern_wire::event::Event;
 use saltern_wire::{MinionId, Value};
@@ -86,7 +86,18 @@ impl Operator {
         let count = |number: usize| cast::saturating::<u32>(number);
         view.summary.targeted = count(view.minions.len());
         view.summary.returned = count(view.minions.len() - view.missing.len());
+        self.filter_cause(&mut view.summary);
         Ok(view)
+    }
+
+    /// Removes the tag of the event that caused `job` if this operator is restricted, because a tag
+    /// may name any minion.
+    pub fn filter_cause(&self, job: &mut JobSummary) {
+        if let Some(cause) = &mut job.cause
+            && !self.scope.is_unrestricted()
+        {
+            cause.tag.clear();
+        }
     }
 
     /// Returns whether this operator may read an event of a job's stream. An event about a single

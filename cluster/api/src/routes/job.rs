@@ -167,7 +167,12 @@ pub async fn list(
             .transpose()?;
         let readable = operator.readable_ordinals(tables);
         let counted = counted_minions(tables, &operator)?;
-        job_page(tables, matching.or(readable).as_ref(), counted.as_ref(), &query, limit)
+        let minions = matching.or(readable);
+        let mut page = job_page(tables, minions.as_ref(), counted.as_ref(), &query, limit)?;
+        for job in &mut page.jobs {
+            operator.filter_cause(job);
+        }
+        Ok(page)
     })
     .await
 }
@@ -420,5 +425,6 @@ fn summary(stored: Held) -> JobSummary {
         returned: stored.returned,
         failed: cast::saturating::<u32>(stored.failed.len()),
         batch: stored.batch,
+        cause: stored.job.cause,
     }
 }

@@ -191,6 +191,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         returned: *returned,
         failed: cast::saturating::<u32>(failed.len()),
         batch: *batch,
+        cause: job.cause.clone(),
     };
     (summary, job.master)
 }

@@ -150,6 +150,10 @@ async fn explain(
     }
 
     let view = lookup::fetch_job(jid, session).await?;
+    if let Some(cause) = &view.summary.cause {
+        session.screen.note(&style::sanitize(&format!("The job was opened by {cause}.")))?;
+    }
+
     let failed = view.returns.into_iter().filter(|(_, view)| !view.success);
     let mut problems: Vec<_> =
         failed.map(|(minion, view)| Problem::failed(minion, &view)).collect();
@@ -209,6 +213,9 @@ fn summary_fields(job: &JobSummary) -> Map {
     let mut fields = if let Value::Object(map) = entries { map } else { Map::new() };
     if let Some(batch_view) = &job.batch {
         fields.insert("Batch".into(), batch::progress_line(batch_view).into());
+    }
+    if let Some(cause) = &job.cause {
+        fields.insert("Cause".into(), cause.to_string().into());
     }
 
     fields
@@ -278,7 +285,10 @@ impl Printable for JobListPage {
                 batch::state_label(job).into(),
                 format!("{}/{}", job.returned, job.targeted),
                 job.failed.to_string(),
-                job.user.clone(),
+                match &job.cause {
+                    Some(cause) => format!("{} ({})", job.user, cause.rule),
+                    None => job.user.clone(),
+                },
             ]);
         }
         table
@@ -499,6 +509,7 @@ mod tests {
             returned: 1,
             failed: 1,
             batch: None,
+            cause: None,
         }
     }
 

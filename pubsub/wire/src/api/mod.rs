@@ -230,6 +230,10 @@ pub struct JobSummary {
     /// The options and progress of the batch. Absent unless the job runs in a batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<BatchView>,
+    /// The reactor rule that opened the job, and the event to which it reacted. The event's tag is
+    /// empty if the caller may not read all minions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<crate::event::Cause>,
 }
 
 /// One minion's return for a job.
