@@ -20,7 +20,7 @@ use saltern_wire::io::Address;
 use saltern_wire::time::human_millis;
 
 /// The entries of the navigation bar: tab, path and label.
-const NAVIGATION: [(Tab, &str, &str); 10] = [
+const NAVIGATION: [(Tab, &str, &str); 11] = [
     (Tab::Cluster, "/ui/", "Cluster"),
     (Tab::Minions, "/ui/minions", "Minions"),
     (Tab::Keys, "/ui/keys", "Keys"),
@@ -30,6 +30,7 @@ const NAVIGATION: [(Tab, &str, &str); 10] = [
     (Tab::Files, "/ui/files", "Files"),
     (Tab::Mine, "/ui/mine", "Mine"),
     (Tab::Events, "/ui/events", "Events"),
+    (Tab::Reactor, "/ui/reactor", "Reactor"),
     (Tab::Drills, "/ui/drills", "Drills"),
 ];
 
@@ -54,6 +55,8 @@ pub enum Tab {
     Mine,
     /// The event stream.
     Events,
+    /// The reactor's rules and their reactions.
+    Reactor,
     /// Reports of fault-injection drills.
     Drills,
     /// No entry. The sign-in page and error pages use this.

@@ -32,6 +32,7 @@ mod layout;
 mod login;
 mod mine;
 mod minions;
+mod reactor;
 mod run;
 pub mod session;
 mod states;
@@ -105,6 +106,9 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/files", get(files::show))
         .route("/ui/mine", get(mine::show))
         .route("/ui/events", get(events::show))
+        .route("/ui/events/{id}", get(reactor::show_event))
+        .route("/ui/reactor", get(reactor::list))
+        .route("/ui/reactor/{id}", get(reactor::show))
         .route("/ui/drills", get(drills::list))
         .route("/ui/drills/{name}", get(drills::show));
 
@@ -113,7 +117,8 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/run", get(run::show).post(run::submit))
         .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
-    let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide));
+    let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
+        .route("/ui/reactor/{id}/change", post(reactor::change));
 
     let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require_role);
     let pages = viewer_pages

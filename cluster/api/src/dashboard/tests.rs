@@ -18,6 +18,8 @@ use saltern_wire::api::{
     JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView,
     MissingMinion, Presence, ReturnView,
 };
+use saltern_wire::api::reactor::{AutomationView, EventReport};
+use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;
@@ -274,6 +276,35 @@ fn job_history(text: &str) -> JobHistory {
     }
 }
 
+/// Returns a paused rule, one of its reactions and the event of that reaction.
+fn reactor_views(text: &str) -> (AutomationView, ReactionRecord, EventReport) {
+    let source = serde_json::json!({"file": format!("{text}."), "id": text});
+    let record = serde_json::json!({
+        "rule": text, "event": "7.0", "tag": text, "time": 0,
+        "actions": [{"source": source, "outcome": {"failed": text}}],
+    });
+    let view = serde_json::json!({
+        "automation": {
+            "definition": {"id": text, "kind": "presence", "grant": {"role": "viewer"}},
+            "version": 1, "began": "1.0", "cursor": "1.0",
+            "paused": {"since": 0, "reason": {"operator": text}},
+            "counts": {"acted": 0, "failed": 1, "skipped": {}},
+            "last_error": {"time": 0, "event": "7.0", "message": text},
+        },
+        "status": {"lag_events": 0, "lag_ms": 0, "phase": {"name": text, "since": 0, "values": {}}},
+    });
+    let report = serde_json::json!({
+        "event": {"tag": text, "revision": 7, "time": 0, "data": text, "origin": {"user": text}},
+        "rules": [{"rule": text, "verdict": "reacted", "reason": text, "record": record}],
+    });
+
+    (
+        serde_json::from_value(view).expect("a rule"),
+        serde_json::from_value(record).expect("a reaction"),
+        serde_json::from_value(report).expect("an event"),
+    )
+}
+
 /// Returns the name and body of each page of the web UI, with `text` in every field that comes from
 /// outside. Tests use this to check that untrusted text is escaped.
 fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
@@ -299,6 +330,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ConnectionChange { at: NOW, from: None, to: Some(text.to_owned()) },
     ];
 
+    let (rule, reaction, event) = reactor_views(text);
     let job = job_view(text);
     let job_list = JobPage { jobs: vec![job_summary(text)], next: None };
     let run_form: run::Parameters = serde_json::from_value(serde_json::json!({
@@ -318,6 +350,9 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("run", run::form_body(&run_form)),
         ("run?", run::confirm_body(&user, &run_form, &[minion("web-1")], request_id)),
         ("mine", mine::body(&Default::default(), Some(&mine_entries))),
+        ("rules", reactor::list_body(std::slice::from_ref(&rule), NOW)),
+        ("rule", reactor::show_body(&user, &rule, &[reaction], request_id, NOW)),
+        ("event", reactor::event_body(&user, &event, &|| request_id, NOW)),
         ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),
         ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),

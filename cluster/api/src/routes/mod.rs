@@ -24,6 +24,7 @@
 //! limited, and all of them end when the master stops.
 
 pub mod audit;
+pub mod automation;
 pub mod changes;
 pub mod cluster;
 pub mod config;
@@ -146,6 +147,8 @@ pub struct Api {
     pub watch: Watch,
     /// The service that submits jobs.
     pub jobs: Arc<Jobs>,
+    /// The driver of the reactor's rules and other automations.
+    pub automations: saltern_automation::Automations,
     /// The clock, disk and other I/O dependencies, which tests can replace.
     pub io: Io,
     /// The API's own Prometheus metrics.
@@ -213,6 +216,7 @@ impl Api {
             proxy,
             watch: node.watch.clone(),
             jobs: Arc::clone(&node.jobs),
+            automations: node.automations.clone(),
             io: node.io.clone(),
             metrics: Metrics::new(),
             stop: node.stopping().clone(),

@@ -166,9 +166,11 @@ impl Route {
 /// which the path begins. The text is empty for an unknown collection, which fails a test.
 fn describe_path_parameter(path: &str) -> &'static str {
     match path.split('/').nth(2) {
+        Some("automations") => "The name of the automation, with each `/` encoded as `%2F`.",
         Some("config") => "The name of the cluster setting.",
         Some("drills") => "The name of the drill report.",
         Some("enrolments") => "The id of the enrolment token or of the allowed grain value.",
+        Some("events") => "The id of the event, such as `4711.0`.",
         Some("jobs") => "The id of the job.",
         Some("minions") => "The id of the minion.",
         Some("tokens") => "The id or the name of the token.",

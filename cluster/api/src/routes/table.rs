@@ -2,7 +2,7 @@
 
 use super::openapi::Route;
 use super::{
-    audit, changes, cluster, config, drill, drill_reports, enrolment, event, files, forecast,
+    audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event, files, forecast,
     freeze, history, job, job_control, key, member, mine, minion, moves, output, pillar, snapshot,
     token,
 };
@@ -136,6 +136,37 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .role(Operator)
         .streams("application/json"),
+        Route::get("/v1/automations", automation::list, "List reactor rules and other automations")
+            .role(Viewer),
+        Route::post("/v1/automations", automation::push, "Replace the definitions of automations"),
+        Route::get("/v1/automations/{id}", automation::show, "Get an automation and its progress")
+            .role(Viewer),
+        Route::post("/v1/automations/{id}/pause", automation::pause, "Pause an automation"),
+        Route::post("/v1/automations/{id}/resume", automation::resume, "Resume an automation"),
+        Route::get(
+            "/v1/automations/{id}/reactions",
+            automation::history,
+            "List the reactions of a rule, newest first",
+        )
+        .role(Viewer),
+        Route::post(
+            "/v1/automations/{id}/retry",
+            automation::retry,
+            "Repeat the failed actions of a reaction",
+        ),
+        Route::get("/v1/reactor/config", automation::export, "Get the definitions of automations")
+            .role(Viewer),
+        Route::post(
+            "/v1/reactor/try",
+            automation::try_rule,
+            "Try a rule against past events without running anything",
+        ),
+        Route::get(
+            "/v1/events/{id}",
+            automation::explain,
+            "Get an event, and why each rule did or did not react to it",
+        )
+        .role(Viewer),
         Route::post("/v1/moves", moves::move_minions, "Move minions to another master"),
         Route::get(
             "/v1/cluster/status",

@@ -1,8 +1,10 @@
 //! The warnings in the cluster's status: problems that are not visible on any single master's row.
 
 use super::Api;
-use saltern_wire::MasterId;
 use saltern_wire::api::ClusterWarning;
+use saltern_wire::api::reactor::{is_failing, pause_text};
+use saltern_wire::automation::{Automation, PauseReason};
+use saltern_wire::{LogicalTime, MasterId};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of environments whose hidden files get a warning. Branches tend to repeat
 /// those of `base`.
 const HIDDEN_WARNINGS_MAX: usize = 5;
+
+/// The maximum number of rules that get a warning. A restore pauses all rules at once.
+const RULE_WARNINGS_MAX: usize = 5;
 
 /// Collects the cluster-wide warnings for the status.
 ///
@@ -45,6 +50,7 @@ pub(super) fn collect(
         });
     }
     warnings.extend(hidden_sls_files(api));
+    warnings.extend(rule_warnings(&api.consensus.tables().automations(), api.consensus.now()));
 
     // Warn about settings in a master's configuration that the replicated settings override.
     for (master, configured) in configured {
@@ -92,4 +98,97 @@ fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
         })
     });
     warnings.take(HIDDEN_WARNINGS_MAX).collect()
+}
+
+/// Returns warnings about the automations that are paused or failing, with errors first.
+fn rule_warnings(automations: &[Automation], now: LogicalTime) -> Vec<ClusterWarning> {
+    let mut warnings: Vec<_> =
+        automations.iter().filter_map(|automation| rule_warning(automation, now)).collect();
+    warnings.sort_by_key(|warning| !warning.is_error);
+
+    let omitted = warnings.len().saturating_sub(RULE_WARNINGS_MAX);
+    warnings.truncate(RULE_WARNINGS_MAX);
+    if omitted > 0 {
+        warnings.push(ClusterWarning {
+            check: "reactor".into(),
+            subject: "cluster".into(),
+            text: format!("further rules are paused or failing ({omitted} more)"),
+            remedy: "list them with `saltern automation list`".into(),
+            is_error: false,
+        });
+    }
+    warnings
+}
+
+/// Returns a warning if `automation` is paused or has failed recently.
+///
+/// The warning omits the error message, because every viewer can read the cluster's status.
+fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarning> {
+    let warning = |text: String, remedy: &str, is_error| ClusterWarning {
+        check: "reactor".into(),
+        subject: automation.definition.id.to_string(),
+        text,
+        remedy: remedy.into(),
+        is_error,
+    };
+
+    if let Some(pause) = &automation.paused {
+        let (remedy, is_error) = match pause.reason {
+            PauseReason::Operator(_) => {
+                ("run `saltern automation resume` before the waiting events expire", false)
+            }
+            PauseReason::Loop => ("fix the loop as runbook/reactor.md describes", true),
+            PauseReason::Restored => {
+                ("unless this is a practice restore, run `saltern automation resume --all`", true)
+            }
+        };
+        let text = format!("the rule was {} at {}", pause_text(&pause.reason), pause.since);
+        return Some(warning(text, remedy, is_error));
+    }
+
+    let error = automation.last_error.as_ref().filter(|_| is_failing(automation, now))?;
+    let text = format!("the rule failed to react to event {} at {}", error.event, error.time);
+    Some(warning(text, "see the reason with `saltern automation show`", false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::api::reactor::FAILING_PERIOD;
+    use serde_json::json;
+
+    /// Returns an automation whose optional `field` has `value`.
+    fn automation(field: &str, value: saltern_wire::Value) -> Automation {
+        let row = json!({
+            "definition": {"id": "a", "kind": "presence", "grant": {"role": "viewer"}},
+            "version": 1, "began": "1.0", "cursor": "1.0",
+            "counts": {"acted": 0, "failed": 0, "skipped": {}},
+            field: value,
+        });
+        serde_json::from_value(row).expect("an automation")
+    }
+
+    #[test]
+    fn a_failure_is_reported_for_a_while_and_without_its_message() {
+        let failed = automation("last_error", json!({"time": 0, "event": "7.0", "message": "x"}));
+
+        let warning = rule_warning(&failed, LogicalTime::ZERO).expect("a warning");
+        assert!(warning.text.starts_with("the rule failed to react to event 7.0"), "{warning:?}");
+        assert!(rule_warning(&failed, LogicalTime::ZERO.plus(FAILING_PERIOD)).is_none());
+    }
+
+    #[test]
+    fn rules_that_no_operator_paused_are_errors_and_are_listed_first() {
+        let paused = |reason| automation("paused", json!({"since": 0, "reason": reason}));
+        let mut rules = vec![paused(json!({"operator": "alice"})); RULE_WARNINGS_MAX];
+        rules.extend([paused(json!("loop")), paused(json!("restored"))]);
+
+        let warnings = rule_warnings(&rules, LogicalTime::ZERO);
+
+        let errors: Vec<bool> = warnings.iter().map(|warning| warning.is_error).collect();
+        assert_eq!(errors, [true, true, false, false, false, false]);
+        assert!(warnings[0].text.contains("paused because of a loop"));
+        assert!(warnings[1].remedy.contains("saltern automation resume --all"));
+        assert_eq!(warnings[5].text, "further rules are paused or failing (2 more)");
+    }
 }

@@ -205,6 +205,13 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         );
         post(attack, "POST /ui/freezes/change", description, expected, &form).await?;
 
+        // A rule's `from` is matched against the sender of each event. Neither request stores it.
+        let config = json!({"reactor": [{"attack": {"files": ["salt://a.sls"], "from": glob}}]});
+        let push = json!({"config": config, "dry_run": true, "force": true}).to_string();
+        post(attack, "POST /v1/automations", description, expected, &push).await?;
+        let trial = json!({"config": config}).to_string();
+        post(attack, "POST /v1/reactor/try", description, expected, &trial).await?;
+
         // An enrolment restricts its keys to the minion ids that match a glob. Any public key will
         // do.
         let enrolment =

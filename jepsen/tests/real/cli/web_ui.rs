@@ -20,7 +20,7 @@ use std::path::PathBuf;
 const MINIONS: usize = 3;
 
 /// The pages of the web UI that need no parameters.
-const PAGES: [&str; 9] = [
+const PAGES: [&str; 10] = [
     "/ui/",
     "/ui/minions",
     "/ui/keys",
@@ -29,6 +29,7 @@ const PAGES: [&str; 9] = [
     "/ui/files",
     "/ui/mine",
     "/ui/events",
+    "/ui/reactor",
     "/ui/drills",
 ];
 

@@ -5,7 +5,7 @@
 //!   saltern [global options] NOUN VERB …
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
-//!     deploy · enrolment · freeze · unfreeze · freezes
+//!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -16,6 +16,7 @@
 //! whose code 2 for usage errors would mean "nothing matched".
 
 mod audit;
+mod automation;
 pub(crate) mod batch;
 mod cluster;
 mod config;
@@ -219,6 +220,12 @@ enum ApiCommand {
     /// Follow the cluster's events
     #[command(subcommand)]
     Event(event::EventCommand),
+    /// Define, inspect, pause and resume reactor rules
+    #[command(subcommand)]
+    Automation(automation::AutomationCommand),
+    /// List the reactions of rules, try rules, and retry failed reactions
+    #[command(subcommand)]
+    Reactor(automation::ReactorCommand),
     /// Manage API tokens and their permissions
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -446,6 +453,8 @@ impl ApiCommand {
             Self::Config(command) => config::run(command, session).await,
             Self::Top(arguments) => top::run(arguments, session).await,
             Self::Event(command) => event::run(command, session).await,
+            Self::Automation(command) => automation::run(command, session).await,
+            Self::Reactor(command) => automation::run_reactor(command, session).await,
             Self::Token(command) => token::run(command, session).await,
             Self::Pillar(command) => pillar::run(command, session).await,
             Self::Secret(command) => secret::run(command, session).await,

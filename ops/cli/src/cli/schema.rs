@@ -16,6 +16,8 @@ use saltern_wire::api::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
     MinionList, MinionView, WhoAmI,
 };
+use saltern_wire::api::reactor::{AutomationChanges, AutomationView, EventReport};
+use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::enrolment::Enrolment;
 use saltern_wire::environment::FileRevision;
@@ -35,6 +37,9 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("assess", single::<saltern_wire::migration::Assessment>()),
         ("audit", list::<AuditEntry>()),
         ("audit-verify", single::<audit::Verdict>()),
+        ("automation-list", list::<AutomationView>()),
+        ("automation-push", single::<AutomationChanges>()),
+        ("automation-show", single::<AutomationView>()),
         ("cluster-change", single::<cluster::member::Change>()),
         ("cluster-forecast", single::<Forecast>()),
         ("cluster-join-token", single::<JoinTokenView>()),
@@ -49,6 +54,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("drill-run", single::<Report>()),
         ("enrolment-list", list::<Enrolment>()),
         ("event-watch", single::<Event>()),
+        ("event-why", single::<EventReport>()),
         ("files-diff", list::<FileChange>()),
         ("files-environments", list::<EnvironmentView>()),
         ("files-list", list::<FileView>()),
@@ -69,6 +75,10 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("minion-show", single::<MinionView>()),
         ("plan", single::<JobChanges>()),
         ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),
+        ("reactor-history", list::<ReactionRecord>()),
+        ("reactor-list", list::<AutomationView>()),
+        ("reactor-retry", single::<ReactionRecord>()),
+        ("reactor-try", list::<saltern_wire::api::automation::Trial>()),
         ("run", with_lines::<tally::RunDocument, tally::RunLine>()),
         ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
         ("snapshot-inspect", single::<snapshot::ArchiveFacts>()),

@@ -26,6 +26,7 @@ mod join;
 mod kill;
 pub mod member;
 pub mod moves;
+pub mod reactor;
 mod region;
 pub mod runner;
 mod token;
@@ -513,9 +514,9 @@ pub struct ClusterStatus {
 /// A problem with the cluster, and a suggested fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterWarning {
-    /// The name of the `saltern doctor` check that reports the problem: `settings` or `sources`.
+    /// The name of the `saltern doctor` check that reports the problem, such as `settings`.
     pub check: String,
-    /// The name of the master concerned, or `cluster`.
+    /// The name of the master or rule concerned, or `cluster`.
     pub subject: String,
     /// A description of the problem.
     pub text: String,

@@ -12,6 +12,7 @@ mod freezes;
 mod moves;
 mod output;
 mod pressure;
+mod reactor;
 mod regions;
 mod traffic;
 
@@ -25,6 +26,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+use saltern_wire::api::reactor::AutomationView;
 use saltern_wire::cast;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
@@ -82,7 +84,7 @@ impl Metrics {
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
     ///
     /// Fails only if a metric cannot be encoded.
-    pub fn render(&self, api: &Api) -> Result<String, fmt::Error> {
+    pub fn render(&self, api: &Api, automations: &[AutomationView]) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
             "api_requests",
@@ -108,6 +110,7 @@ impl Metrics {
         backup::register(&mut registry, api);
         files::register(&mut registry, api);
         freezes::register(&mut registry, api);
+        reactor::register(&mut registry, automations, api.consensus.now());
 
         register_counter(
             &mut registry,

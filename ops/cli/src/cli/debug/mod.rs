@@ -20,6 +20,7 @@ use crate::output::{Printable, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
 use saltern_client::Client;
 use saltern_pubsub::clock::SystemClock;
+use saltern_wire::api::reactor::{AutomationList, AutomationView, kind_word};
 use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};
@@ -148,8 +149,8 @@ fn about(now: u64) -> BundlePart {
     }))
 }
 
-/// Fetches the status, settings, minion counts, jobs, metrics and readiness from the masters, and
-/// appends each to `parts` with its file name.
+/// Fetches the status, settings, minion counts, jobs, automations, metrics and readiness from the
+/// masters, and appends each to `parts` with its file name.
 ///
 /// Fails if the cluster status cannot be fetched. Any other failed request is recorded in its part.
 async fn collect_from_masters(
@@ -186,6 +187,14 @@ async fn collect_from_masters(
     parts.push((
         "jobs.json",
         jobs.map(|response| jobs_without_arguments(&response.value))
+            .map_err(|error| error.to_string()),
+    ));
+
+    let automations = client.get::<AutomationList>("/v1/automations", "").await;
+    parts.push((
+        "automations.json",
+        automations
+            .map(|response| automations_without_messages(&response.value))
             .map_err(|error| error.to_string()),
     ));
 
@@ -228,6 +237,24 @@ fn count_by_presence(list: &MinionList) -> Value {
         "masters_all": list.masters_all,
         "presence": counts
     })
+}
+
+/// Lists the progress of each automation. Definitions and error messages are left out, because they
+/// may contain URLs with secrets, or lines of reaction files.
+fn automations_without_messages(list: &AutomationList) -> Value {
+    let describe = |view: &AutomationView| {
+        json!({
+            "name": view.id(),
+            "kind": kind_word(&view.automation.definition.kind),
+            "state": view.state_text(),
+            "cursor": view.automation.cursor,
+            "lag_events": view.status.lag_events,
+            "lag_ms": view.status.lag_ms,
+            "counts": view.automation.counts,
+            "last_failure": view.automation.last_error.as_ref().map(|error| error.time),
+        })
+    };
+    list.automations.iter().map(describe).collect()
 }
 
 /// Lists each job's function, user and progress, but not its arguments.

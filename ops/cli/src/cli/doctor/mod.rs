@@ -16,6 +16,7 @@ mod judge;
 mod minion_events;
 mod pillar;
 mod probe;
+mod reactor;
 
 use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
@@ -185,6 +186,12 @@ pub(super) async fn examine(
     let environments: Vec<saltern_wire::api::files::EnvironmentView> =
         client.get("/v1/files/environments", "").await?.value;
     findings.extend(environments.iter().filter_map(holds::judge_hold));
+
+    // An error is ignored, because a token that is limited to some minions may not read the rules.
+    let rules = client.get::<saltern_wire::api::reactor::AutomationList>("/v1/automations", "");
+    if let Ok(rules) = rules.await {
+        findings.extend(rules.value.automations.iter().filter_map(reactor::judge_lag));
+    }
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.
     if let Ok(secrets) =

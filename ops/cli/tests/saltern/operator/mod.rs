@@ -419,6 +419,7 @@ fn check_bundle_has_no_secrets(env: &OperatorCluster) -> anyhow::Result<()> {
         "readyz.txt",
         "jobs.json",
         "minions.json",
+        "automations.json",
     ] {
         assert!(text.contains(part), "the bundle has no {part}");
     }

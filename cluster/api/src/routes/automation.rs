@@ -1,0 +1,429 @@
+//! Routes that define, inspect, pause and resume automations, and that explain, try and retry their
+//! reactions.
+//!
+//! A rule can react to the events of any minion and act on any other. Reading about rules therefore
+//! needs the permission to read all minions. Only admins may change or try a rule, because reaction
+//! files may hold passwords.
+
+use super::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
+use super::{Api, ApiResult};
+use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
+use axum::Extension;
+use axum::extract::State;
+use saltern_store::Tables;
+use saltern_store::command::{AutomationCommand, Command};
+use saltern_wire::Value;
+use saltern_wire::access::Role;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::automation::{AutomationStatus, TRIAL_EVENTS_MAX, Trial};
+use saltern_wire::api::reactor::{
+    AutomationChange, AutomationChanges, AutomationList, AutomationView, EventReport,
+    PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
+};
+use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
+use saltern_wire::event::Cursor;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The number of reactions or trials in a response, unless the request gives a limit.
+const DEFAULT_LIMIT: usize = 20;
+
+/// The subject of the error for a caller that may not read all minions.
+const SUBJECT: &str = "the reactor's rules";
+
+/// Handles `GET /v1/automations`: returns all automations with their progress.
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<AutomationList> {
+    operator.require_read_all(SUBJECT)?;
+    let version = api.consensus.tables().definitions_version();
+    let automations = views(&api).await;
+    Ok(api.answer(AutomationList { version, automations }))
+}
+
+/// Handles `GET /v1/automations/{id}`: returns one automation with its progress.
+pub async fn show(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    _: Fresh,
+) -> ApiResult<AutomationView> {
+    operator.require_read_all(SUBJECT)?;
+    let automation = find(api.consensus.tables(), &AutomationId(id))?;
+    Ok(api.answer(view(&api, automation).await))
+}
+
+/// Handles `GET /v1/reactor/config`: returns the definitions in the format of a push.
+pub async fn export(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<Value> {
+    operator.require_read_all(SUBJECT)?;
+    api.read(|_, tables| Ok(automation::to_config(&pushed_definitions(tables)))).await
+}
+
+/// Handles `POST /v1/automations`: replaces all definitions, and returns the changes.
+///
+/// Fails if a definition is invalid, if a reaction file is missing or broken and `force` is not
+/// set, if the definitions are no longer at `based_on`, or if the command cannot be committed.
+pub async fn push(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<PushAutomationsRequest>,
+) -> ApiResult<AutomationChanges> {
+    let request_id = request_id.bind(&api, &operator, "automation.push", &request)?;
+    let definitions = parse(&request.config)?;
+
+    // The check and the difference must take the files and definitions that were just pushed at
+    // another master into account.
+    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
+    let problems = api.pillar.reactions().check(&definitions).await;
+    if !problems.is_empty() && !request.force {
+        let message = format!(
+            "the rules would fail: {}; fix and push the reaction files first, or use --force",
+            problems.join("; ")
+        );
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
+    }
+
+    let tables = api.consensus.tables();
+    let (_, (version, current)) =
+        tables.at_one_revision(|| (tables.definitions_version(), pushed_definitions(tables)));
+    let (changes, unchanged) = compare(&current, &definitions);
+
+    if !request.dry_run {
+        let push = AutomationCommand::Push { definitions, based_on: request.based_on };
+        api.propose(&operator, Command::Automation(push), request_id).await?.applied?;
+    }
+    Ok(api.answer(AutomationChanges { version, changes, unchanged, problems }))
+}
+
+/// Handles `POST /v1/automations/{id}/pause`: pauses an automation, and returns it.
+pub async fn pause(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    request_id: ClientRequestId,
+) -> ApiResult<AutomationView> {
+    set_paused(&api, &operator, AutomationId(id), true, request_id).await
+}
+
+/// Handles `POST /v1/automations/{id}/resume`: resumes an automation, and returns it.
+pub async fn resume(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    request_id: ClientRequestId,
+) -> ApiResult<AutomationView> {
+    set_paused(&api, &operator, AutomationId(id), false, request_id).await
+}
+
+/// The query parameters of a rule's history.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+pub struct HistoryQuery {
+    /// Return only reactions to events before the one with this id. To get the next page, pass the
+    /// event of the last reaction.
+    pub before: Option<Cursor>,
+    /// The maximum number of reactions, from 1 to 1000. The default is 20.
+    pub limit: Option<usize>,
+}
+
+/// Handles `GET /v1/automations/{id}/reactions`: returns a rule's reactions, newest first. The
+/// reactions of a deleted rule are returned until they expire.
+pub async fn history(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    Query(query): Query<HistoryQuery>,
+    _: Fresh,
+) -> ApiResult<Vec<ReactionRecord>> {
+    operator.require_read_all(SUBJECT)?;
+    let limit = checked_limit(query.limit, REACTIONS_PAGE_MAX)?;
+    let id = AutomationId(id);
+
+    api.read_unpinned(move |_, tables| {
+        let mut records = tables.reactions_of(&id, query.before, limit)?;
+
+        // A misspelt name must not look like a rule that never ran.
+        if records.is_empty() && query.before.is_none() {
+            find(tables, &id)?;
+        }
+        for record in &mut records {
+            hide_return_values(record, &operator);
+        }
+        Ok(records)
+    })
+    .await
+}
+
+/// Handles `POST /v1/automations/{id}/retry`: renders a rule again for one event, repeats the
+/// actions that failed, and returns the updated record.
+pub async fn retry(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<RetryReactionRequest>,
+) -> ApiResult<ReactionRecord> {
+    let request_id = request_id.bind(&api, &operator, "automation.retry", &(&id, &request))?;
+    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
+
+    let id = AutomationId(id);
+    let retried = api.automations.retry(operator.actor(), &id, request.event, request_id);
+    let (record, _) = retried.await?;
+    Ok(api.answer(record))
+}
+
+/// Handles `POST /v1/reactor/try`: returns what a rule would do about past events. Nothing runs.
+pub async fn try_rule(
+    State(api): State<Arc<Api>>,
+    _: Fresh,
+    JsonBody(request): JsonBody<TryRuleRequest>,
+) -> ApiResult<Vec<Trial>> {
+    let limit = checked_limit(request.limit, TRIAL_EVENTS_MAX)?;
+    let definitions = match &request.config {
+        Some(config) => parse(config)?,
+        None => pushed_definitions(api.consensus.tables()),
+    };
+
+    let rule = select_rule(definitions, request.rule.as_ref())?;
+    Ok(api.answer(api.automations.try_rule(&rule, request.after, limit).await?))
+}
+
+/// Handles `GET /v1/events/{id}`: returns one event, and why each rule did or did not react to it.
+///
+/// Fails with `NotFound` if there is no such event, or if the operator may not read it.
+pub async fn explain(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    _: Fresh,
+) -> ApiResult<EventReport> {
+    let cursor = id.parse::<Cursor>().map_err(|_| {
+        let message = format!("{id:.40} is not the id of an event; an id looks like 4711.0");
+        HttpError::new(ApiErrorCode::Invalid, message)
+    })?;
+
+    api.read_unpinned(move |api, tables| {
+        let Some(event) = tables.event(cursor)?.and_then(|event| operator.filter_event(event))
+        else {
+            let message = format!(
+                "event {cursor} not found; check the id with `saltern event list` (events are \
+                 deleted after keep_events_seconds)"
+            );
+            return Err(HttpError::new(ApiErrorCode::NotFound, message));
+        };
+        if !operator.scope.is_unrestricted() {
+            return Ok(EventReport { event, rules: None });
+        }
+
+        // The rules that reacted come first.
+        let mut rules = api.automations.explain(cursor)?;
+        rules.sort_by_key(|explanation| explanation.verdict);
+        for record in rules.iter_mut().filter_map(|explanation| explanation.record.as_mut()) {
+            hide_return_values(record, &operator);
+        }
+        Ok(EventReport { event, rules: Some(rules) })
+    })
+    .await
+}
+
+/// Returns all automations with their progress, sorted by name.
+pub(super) async fn views(api: &Api) -> Vec<AutomationView> {
+    let mut views = Vec::new();
+    for automation in api.consensus.tables().automations() {
+        views.push(view(api, automation).await);
+    }
+    views
+}
+
+/// Adds the progress to `automation`. Removes the arguments of a runner call, because they may
+/// contain passwords.
+async fn view(api: &Api, mut automation: Automation) -> AutomationView {
+    // One rule whose progress cannot be read must not hide the others, or the master's metrics.
+    let status = api.automations.status(&automation).await.unwrap_or_else(|error| {
+        let waiting_for = Some(format!("unknown: {error}"));
+        AutomationStatus { waiting_for, ..AutomationStatus::default() }
+    });
+
+    if let DefinitionKind::Runner(started) = &mut automation.definition.kind {
+        started.call.arguments.clear();
+        started.call.keywords.clear();
+        started.actor = None;
+    }
+    AutomationView { automation, status }
+}
+
+/// Pauses or resumes the automation `id`, and returns it as it is afterwards.
+async fn set_paused(
+    api: &Api,
+    operator: &Operator,
+    id: AutomationId,
+    paused: bool,
+    request_id: ClientRequestId,
+) -> ApiResult<AutomationView> {
+    let request_id = request_id.bind(api, operator, "automation.pause", &(&id, paused))?;
+    let command = Command::Automation(AutomationCommand::SetPaused { id: id.clone(), paused });
+    api.propose(operator, command, request_id).await?.applied?;
+
+    let automation = find(api.consensus.tables(), &id)?;
+    Ok(api.answer(view(api, automation).await))
+}
+
+/// Returns the automation `id`. Fails with `NotFound` if there is none.
+fn find(tables: &Tables, id: &AutomationId) -> Result<Automation, HttpError> {
+    tables.automation(id).ok_or_else(|| {
+        let message =
+            format!("no automation is named {:?}; list them with `saltern automation list`", id.0);
+        HttpError::new(ApiErrorCode::NotFound, message)
+    })
+}
+
+/// Returns the definitions that a push replaces, which are all but the runner calls in progress.
+fn pushed_definitions(tables: &Tables) -> Vec<Definition> {
+    let definitions = tables.automations().into_iter().map(|automation| automation.definition);
+    definitions.filter(|definition| !matches!(definition.kind, DefinitionKind::Runner(_))).collect()
+}
+
+/// Parses definitions in the format of a push. Fails with `Invalid` if one is wrong.
+fn parse(config: &Value) -> Result<Vec<Definition>, HttpError> {
+    automation::parse(config)
+        .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))
+}
+
+/// Returns the changes from the definitions `old` to `new`, and the number of unchanged ones.
+fn compare(old: &[Definition], new: &[Definition]) -> (Vec<AutomationChange>, usize) {
+    let old: BTreeMap<_, _> = old.iter().map(|definition| (&definition.id, definition)).collect();
+    let new: BTreeMap<_, _> = new.iter().map(|definition| (&definition.id, definition)).collect();
+    let ids: BTreeSet<&AutomationId> = old.keys().chain(new.keys()).copied().collect();
+    let config = |definition: &Definition| automation::to_config(std::slice::from_ref(definition));
+
+    let mut changes = Vec::new();
+    for &id in &ids {
+        let before = old.get(id).copied();
+        let after = new.get(id).copied();
+        if before != after {
+            let id = id.clone();
+            changes.push(AutomationChange { id, before: before.map(config), after: after.map(config) });
+        }
+    }
+
+    let unchanged = ids.len() - changes.len();
+    (changes, unchanged)
+}
+
+/// Returns the rule called `name`, or the only rule if `name` is `None`.
+fn select_rule(
+    mut definitions: Vec<Definition>,
+    name: Option<&AutomationId>,
+) -> Result<Definition, HttpError> {
+    definitions.retain(|definition| is_rule(&definition.kind));
+    let count = definitions.len();
+
+    match name {
+        Some(name) => definitions.into_iter().find(|rule| rule.id == *name).ok_or_else(|| {
+            let message = format!(
+                "the definitions have no rule named {:?}; a rule is named after its tag pattern, \
+                 unless it has a `name`",
+                name.0
+            );
+            HttpError::new(ApiErrorCode::NotFound, message)
+        }),
+        None => definitions.pop().filter(|_| count == 1).ok_or_else(|| {
+            let message = format!("the definitions have {count} rules; name the rule to try");
+            HttpError::new(ApiErrorCode::Invalid, message)
+        }),
+    }
+}
+
+/// Returns the requested limit, or the default. Fails unless it is between 1 and `max`.
+fn checked_limit(requested: Option<usize>, max: usize) -> Result<usize, HttpError> {
+    let limit = requested.unwrap_or(DEFAULT_LIMIT);
+    if (1..=max).contains(&limit) {
+        return Ok(limit);
+    }
+    let message = format!("the limit {limit} is out of range; use a number from 1 to {max}");
+    Err(HttpError::new(ApiErrorCode::Invalid, message))
+}
+
+/// Removes the return values of runners from `record` unless `operator` is an admin. A rule may
+/// call runners whose results the operator could not get otherwise.
+fn hide_return_values(record: &mut ReactionRecord, operator: &Operator) {
+    if operator.role == Role::Admin {
+        return;
+    }
+    for action in &mut record.actions {
+        if let ActionOutcome::Returned { value, .. } = &mut action.outcome {
+            *value = Value::Null;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn rules(entries: Value) -> Vec<Definition> {
+        parse(&json!({ "reactor": entries })).expect("valid definitions")
+    }
+
+    #[test]
+    fn a_push_lists_the_rules_that_are_added_changed_and_deleted() {
+        let old = rules(json!([{"a": ["salt://1"]}, {"b": ["salt://1"]}, {"c": ["salt://1"]}]));
+        let new = rules(json!([{"d": ["salt://1"]}, {"b": ["salt://2"]}, {"c": ["salt://1"]}]));
+
+        let (changes, unchanged) = compare(&old, &new);
+
+        let found: Vec<_> = changes
+            .iter()
+            .map(|change| (change.id.0.as_str(), change.before.is_some(), change.after.is_some()))
+            .collect();
+        assert_eq!(found, [("a", true, false), ("b", true, true), ("d", false, true)]);
+        assert_eq!(unchanged, 1);
+    }
+
+    #[test]
+    fn a_trial_needs_a_name_unless_there_is_only_one_rule() {
+        let two = rules(json!([{"a": ["salt://1"]}, {"b": ["salt://1"]}]));
+        let refusal = |name: Option<&str>| {
+            let name = name.map(|name| AutomationId(name.into()));
+            select_rule(two.clone(), name.as_ref()).expect_err("no single rule").0.message
+        };
+
+        assert!(refusal(None).contains("have 2 rules; name the rule to try"));
+        assert!(refusal(Some("c")).contains("the definitions have no rule named \"c\""));
+        assert_eq!(select_rule(two[..1].to_vec(), None).as_ref(), Ok(&two[0]));
+    }
+
+    #[test]
+    fn a_limit_outside_its_range_is_refused() {
+        assert_eq!(checked_limit(None, 100), Ok(DEFAULT_LIMIT));
+        for limit in [0, 101] {
+            let message = checked_limit(Some(limit), 100).expect_err("out of range").0.message;
+            assert!(message.contains("is out of range; use a number from 1 to 100"), "{message}");
+        }
+    }
+
+    #[test]
+    fn only_admins_see_what_a_runner_returned() {
+        let outcome = json!({"returned": {"jid": "20261123180000000001", "value": "hunter2"}});
+        let record = json!({
+            "rule": "a", "event": "7.0", "tag": "a", "time": 0,
+            "actions": [{"source": {"file": "a.sls"}, "outcome": outcome}],
+        });
+
+        for (role, is_shown) in [(Role::Admin, true), (Role::Operator, false)] {
+            let mut record = serde_json::from_value(record.clone()).expect("a record");
+            hide_return_values(&mut record, &Operator { role, ..Operator::local_admin("ci") });
+            assert_eq!(format!("{record:?}").contains("hunter2"), is_shown);
+        }
+    }
+}

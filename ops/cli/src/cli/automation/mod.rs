@@ -1,0 +1,375 @@
+//! `saltern automation`, `saltern reactor` and `saltern event why`: define the reactor's rules, and
+//! find out what they have done or would do.
+//!
+//! `automation` manages definitions of every kind. `reactor` is about the reactions of rules.
+
+mod pages;
+
+use super::{CliError, Session};
+use crate::output::style::sanitize;
+use crate::output::{Format, text};
+use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage};
+use saltern_client::{query, segment};
+use saltern_wire::Value;
+use saltern_wire::api::automation::Trial;
+use saltern_wire::api::reactor::{
+    AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
+    RetryReactionRequest, TryRuleRequest, is_rule,
+};
+use saltern_wire::automation::AutomationId;
+use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::event::Cursor;
+use saltern_wire::text::plural;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// The subcommands of `saltern automation`.
+#[derive(Debug, clap::Subcommand)]
+pub enum AutomationCommand {
+    /// Replace the cluster's reactor rules with those in a file
+    ///
+    /// The file has the keys `reactor`, `reactor_phases` and `presence_events`. The command shows
+    /// the difference, and asks before it changes anything. Rules that the file does not contain
+    /// are deleted. A rule that keeps its name continues where it is, and a new rule begins with
+    /// the next event.
+    #[command(after_help = "Examples:\n  saltern automation push automation.yaml\n  saltern \
+                            automation push automation.yaml --dry-run")]
+    Push(PushArguments),
+    /// Print the cluster's definitions as a file that you can edit and push
+    #[command(after_help = "Example:\n  saltern automation export > automation.yaml")]
+    Export,
+    /// List all rules and other automations, with their state and lag
+    #[command(after_help = "Example:\n  saltern automation list")]
+    List,
+    /// Show one automation: its state, lag, totals, last failure and definition
+    #[command(after_help = "Example:\n  saltern automation show 'salt/minion/*/start'")]
+    Show {
+        /// The automation's name, as shown by `saltern automation list`
+        name: String,
+    },
+    /// Stop an automation from acting
+    ///
+    /// Events wait for a paused rule until they expire. Jobs that the rule has opened continue.
+    #[command(after_help = "Example:\n  saltern automation pause 'salt/minion/*/start'")]
+    Pause(Selection),
+    /// Let a paused automation act again
+    ///
+    /// A rule first reacts to the events that have waited for it. If a restore or a recovery paused
+    /// the rule, it continues with new events instead.
+    #[command(after_help = "Examples:\n  saltern automation resume 'salt/minion/*/start'\n  \
+                            saltern automation resume --all")]
+    Resume(Selection),
+}
+
+/// The arguments of `saltern automation push`.
+#[derive(Debug, clap::Args)]
+pub struct PushArguments {
+    /// The YAML file with the definitions
+    file: PathBuf,
+    /// Show the difference, and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Push even if a reaction file is missing or has a syntax error
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// The automations to pause or resume.
+#[derive(Debug, clap::Args)]
+pub struct Selection {
+    /// The automation's name, as shown by `saltern automation list`
+    #[arg(required_unless_present = "all")]
+    name: Option<String>,
+    /// Select all rules and other definitions
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
+}
+
+/// The subcommands of `saltern reactor`.
+#[derive(Debug, clap::Subcommand)]
+pub enum ReactorCommand {
+    /// List the reactor's rules, with their state, lag and totals
+    #[command(after_help = "Example:\n  saltern reactor list")]
+    List,
+    /// List the reactions of a rule, newest first
+    #[command(after_help = "Example:\n  saltern reactor history 'salt/minion/*/start' --limit 5")]
+    History {
+        /// The rule's name, as shown by `saltern reactor list`
+        rule: String,
+        /// List only reactions to events before the one with this id
+        #[arg(long, value_name = "ID")]
+        before: Option<Cursor>,
+        /// The maximum number of reactions to list
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+        limit: u16,
+    },
+    /// Show what a rule would do about past events, without running anything
+    ///
+    /// The command uses the current reaction files, and matches targets against the current
+    /// minions.
+    #[command(after_help = "Examples:\n  saltern reactor try 'salt/minion/*/start'\n  saltern \
+                            reactor try --file automation.yaml restart-shop\n\n\
+                            Exits with 1 if an action would fail, and with 2 if no event matches.")]
+    Try {
+        /// The rule's name, which you can omit if there is only one rule
+        rule: Option<String>,
+        /// Take the rule from this file instead of from the cluster
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Begin after the event with this id [default: use the newest events]
+        #[arg(long, value_name = "ID")]
+        after: Option<Cursor>,
+        /// The maximum number of matching events to try
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+        limit: u16,
+    },
+    /// Repeat the actions of a reaction that failed
+    ///
+    /// The rule renders its current files for the event again. Actions that succeeded are not
+    /// repeated. An action that opened a job has succeeded, even if the job then failed.
+    #[command(after_help = "Example:\n  saltern reactor retry 'salt/minion/*/start' 4711.0\n\n\
+                            Exits with 1 if an action fails again.")]
+    Retry {
+        /// The rule's name, as shown by `saltern reactor list`
+        rule: String,
+        /// The id of the event, as shown by `saltern reactor history`
+        event: Cursor,
+    },
+}
+
+impl AutomationCommand {
+    /// Returns whether the command changes nothing.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Self::Export | Self::List | Self::Show { .. })
+    }
+}
+
+impl ReactorCommand {
+    /// Returns whether the command changes nothing.
+    pub fn is_read_only(&self) -> bool {
+        !matches!(self, Self::Retry { .. })
+    }
+}
+
+/// Runs a `saltern automation` subcommand. Returns the exit code 0.
+///
+/// Fails if a file cannot be read, the operator declines, a request fails, or output cannot be
+/// written.
+pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8, CliError> {
+    match command {
+        AutomationCommand::Push(arguments) => push(arguments, session).await?,
+        AutomationCommand::Export => {
+            let response = session.client.get("/v1/reactor/config", "").await?;
+            let config = ConfigPage(session.unwrap_response(response)?);
+            session.screen.show(&config)?;
+        }
+        AutomationCommand::List => {
+            let automations = AutomationsPage(fetch_all(session).await?);
+            session.screen.show_list(&automations, NO_RULES)?;
+        }
+        AutomationCommand::Show { name } => {
+            let response = session.client.get(&path(&name, ""), "").await?;
+            let automation = AutomationPage(session.unwrap_response(response)?);
+            session.screen.show(&automation)?;
+        }
+        AutomationCommand::Pause(selection) => set_paused(selection, true, session).await?,
+        AutomationCommand::Resume(selection) => set_paused(selection, false, session).await?,
+    }
+    Ok(0)
+}
+
+/// Runs a `saltern reactor` subcommand and returns the exit code.
+///
+/// Fails if a file cannot be read, a request fails, or output cannot be written.
+pub async fn run_reactor(command: ReactorCommand, session: &mut Session) -> Result<u8, CliError> {
+    match command {
+        ReactorCommand::List => {
+            let mut rules = fetch_all(session).await?;
+            rules.retain(|view| is_rule(&view.automation.definition.kind));
+            session.screen.show_list(&AutomationsPage(rules), NO_RULES)?;
+            Ok(0)
+        }
+        ReactorCommand::History { rule, before, limit } => {
+            history(&rule, before, usize::from(limit), session).await?;
+            Ok(0)
+        }
+        ReactorCommand::Try { rule, file, after, limit } => {
+            let request = TryRuleRequest {
+                rule: rule.map(AutomationId),
+                config: file.as_deref().map(read_config).transpose()?,
+                after,
+                limit: Some(usize::from(limit)),
+            };
+            try_rule(&request, session).await
+        }
+        ReactorCommand::Retry { rule, event } => {
+            let request = RetryReactionRequest { event };
+            let response = session.client.post(&path(&rule, "/retry"), &request).await?;
+            let record: ReactionRecord = session.unwrap_response(response)?;
+            session.screen.show(&record)?;
+
+            let mut outcomes = record.actions.iter().map(|action| &action.outcome);
+            Ok(u8::from(outcomes.any(|outcome| matches!(outcome, ActionOutcome::Failed(_)))))
+        }
+    }
+}
+
+/// Runs `saltern event why`: prints the event `id`, and why each rule did or did not react to it.
+/// Returns the exit code 0.
+///
+/// Fails if the event does not exist, the request fails, or output cannot be written.
+pub async fn explain_event(id: Cursor, session: &mut Session) -> Result<u8, CliError> {
+    let response = session.client.get(&format!("/v1/events/{id}"), "").await?;
+    let report: EventReport = session.unwrap_response(response)?;
+    session.screen.show(&report)?;
+
+    match report.rules.as_deref() {
+        None => session.screen.note("Only a token that may read all minions can see the rules.")?,
+        Some([]) => session.screen.note(NO_RULES)?,
+        Some(_) => {}
+    }
+    Ok(0)
+}
+
+/// The note for a cluster without rules.
+const NO_RULES: &str = "There are no rules. Define some with `saltern automation push`.";
+
+/// Returns the API path of the automation `name`, followed by `suffix`.
+fn path(name: &str, suffix: &str) -> String {
+    format!("/v1/automations/{}{suffix}", segment(name))
+}
+
+/// Fetches all automations, sorted by name.
+async fn fetch_all(session: &mut Session) -> Result<Vec<AutomationView>, CliError> {
+    let response = session.client.get::<AutomationList>("/v1/automations", "").await?;
+    Ok(session.unwrap_response(response)?.automations)
+}
+
+/// Reads a YAML file of definitions. The masters check its content.
+///
+/// An empty file is refused. It is usually the result of an accident, and would delete all rules.
+fn read_config(file: &Path) -> Result<Value, CliError> {
+    let failure = |cause: String| CliError::Input { path: file.to_owned(), cause };
+    let text = std::fs::read_to_string(file).map_err(|error| failure(error.to_string()))?;
+
+    // Without strict booleans, a phase or a minion called `on` or `no` would not be text.
+    let options = serde_saphyr::options! { strict_booleans: true };
+    let config: Value = serde_saphyr::from_str_with_options(&text, options)
+        .map_err(|error| failure(error.to_string()))?;
+
+    if config.is_null() {
+        let cause = "the file has no definitions; to delete all rules, write `reactor: []` into it";
+        return Err(failure(cause.into()));
+    }
+    Ok(config)
+}
+
+/// Pushes the definitions in a file, after showing the difference and asking for confirmation.
+async fn push(arguments: PushArguments, session: &mut Session) -> Result<(), CliError> {
+    let PushArguments { file, dry_run, force, yes } = arguments;
+    let config = read_config(&file)?;
+    let mut request = PushAutomationsRequest { config, dry_run: !yes, based_on: None, force };
+
+    let response = session.client.post("/v1/automations", &request).await?;
+    let changes: AutomationChanges = session.unwrap_response(response)?;
+    session.screen.show(&changes)?;
+    for problem in &changes.problems {
+        session.screen.warn(&sanitize(problem))?;
+    }
+
+    if changes.changes.is_empty() {
+        return Ok(session.screen.note("The cluster already has these definitions.")?);
+    }
+    if dry_run {
+        return Ok(session.screen.note("This was a dry run, so nothing was changed.")?);
+    }
+
+    let count = plural(changes.changes.len(), "definition");
+    if !yes {
+        // Standard output may go to a file, but the operator must see what the question is about.
+        if !session.screen.format().is_human_readable() {
+            session.screen.note(text(&changes, Format::Table).trim_end())?;
+        }
+        session.confirm(&format!("This changes {count}."))?;
+
+        // The version makes the push fail if it would no longer do what was shown.
+        request.dry_run = false;
+        request.based_on = Some(changes.version);
+        session.client.post::<_, AutomationChanges>("/v1/automations", &request).await?;
+    }
+    Ok(session.screen.note(&format!("Changed {count}."))?)
+}
+
+/// Pauses or resumes the selected automations, and prints them as they are afterwards.
+async fn set_paused(
+    selection: Selection,
+    paused: bool,
+    session: &mut Session,
+) -> Result<(), CliError> {
+    let Selection { name, all } = selection;
+    let mut names: Vec<String> = name.into_iter().collect();
+    if all {
+        // A master that lags could miss a rule, which would then keep running.
+        session.client.set_consistent(true);
+        for view in fetch_all(session).await? {
+            if view.is_pushed() && view.automation.paused.is_some() != paused {
+                names.push(view.id().to_string());
+            }
+        }
+    }
+
+    let suffix = if paused { "/pause" } else { "/resume" };
+    let mut changed = Vec::new();
+    for name in names {
+        let response = session.client.post(&path(&name, suffix), &json!({})).await?;
+        changed.push(session.unwrap_response(response)?);
+    }
+
+    let if_empty = if paused { "No automation is active." } else { "No automation is paused." };
+    Ok(session.screen.show_list(&AutomationsPage(changed), if_empty)?)
+}
+
+/// Prints one page of the reactions of `rule`, with a hint on how to get the next page.
+async fn history(
+    rule: &str,
+    before: Option<Cursor>,
+    limit: usize,
+    session: &mut Session,
+) -> Result<(), CliError> {
+    let limit_text = limit.to_string();
+    let before = before.map(|event| event.to_string());
+    let mut parameters = vec![("limit", limit_text.as_str())];
+    parameters.extend(before.as_deref().map(|event| ("before", event)));
+
+    let response = session.client.get(&path(rule, "/reactions"), &query(&parameters)).await?;
+    let records: Vec<ReactionRecord> = session.unwrap_response(response)?;
+    let next = records.get(limit - 1).map(|last| last.event);
+    session.screen.show_list(&HistoryPage(records), "No reactions found.")?;
+
+    if let Some(next) = next {
+        session.screen.note(&format!("To list older reactions, add --before {next}"))?;
+    }
+    Ok(())
+}
+
+/// Prints what a rule would do about past events, and returns the exit code.
+async fn try_rule(request: &TryRuleRequest, session: &mut Session) -> Result<u8, CliError> {
+    let response = session.client.post("/v1/reactor/try", request).await?;
+    let trials: Vec<Trial> = session.unwrap_response(response)?;
+    let would_fail =
+        trials.iter().flat_map(|trial| &trial.actions).any(|action| action.error.is_some());
+    let count = trials.len();
+    session.screen.show(&TrialsPage(trials))?;
+
+    if count == 0 {
+        session.screen.note("No stored event matches the rule; see `saltern event list`.")?;
+        return Ok(super::EXIT_NO_MATCH);
+    }
+    session.screen.note(&format!("Tried {}. Nothing was run.", plural(count, "event")))?;
+    Ok(u8::from(would_fail))
+}
