@@ -273,3 +273,51 @@ groups:
             Sending on the broadcast (fan-out) socket is failing. Minions still receive their jobs,
             but with a delay. Check this master's log for the error.
           runbook: ops/docs/runbook/master-died.md
+
+      - alert: SalternReactorStopped
+        expr: max by (job, reason) (saltern_reactor_rules_paused{reason!="operator"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the cluster has paused reactor rules ({{ $labels.reason }})"
+          description: >-
+            These rules do not react until you resume them. The reason is a loop, or a restore or
+            recovery. Run `saltern reactor list` to see the rules.
+          runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternReactorBehind
+        expr: min by (job) (saltern_reactor_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: a reactor rule is {{ $value | humanizeDuration }} behind"
+          description: >-
+            Its reactions are late, and are lost if their events expire. Run `saltern reactor list`
+            to see the rule.
+          runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternReactorFailing
+        expr: max by (job) (saltern_reactor_rules_failing) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: reactor rules have failed ({{ $value }} affected)"
+          description: >-
+            A reaction file could not be rendered, or an action could not be started. Run `saltern
+            doctor` to see the rules.
+          runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternReactorGap
+        expr: max by (job) (delta(saltern_reactor_events_skipped{reason="gap"}[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: a reactor rule has missed events"
+          description: >-
+            Events were deleted before a rule had read them, so their reactions will never run. Run
+            `saltern doctor` to see the rule.
+          runbook: ops/docs/runbook/reactor.md

@@ -435,3 +435,79 @@ tests:
                 This master has not been able to fetch these revisions from the other masters for 15
                 minutes. Run `saltern doctor` to see the cause.
               runbook: ops/docs/runbook/files-lag.md
+
+  - name: the cluster has paused reactor rules
+    interval: 1m
+    input_series:
+      - series: saltern_reactor_rules_paused{job="saltern", instance="m1", reason="loop"}
+        values: 0x5 1x30
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReactorStopped
+      - eval_time: 20m
+        alertname: SalternReactorStopped
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, reason: loop }
+            exp_annotations:
+              summary: "saltern: the cluster has paused reactor rules (loop)"
+              description: >-
+                These rules do not react until you resume them. The reason is a loop, or a restore
+                or recovery. Run `saltern reactor list` to see the rules.
+              runbook: ops/docs/runbook/reactor.md
+
+  - name: a reactor rule is 2m 0s behind
+    interval: 1m
+    input_series:
+      - series: saltern_reactor_lag_seconds{job="saltern", instance="m1"}
+        values: 120x30
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SalternReactorBehind
+      - eval_time: 10m
+        alertname: SalternReactorBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: a reactor rule is 2m 0s behind"
+              description: >-
+                Its reactions are late, and are lost if their events expire. Run `saltern reactor
+                list` to see the rule.
+              runbook: ops/docs/runbook/reactor.md
+
+  - name: reactor rules have failed
+    interval: 1m
+    input_series:
+      - series: saltern_reactor_rules_failing{job="saltern", instance="m1"}
+        values: 0x5 1x30
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReactorFailing
+      - eval_time: 10m
+        alertname: SalternReactorFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: reactor rules have failed (1 affected)"
+              description: >-
+                A reaction file could not be rendered, or an action could not be started. Run
+                `saltern doctor` to see the rules.
+              runbook: ops/docs/runbook/reactor.md
+
+  - name: a reactor rule has missed events
+    interval: 1m
+    input_series:
+      - series: saltern_reactor_events_skipped{job="saltern", instance="m1", reason="gap"}
+        values: 0x5 1x30
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReactorGap
+      - eval_time: 10m
+        alertname: SalternReactorGap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: a reactor rule has missed events"
+              description: >-
+                Events were deleted before a rule had read them, so their reactions will never run.
+                Run `saltern doctor` to see the rule.
+              runbook: ops/docs/runbook/reactor.md

@@ -149,6 +149,7 @@ pub(super) fn show_body(
                 (fact("Skipped", format!("{count}: {}", skip_text(*reason))))
             }
         }
+        @if let Some(waiting_for) = &view.status.waiting_for { p { "Reason: " (waiting_for) } }
         @if let Some(error) = &automation.last_error {
             p {
                 "Last failure, " (timestamp_with_age(error.time, now)) ", for event "

@@ -224,9 +224,7 @@ pub async fn explain(
             return Ok(EventReport { event, rules: None });
         }
 
-        // The rules that reacted come first.
         let mut rules = api.automations.explain(cursor)?;
-        rules.sort_by_key(|explanation| explanation.verdict);
         for record in rules.iter_mut().filter_map(|explanation| explanation.record.as_mut()) {
             hide_return_values(record, &operator);
         }
@@ -249,7 +247,7 @@ pub(super) async fn views(api: &Api) -> Vec<AutomationView> {
 async fn view(api: &Api, mut automation: Automation) -> AutomationView {
     // One rule whose progress cannot be read must not hide the others, or the master's metrics.
     let status = api.automations.status(&automation).await.unwrap_or_else(|error| {
-        let waiting_for = Some(format!("unknown: {error}"));
+        let waiting_for = Some(format!("this master cannot read the progress: {error}"));
         AutomationStatus { waiting_for, ..AutomationStatus::default() }
     });
 

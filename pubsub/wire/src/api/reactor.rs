@@ -139,11 +139,11 @@ impl AutomationView {
         self.automation.paused.is_none() && self.status.lag_ms >= BEHIND_MS
     }
 
-    /// Describes the automation's state, such as `active` or `paused by alice`.
+    /// Describes the automation's state in a few words, such as `active` or `paused by alice`.
     pub fn state_text(&self) -> String {
         match (&self.automation.paused, &self.status.waiting_for) {
             (Some(pause), _) => pause_text(&pause.reason),
-            (None, Some(waiting_for)) => waiting_for.clone(),
+            (None, Some(_)) => "waiting".to_owned(),
             (None, None) => "active".to_owned(),
         }
     }

@@ -73,7 +73,7 @@ pub struct PushArguments {
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation
-    #[arg(short, long)]
+    #[arg(short = 'y', long)]
     yes: bool,
 }
 

@@ -143,6 +143,9 @@ impl Printable for AutomationPage {
         };
 
         fact("state", view.state_text());
+        if let Some(waiting_for) = &view.status.waiting_for {
+            fact("reason", waiting_for.clone());
+        }
         if let Some(pause) = &automation.paused {
             fact("paused since", pause.since.to_string());
         }

@@ -6,7 +6,8 @@ use saltern_wire::api::reactor::AutomationView;
 
 /// Returns a warning if the automation has left an event unhandled for too long.
 pub fn judge_lag(view: &AutomationView) -> Option<Finding> {
-    let text = format!("the rule is behind by {} ({})", view.lag_text(), view.state_text());
+    let reason = view.status.waiting_for.as_deref().unwrap_or("this master knows no reason");
+    let text = format!("the rule is behind by {}: {reason}", view.lag_text());
     let remedy = "its reactions are late, and are lost if their events expire; see \
                   runbook/reactor.md in the documentation";
     view.is_behind().then(|| Finding::warning("reactor", &view.id().0, text, remedy))

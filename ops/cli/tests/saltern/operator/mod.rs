@@ -143,6 +143,9 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let salt_dir = salt_config.path().display().to_string();
     let freeze = ["freeze", "minion-1", "--reason", "repair"];
 
+    let rules = env.cluster.fleet.masters[0].dir.join("rules.yaml").display().to_string();
+    let event = cause_a_failed_reaction(env, &rules)?;
+
     // Each entry is the name of a schema and a command whose output must match it.
     let commands: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
@@ -185,6 +188,14 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("snapshot-inspect", vec!["snapshot", "inspect", &archive]),
         ("snapshot-inspect", vec!["snapshot", "verify", &archive]),
         ("event-watch", vec!["event", "watch", "--from", "1.0", "--count", "1"]),
+        ("event-why", vec!["event", "why", &event]),
+        ("automation-push", vec!["automation", "push", &rules, "--force", "--dry-run"]),
+        ("automation-list", vec!["automation", "list"]),
+        ("automation-show", vec!["automation", "show", "broken"]),
+        ("reactor-list", vec!["reactor", "list"]),
+        ("reactor-history", vec!["reactor", "history", "broken"]),
+        ("reactor-try", vec!["reactor", "try"]),
+        ("reactor-retry", vec!["reactor", "retry", "broken", &event]),
         ("drill-list", vec!["drill", "list"]),
         ("drill-plan", vec!["drill", "plan", "leader-crash"]),
         ("drill-report", vec!["drill", "report", "--reports", &reports]),
@@ -198,6 +209,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let code = |name: &str| match name {
         "plan" => 1,
         "mine-get" => 2,
+        // The rule's reaction file is missing.
+        "reactor-try" | "reactor-retry" => 1,
         // Drills are disabled on this cluster, and the plan reports that.
         "drill-plan" => 2,
         _ => 0,
@@ -246,6 +259,24 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let stamped = parse_stdout(&run_expecting(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
+}
+
+/// Pushes a rule whose reaction file is missing, and makes it react to an event. Returns the id of
+/// that event. Afterwards, the file `rules` holds a changed definition of the rule.
+fn cause_a_failed_reaction(env: &OperatorCluster, rules: &str) -> anyhow::Result<String> {
+    std::fs::write(rules, "reactor:\n  - broken: [salt://absent.sls]\n")?;
+    run_expecting(env, 0, &["automation", "push", rules, "--force", "--yes"])?;
+    std::fs::write(rules, "reactor:\n  - broken: [salt://other.sls]\n")?;
+    run_expecting(env, 0, &["event", "send", "broken"])?;
+
+    for _ in 0..POLLS_MAX {
+        let history = run_expecting(env, 0, &["reactor", "history", "broken", "-o", "json"])?;
+        if let Some(event) = parse_stdout(&history)?[0]["event"].as_str() {
+            return Ok(event.to_owned());
+        }
+        pause_between_polls();
+    }
+    bail!("the rule did not react to its event")
 }
 
 /// Runs a short drill (a deliberate fault on the cluster) that fills every section of a drill
