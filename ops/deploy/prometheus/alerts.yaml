@@ -318,6 +318,6 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: a reactor rule has missed events"
           description: >-
-            Events were deleted before a rule had read them, so their reactions will never run. Run
-            `saltern doctor` to see the rule.
+            Events were deleted before a rule had read them, so their reactions will never run.
+            Run `saltern automation show` for each rule that has skipped events.
           runbook: ops/docs/runbook/reactor.md

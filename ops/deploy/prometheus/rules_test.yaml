@@ -509,5 +509,5 @@ tests:
               summary: "saltern: a reactor rule has missed events"
               description: >-
                 Events were deleted before a rule had read them, so their reactions will never run.
-                Run `saltern doctor` to see the rule.
+                Run `saltern automation show` for each rule that has skipped events.
               runbook: ops/docs/runbook/reactor.md

@@ -20,7 +20,7 @@ use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::automation::{Explanation, PhaseStatus, Verdict};
 use saltern_wire::api::reactor::{
-    AutomationView, EventReport, RetryReactionRequest, is_failing, kind_word, origin_text,
+    AutomationView, EventReport, RetryReactionRequest, is_failing, kind_word,
     outcome_text, skip_text, source_text,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -152,8 +152,9 @@ pub(super) fn show_body(
         @if let Some(waiting_for) = &view.status.waiting_for { p { "Reason: " (waiting_for) } }
         @if let Some(error) = &automation.last_error {
             p {
-                "Last failure, " (timestamp_with_age(error.time, now)) ", for event "
-                (event_link(error.event)) ": " (code(&error.message))
+                "Last failure, " (timestamp_with_age(error.time, now))
+                @if error.event != Cursor::default() { ", for event " (event_link(error.event)) }
+                ": " (code(&error.message))
             }
         }
         @if let Some(phase) = &view.status.phase { (current_phase(phase, now)) }
@@ -246,7 +247,7 @@ pub(super) fn event_body(
         p class="call" { (code(&event.tag)) }
         dl class="facts" {
             (fact("Time", timestamp_with_age(event.time, now)))
-            (fact("Sent by", origin_text(&event.origin)))
+            (fact("Sent by", event.origin.to_string()))
             @if let Some(cause) = &event.cause { (fact("Caused by", cause_links(cause))) }
         }
         h2 { "Rules" }

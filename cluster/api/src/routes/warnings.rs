@@ -2,7 +2,7 @@
 
 use super::Api;
 use saltern_wire::api::ClusterWarning;
-use saltern_wire::api::reactor::{is_failing, pause_text};
+use saltern_wire::api::reactor::{failure_text, is_failing, pause_text};
 use saltern_wire::automation::{Automation, PauseReason};
 use saltern_wire::{LogicalTime, MasterId};
 use saltern_wire::master::{MasterList, master_name};
@@ -147,7 +147,7 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
     }
 
     let error = automation.last_error.as_ref().filter(|_| is_failing(automation, now))?;
-    let text = format!("the rule failed to react to event {} at {}", error.event, error.time);
+    let text = format!("the rule had a failure {}", failure_text(error));
     Some(warning(text, "see the reason with `saltern automation show`", false))
 }
 
@@ -173,7 +173,7 @@ mod tests {
         let failed = automation("last_error", json!({"time": 0, "event": "7.0", "message": "x"}));
 
         let warning = rule_warning(&failed, LogicalTime::ZERO).expect("a warning");
-        assert!(warning.text.starts_with("the rule failed to react to event 7.0"), "{warning:?}");
+        assert!(warning.text.ends_with(", for event 7.0"), "{warning:?}");
         assert!(rule_warning(&failed, LogicalTime::ZERO.plus(FAILING_PERIOD)).is_none());
     }
 

@@ -133,7 +133,7 @@ impl ReactorScenario {
         self.send("shop/absent/retried")?;
         self.shell.retry("saltern reactor history 'shop/*' | grep failed")?;
         self.check("saltern automation show 'shop/*'", 0, &["last failure"])?;
-        self.check("saltern doctor --no-local || true", 0, &["the rule failed to react to event"])?;
+        self.check("saltern doctor --no-local || true", 0, &["the rule had a failure at"])?;
         self.has_metric("saltern_reactor_rules_failing 1")?;
 
         let retry = format!("saltern reactor retry 'shop/*' {}", self.newest_event()?);

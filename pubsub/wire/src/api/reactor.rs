@@ -3,8 +3,8 @@
 
 use super::automation::{AutomationStatus, Explanation};
 use crate::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
-use crate::automation::{Automation, AutomationId, DefinitionKind, PauseReason};
-use crate::event::{Cursor, Event, Origin};
+use crate::automation::{Automation, AutomationId, DefinitionKind, LastError, PauseReason};
+use crate::event::{Cursor, Event};
 use crate::text::plural;
 use crate::time::human_millis;
 use crate::{LogicalTime, Value};
@@ -223,15 +223,12 @@ pub fn outcome_text(outcome: &ActionOutcome) -> String {
     }
 }
 
-/// Describes the sender of an event, such as `minion web-1`.
-pub fn origin_text(origin: &Origin) -> String {
-    match origin {
-        Origin::Cluster => "the cluster".to_owned(),
-        Origin::Minion(id) => format!("minion {id}"),
-        Origin::User(name) => format!("user {name}"),
-        Origin::Webhook(name) => format!("webhook {name}"),
-        Origin::Automation(id) => format!("automation {id}"),
+/// Describes when a failure happened, and for which event if it had one.
+pub fn failure_text(error: &LastError) -> String {
+    if error.event == Cursor::default() {
+        return format!("at {}", error.time);
     }
+    format!("at {}, for event {}", error.time, error.event)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use anstyle::Style;
 use saltern_wire::Value;
 use saltern_wire::api::automation::{Trial, TrialAction};
 use saltern_wire::api::reactor::{
-    AutomationChange, AutomationChanges, AutomationView, EventReport, kind_word, origin_text,
+    AutomationChange, AutomationChanges, AutomationView, EventReport, failure_text, kind_word,
     outcome_text, skip_text, source_text,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord, Request};
@@ -156,7 +156,7 @@ impl Printable for AutomationPage {
             fact("skipped", format!("{count}: {}", skip_text(*reason)));
         }
         if let Some(error) = &automation.last_error {
-            fact("last failure", format!("{}, for event {}", error.time, error.event));
+            fact("last failure", failure_text(error));
             for part in error.message.lines() {
                 fact("", part.to_owned());
             }
@@ -358,7 +358,7 @@ impl Printable for EventReport {
     fn nested(&self) -> String {
         let event = &self.event;
         let mut out = line(0, KEY, &format!("{}  {}  {}", event.cursor(), event.time, event.tag));
-        out += &line(1, PLAIN, &format!("sent by    {}", origin_text(&event.origin)));
+        out += &line(1, PLAIN, &format!("sent by    {}", event.origin));
         if let Some(cause) = &event.cause {
             out += &line(1, PLAIN, &format!("caused by  {cause}"));
         }
