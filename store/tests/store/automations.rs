@@ -289,6 +289,17 @@ fn a_lasting_problem_fails_one_action_and_the_rule_goes_on() {
 }
 
 #[test]
+fn a_gap_is_reported_as_the_last_failure() {
+    let mut world = World::new(&json!({}));
+    let gap = Decision { skipped: Some(SkipReason::Gap), ..decision(100, Vec::new()) };
+
+    world.step(vec![gap]).unwrap();
+
+    let message = world.row().last_error.unwrap().message;
+    assert!(message.contains("events were deleted before the rule had read them"), "{message}");
+}
+
+#[test]
 fn a_passing_problem_refuses_the_whole_step() {
     let mut world = World::new(&json!({}));
     let taken = world.open_job("test.ping", &[1]);

@@ -117,7 +117,8 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/run", get(run::show).post(run::submit))
         .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
-    let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
+    let admin_pages = Router::new()
+        .route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
         .route("/ui/reactor/{id}/change", post(reactor::change));
 
     let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require_role);

@@ -20,8 +20,8 @@ use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::automation::{Explanation, PhaseStatus, Verdict};
 use saltern_wire::api::reactor::{
-    AutomationView, EventReport, RetryReactionRequest, is_failing, kind_word,
-    outcome_text, skip_text, source_text,
+    AutomationView, EventReport, RetryReactionRequest, is_failing, kind_word, outcome_text,
+    skip_text, source_text,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::{AutomationId, to_config};

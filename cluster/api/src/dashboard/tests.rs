@@ -13,12 +13,12 @@ use crate::routes::key::Decision;
 use proptest::prelude::*;
 use saltern_wire::access::Role;
 use saltern_wire::api::drill_reports::ReportSummary;
+use saltern_wire::api::reactor::{AutomationView, EventReport};
 use saltern_wire::api::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
     JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView,
     MissingMinion, Presence, ReturnView,
 };
-use saltern_wire::api::reactor::{AutomationView, EventReport};
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;

@@ -309,7 +309,11 @@ fn compare(old: &[Definition], new: &[Definition]) -> (Vec<AutomationChange>, us
         let after = new.get(id).copied();
         if before != after {
             let id = id.clone();
-            changes.push(AutomationChange { id, before: before.map(config), after: after.map(config) });
+            changes.push(AutomationChange {
+                id,
+                before: before.map(config),
+                after: after.map(config),
+            });
         }
     }
 

@@ -2,9 +2,9 @@
 
 use super::openapi::Route;
 use super::{
-    audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event, files, forecast,
-    freeze, history, job, job_control, key, member, mine, minion, moves, output, pillar, snapshot,
-    token,
+    audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event, files,
+    forecast, freeze, history, job, job_control, key, member, mine, minion, moves, output, pillar,
+    snapshot, token,
 };
 use axum::Json;
 use saltern_wire::Value;

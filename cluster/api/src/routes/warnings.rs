@@ -4,9 +4,9 @@ use super::Api;
 use saltern_wire::api::ClusterWarning;
 use saltern_wire::api::reactor::{failure_text, is_failing, pause_text};
 use saltern_wire::automation::{Automation, PauseReason};
-use saltern_wire::{LogicalTime, MasterId};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
+use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of environments whose hidden files get a warning. Branches tend to repeat

@@ -12,13 +12,13 @@ use saltern_wire::access::TokenRecord;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_wire::api::member::SecretsView;
+use saltern_wire::api::reactor::{AutomationChanges, AutomationView, EventReport};
 use saltern_wire::api::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
     MinionList, MinionView, WhoAmI,
 };
-use saltern_wire::api::reactor::{AutomationChanges, AutomationView, EventReport};
-use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::audit::AuditEntry;
+use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::enrolment::Enrolment;
 use saltern_wire::environment::FileRevision;
 use saltern_wire::event::Event;

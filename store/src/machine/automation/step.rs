@@ -18,12 +18,12 @@ use crate::table::overlay::Read;
 use saltern_wire::access::Denied;
 use saltern_wire::audit::DONE;
 use saltern_wire::automation::reaction::{
-    ActionOutcome, ActionRecord, ActionSource, ReactionRecord,
+    ActionOutcome, ActionRecord, ActionSource, ReactionRecord, SkipReason,
 };
 use saltern_wire::automation::runner::{RunnerAction, RunnerWork};
 use saltern_wire::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
 use saltern_wire::automation::{
-    AutomationId, Definition, DefinitionKind, Pause, PauseReason, Step,
+    AutomationId, Definition, DefinitionKind, LastError, Pause, PauseReason, Step,
 };
 use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
@@ -260,6 +260,15 @@ fn decide(
     let actions = match decision.skipped {
         Some(reason) => {
             *row.automation.counts.skipped.entry(reason).or_default() += 1;
+
+            // Reactions have been lost, so `doctor` and the alerts must treat a gap as a failure.
+            if reason == SkipReason::Gap {
+                let message = "events were deleted before the rule had read them; do by hand what \
+                               the rule would have done"
+                    .to_owned();
+                let error = LastError { time: tx.time, event: Cursor::default(), message };
+                row.automation.last_error = Some(error);
+            }
             Vec::new()
         }
         None => perform_all(tx, row, &cause, &decision.actions)?,
