@@ -1,5 +1,6 @@
 //! The parts of a master that automations work with.
 
+use crate::runners::Runners;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
@@ -25,6 +26,8 @@ pub struct Context {
     pub reactions: Arc<dyn Renderer>,
     /// The record of which minions are connected.
     pub presence: Presence,
+    /// The runner and wheel functions.
+    pub runners: Runners,
 }
 
 impl Context {

@@ -21,6 +21,7 @@ mod filter;
 mod kinds;
 mod reaction;
 mod retry;
+pub mod runners;
 mod status;
 #[cfg(test)]
 mod tests;

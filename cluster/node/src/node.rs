@@ -13,6 +13,7 @@ use crate::error::{NodeError, StartError};
 use crate::raft_watch::watch_core;
 use crate::service::MasterService;
 use saltern_automation::Automations;
+use saltern_automation::runners::{Runners, Services};
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::handle::{Consensus, Expelled, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::server::{MeshService, serve};
@@ -145,6 +146,8 @@ pub struct Node {
     pub jobs: Arc<Jobs>,
     /// The reactor and the other automations, which run whenever this master leads.
     pub automations: Automations,
+    /// The runner and wheel functions.
+    pub runners: Runners,
     /// The source of job and event streams for clients.
     pub watch: Watch,
     /// This master's identity, certificates and secrets.
@@ -213,6 +216,13 @@ impl Node {
             Arc::clone(&credentials.ring),
             io.clone(),
         );
+
+        let runners = Runners::new(Arc::clone(&replica), presence.clone(), io.clone());
+        runners.attach(Services {
+            files: files.clone(),
+            pillar: pillar.clone(),
+            config: config.pillar.clone(),
+        });
 
         service.set_handlers(
             consensus.clone(),
@@ -350,6 +360,7 @@ impl Node {
             jobs: Arc::clone(&jobs),
             reactions: Arc::new(pillar.reactions()),
             presence: presence.clone(),
+            runners: runners.clone(),
         };
         let automations = Automations::start(automation_context, &tasks, &stop);
 
@@ -364,6 +375,7 @@ impl Node {
             sessions,
             jobs,
             automations,
+            runners,
             watch,
             credentials,
             io,

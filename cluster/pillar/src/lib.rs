@@ -39,6 +39,7 @@ mod snapshot;
 mod worker;
 
 pub use handle::{Pillars, RENDER_THREAD};
+pub use programs::curl;
 pub use runners::ReadingRunners;
 pub use worker::run_worker_if_asked;
 

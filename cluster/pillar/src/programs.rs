@@ -34,69 +34,89 @@ impl Programs {
     /// Runs `command` with `input` on its standard input, and returns its output whatever its exit
     /// code. Fails if the program cannot start or exceeds the time or output limit.
     pub(crate) fn run(&self, command: &mut Command, input: &[u8]) -> Result<Output, String> {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.env_remove("NOTIFY_SOCKET").current_dir("/").process_group(0).kill_on_drop(true);
-
-        let output = self.0.block_on(async {
-            let mut child = command.spawn()?;
-            let timed_out = |_| {
-                Err(io::Error::other(format!("timed out after {} s", PROGRAM_TIMEOUT.as_secs())))
-            };
-            let output = tokio::time::timeout(PROGRAM_TIMEOUT, communicate(&mut child, input))
-                .await
-                .unwrap_or_else(timed_out);
-
-            // The child has an id only until it has been waited for. If it still has one, it did
-            // not finish, so kill its process group.
-            if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-                let _ = kill_process_group(group, Signal::KILL);
-            }
-            output
-        });
-
-        output.map_err(|error| {
-            format!(
-                "cannot run {} on the master: {error}",
-                command.as_std().get_program().display()
-            )
-        })
+        self.0.block_on(run_within(command, input, PROGRAM_TIMEOUT))
     }
 
     /// Runs `command` with `input` on its standard input, and returns its standard output. Fails
     /// unless the program exits successfully.
     pub(crate) fn stdout(&self, command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
-        let Output { status, stdout, stderr } = self.run(command, input)?;
-        if status.success() {
-            return Ok(stdout);
-        }
-
-        let details = match stderr.len() {
-            ..=STDERR_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
-            bytes => format!("its error output is too long to show ({bytes} bytes)"),
-        };
-        Err(format!(
-            "{} failed on the master ({status}): {details}",
-            command.as_std().get_program().display()
-        ))
+        let output = self.run(command, input)?;
+        successful_stdout(command, output)
     }
 
-    /// Performs an HTTP GET with `curl`, and returns the status code and the body. `options` are
-    /// pairs of `curl` option and value, and must include `url`.
+    /// Performs an HTTP GET, as [`curl`] describes.
     pub(crate) fn get(&self, options: &[(&str, String)]) -> Result<(u16, Vec<u8>), String> {
-        let quoted = |value: &str| {
-            value.replace('\\', "\\\\").replace('"', "\\\"").replace(char::is_control, "")
-        };
-        let config: String = options
-            .iter()
-            .map(|(name, value)| format!("{name} = \"{}\"\n", quoted(value)))
-            .collect();
-        let mut body =
-            self.stdout(Command::new("curl").args(CURL_OPTIONS.split(' ')), config.as_bytes())?;
-
-        // `--write-out` appends the three digits of the status to the body.
-        let status = body.split_off(body.len().saturating_sub(3));
-        Ok((String::from_utf8_lossy(&status).parse().unwrap_or_default(), body))
+        self.0.block_on(curl(options, PROGRAM_TIMEOUT))
     }
+}
+
+/// Sends one HTTP request with `curl`, and returns the status code and the output. `options` are
+/// pairs of `curl` option and value, and must include `url`. A switch has an empty value.
+///
+/// Fails with a message for the operator if no complete response arrives within `timeout`.
+pub async fn curl(options: &[(&str, String)], timeout: Duration) -> Result<(u16, Vec<u8>), String> {
+    let mut config = String::new();
+    for (name, value) in options {
+        let mut quoted = value.replace('\\', "\\\\").replace('"', "\\\"");
+        if *name == "data-raw" {
+            quoted = quoted.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t");
+        }
+        config += &if value.is_empty() {
+            format!("{name}\n")
+        } else {
+            format!("{name} = \"{}\"\n", quoted.replace(char::is_control, ""))
+        };
+    }
+
+    let mut command = Command::new("curl");
+    command.args(CURL_OPTIONS.split(' '));
+    let output = run_within(&mut command, config.as_bytes(), timeout).await?;
+    let mut body = successful_stdout(&command, output)?;
+
+    // `--write-out` appends the three digits of the status to the body.
+    let status = body.split_off(body.len().saturating_sub(3));
+    Ok((String::from_utf8_lossy(&status).parse().unwrap_or_default(), body))
+}
+
+/// Runs `command` with `input` on its standard input. Fails if the program cannot start, or exceeds
+/// `timeout` or the output limit.
+async fn run_within(
+    command: &mut Command,
+    input: &[u8],
+    timeout: Duration,
+) -> Result<Output, String> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.env_remove("NOTIFY_SOCKET").current_dir("/").process_group(0).kill_on_drop(true);
+    let program = command.as_std().get_program().display().to_string();
+    let failed = |error: io::Error| format!("cannot run {program} on the master: {error}");
+
+    let mut child = command.spawn().map_err(failed)?;
+    let timed_out = |_| Err(io::Error::other(format!("timed out after {} s", timeout.as_secs())));
+    let output = tokio::time::timeout(timeout, communicate(&mut child, input)).await;
+
+    // The child has an id only until it has been waited for. If it still has one, it did not
+    // finish, so kill its process group.
+    if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        let _ = kill_process_group(group, Signal::KILL);
+    }
+    output.unwrap_or_else(timed_out).map_err(failed)
+}
+
+/// Returns the standard output of `command`. Fails unless the program has exited successfully.
+fn successful_stdout(command: &Command, output: Output) -> Result<Vec<u8>, String> {
+    let Output { status, stdout, stderr } = output;
+    if status.success() {
+        return Ok(stdout);
+    }
+
+    let details = match stderr.len() {
+        ..=STDERR_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
+        bytes => format!("its error output is too long to show ({bytes} bytes)"),
+    };
+    Err(format!(
+        "{} failed on the master ({status}): {details}",
+        command.as_std().get_program().display()
+    ))
 }
 
 /// Returns a command that runs `line` with `/bin/sh`.

@@ -74,6 +74,19 @@ pub enum Request<'a> {
         /// The module's arguments from the configuration.
         arguments: &'a Value,
     },
+    /// Runs a runner: one of Salt's, or one from the tree's `_runners`. The response is its return
+    /// value.
+    Runner {
+        /// The runner's name, as `module.function`.
+        function: &'a str,
+        /// The positional arguments.
+        arguments: &'a [Value],
+        /// The keyword arguments.
+        keywords: &'a Map,
+        /// The other runners whose calls go to the master, as `saltutil.runner`. An entry that ends
+        /// with a dot covers a whole module.
+        of_master: Vec<&'a str>,
+    },
     /// Changes the environment of the Python process, which its programs inherit.
     Environ {
         /// The new values by name. `None` removes a variable.

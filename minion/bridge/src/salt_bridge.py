@@ -274,6 +274,8 @@ class Salt:
         self.inputs = set()
         # The functions that SLS files have passed to `cmd.call`, by their placeholder string.
         self.callables = {}
+        # The runners that the master implements or refuses. A name that ends with a dot is a module.
+        self.of_master = ()
 
     def do_start(self, environments, own, asked):
         import salt.config, salt.features, salt.fileserver, salt.loader.lazy, salt.pillar, salt.state, salt.template  # noqa: E401
@@ -335,6 +337,8 @@ class Salt:
         bridge, found = self, self.salt.loader.lazy.LazyLoader.__getitem__
 
         def getitem(loader, name):
+            if loader.tag == "runners" and isinstance(name, str) and bridge._is_of_master(name):
+                return functools.partial(bridge._ask, "saltutil.runner", name)
             if loader.tag != "module" or not isinstance(name, str):
                 return found(loader, name)
             # These functions notify a daemon that caches data between runs, and there is none here.
@@ -584,6 +588,23 @@ class Salt:
         opts = {**self.state.opts, "master_tops": {name: arguments}}
         return self._module(self.salt.loader.tops(opts), "master_tops", name)(opts=opts, grains=opts["grains"])
 
+    def do_runner(self, function, arguments, keywords, of_master):
+        self.of_master = of_master
+        refuse_master_clients()
+        own = {f"{kind}_dirs": [f"{HOME}/own/{name}"] for kind, name in [("runner", "runners"), ("module", "modules"), ("utils", "utils")]}
+        opts = {**self.salt.config.DEFAULT_MASTER_OPTS, **self.state.opts, **own, "__role": "master"}
+        context = {}
+        runners = self.salt.loader.runner(opts, utils=self.salt.loader.utils(opts), context=context)
+        # Runners report their progress through these, for a terminal that does not exist here.
+        runners.pack.update(__jid_event__=Progress(), __progress__=Progress().fire_event)
+        value = self._found(runners, function)(*arguments, **keywords)
+        if context.get("retcode"):
+            raise Unavailable(f"the runner set the exit code {context['retcode']} and returned: {plain(value)}")
+        return value
+
+    def _is_of_master(self, runner):
+        return runner in self.of_master or runner.partition(".")[0] + "." in self.of_master
+
     def do_environ(self, variables):
         for name, value in variables.items():
             if value is None:
@@ -606,6 +627,25 @@ class Salt:
         if fun not in loader:
             raise Unavailable(loader.missing_fun_string(fun))
         return loader[fun]
+
+
+class Progress:
+    """A replacement for a runner's progress events, which writes them to the master's log."""
+
+    def fire_event(self, data, tag="progress"):
+        logging.warning("%s: %s", tag, data)
+
+
+def refuse_master_clients():
+    """Makes Salt's clients fail at once. They would wait for a Salt master that does not exist."""
+    def refusal(name):
+        def refuse(*_args, **_kwargs):
+            raise Unavailable(f"Python code on a master cannot use Salt's {name}; do this with an action of a reaction file, or through Saltern's API")
+        return refuse
+
+    for path in ["client.LocalClient", "client.Caller", "runner.RunnerClient", "wheel.Wheel", "utils.event.SaltEvent"]:
+        module, _, name = path.rpartition(".")
+        getattr(importlib.import_module("salt." + module), name).__new__ = refusal(name)
 
 
 def virtual_names(path):

@@ -375,12 +375,43 @@ impl Client {
         .await
     }
 
+    /// Returns the id for a new write: the operator's for the first write, and then random ones.
+    pub fn next_request_id(&mut self) -> RequestId {
+        self.request.take().unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())))
+    }
+
+    /// Sends `body` as JSON to a route that may read or write, in a POST request. A write needs
+    /// `request`, and sending it again with the same id asks for its result.
+    ///
+    /// Fails if no master responds or the response is an error.
+    pub async fn call<B: Serialize, T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: &B,
+        request: Option<RequestId>,
+    ) -> Result<Answer<T>, ClientError> {
+        let target = self.read_target(path, "");
+        self.send_json(Method::POST, &target, body, request).await
+    }
+
     /// Sends a write with `body` as JSON, using the same request id for all attempts.
     async fn write<B: Serialize, T: DeserializeOwned>(
         &mut self,
         method: Method,
         path: &str,
         body: &B,
+    ) -> Result<Answer<T>, ClientError> {
+        let request = self.next_request_id();
+        self.send_json(method, path, body, Some(request)).await
+    }
+
+    /// Sends `body` as JSON, with the id `request` in all attempts.
+    async fn send_json<B: Serialize, T: DeserializeOwned>(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: &B,
+        request: Option<RequestId>,
     ) -> Result<Answer<T>, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Refused {
             failure: ApiError::new(
@@ -391,17 +422,11 @@ impl Client {
             ),
         })?;
 
-        // Use the operator's request id for the first write, and a random one otherwise.
-        let request = self
-            .request
-            .take()
-            .unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
-
         let api_request = ApiRequest {
             method,
             target: path.to_owned(),
             body: Some(body.into()),
-            request: Some(request),
+            request,
             last_event: None,
             deadline: self.deadline,
         };

@@ -403,11 +403,7 @@ pub async fn events(
 
 /// Builds the `NotFound` error for a job that was never opened or has been purged.
 pub(super) fn no_such_job(jid: JobId) -> HttpError {
-    let message = format!(
-        "job {jid} not found on this master; check the id with `saltern job list` (jobs are \
-         deleted after keep_jobs_seconds)"
-    );
-    HttpError::new(ApiErrorCode::NotFound, message)
+    saltern_delivery::watch::view::no_such_job(jid).into()
 }
 
 /// Converts a stored job into its entry in the job list.

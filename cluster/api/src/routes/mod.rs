@@ -51,6 +51,7 @@ pub mod moves;
 mod openapi;
 pub mod output;
 pub mod pillar;
+pub mod runner;
 pub mod snapshot;
 mod table;
 pub mod token;
@@ -149,6 +150,8 @@ pub struct Api {
     pub jobs: Arc<Jobs>,
     /// The driver of the reactor's rules and other automations.
     pub automations: saltern_automation::Automations,
+    /// The runner and wheel functions.
+    runners: saltern_automation::runners::Runners,
     /// The clock, disk and other I/O dependencies, which tests can replace.
     pub io: Io,
     /// The API's own Prometheus metrics.
@@ -203,6 +206,8 @@ impl Api {
         schedule: Option<BackupSchedule>,
         followers: Arc<Followers>,
     ) -> Arc<Self> {
+        node.runners.attach_sources(Arc::clone(&followers));
+
         let own_uid = rustix::process::geteuid().as_raw();
         Arc::new(Self {
             consensus: node.consensus.clone(),
@@ -217,6 +222,7 @@ impl Api {
             watch: node.watch.clone(),
             jobs: Arc::clone(&node.jobs),
             automations: node.automations.clone(),
+            runners: node.runners.clone(),
             io: node.io.clone(),
             metrics: Metrics::new(),
             stop: node.stopping().clone(),

@@ -87,6 +87,8 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .role(Viewer),
         Route::get("/v1/minions/{id}", minion::show, "Get a minion with its grains").role(Viewer),
+        Route::post("/v1/runners", super::runner::call, "Call a runner or wheel function")
+            .role(Viewer),
         Route::get("/v1/freezes", freeze::list, "List the frozen minions").role(Viewer),
         Route::post("/v1/freezes", freeze::freeze, "Stop state runs on minions").role(Operator),
         Route::post("/v1/freezes/lift", freeze::unfreeze, "Allow state runs on minions again")

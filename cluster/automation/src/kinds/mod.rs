@@ -7,6 +7,7 @@ mod feed;
 pub(crate) mod phases;
 pub(crate) mod presence;
 pub(crate) mod rule;
+pub(crate) mod runner;
 mod step;
 
 pub(crate) use crate::context::Blocked;

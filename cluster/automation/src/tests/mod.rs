@@ -181,6 +181,11 @@ impl World {
             replica: self.replica.replica(),
             jobs: Arc::clone(&self.jobs),
             reactions: Arc::clone(&self.renderer) as Arc<dyn Renderer>,
+            runners: crate::runners::Runners::new(
+                self.replica.replica(),
+                presence.clone(),
+                io.clone(),
+            ),
             presence,
             io,
         }

@@ -6,7 +6,8 @@ use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{
-    JobState, JobSummary, JobView, MissingMinion, Presence as Presentness, ReturnView,
+    ApiError, ApiErrorCode, JobState, JobSummary, JobView, MissingMinion, Presence as Presentness,
+    ReturnView,
 };
 use saltern_wire::cast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
@@ -172,6 +173,15 @@ fn read_returns(
     }
 
     Ok((returns, None))
+}
+
+/// Builds the `NotFound` error for a job that was never opened or has been purged.
+pub fn no_such_job(jid: JobId) -> ApiError {
+    let message = format!(
+        "job {jid} not found on this master; check the id with `saltern job list` (jobs are \
+         deleted after keep_jobs_seconds)"
+    );
+    ApiError::new(ApiErrorCode::NotFound, message)
 }
 
 /// Builds the summary of a job for a list, and returns it with the id of the master at which the

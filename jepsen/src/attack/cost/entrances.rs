@@ -35,6 +35,7 @@ impl ExpensiveInput {
                 "POST /v1/jobs",
                 "GET /v1/jobs",
                 "GET /v1/mine",
+                "POST /v1/runners",
                 "GET /v1/audit",
                 "POST /v1/keys/accept",
                 "POST /v1/keys/reject",
@@ -53,9 +54,13 @@ impl ExpensiveInput {
                 "GET /ui/minions",
                 "GET /ui/keys",
             ],
-            Self::Pillar => {
-                &[PILLAR, "POST /v1/jobs", "GET /v1/minions/{id}/pillar", "GET /v1/pillar"]
-            }
+            Self::Pillar => &[
+                PILLAR,
+                "POST /v1/jobs",
+                "POST /v1/runners",
+                "GET /v1/minions/{id}/pillar",
+                "GET /v1/pillar",
+            ],
             Self::Commit => &[
                 "POST /v1/files/offer",
                 "POST /v1/files/push",

@@ -103,6 +103,12 @@ async fn send_target(
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
     post(attack, "POST /v1/jobs", description, expected, &serde_json::to_string(&job)?).await?;
 
+    let runner = json!({
+        "function": "mine.get",
+        "arguments": [target.expression, "f", target.kind.as_str()],
+    });
+    post(attack, "POST /v1/runners", description, expected, &runner.to_string()).await?;
+
     let freeze = json!({"target": target, "reason": "an expensive target"});
     post(attack, "POST /v1/freezes", description, expected, &freeze.to_string()).await?;
     let unfreeze = json!({"target": target}).to_string();

@@ -1,7 +1,6 @@
 //! The commands `saltern job list`, `active`, `show`, `why`, `pause`, `resume` and `kill`.
 
 use super::lookup::{self, JobFilter};
-use super::target::to_salt_value as target_shown;
 use super::{CliError, Session, batch};
 use crate::output::highstate::Highstate;
 use crate::output::style::{self, KEY};
@@ -15,7 +14,7 @@ use saltern_wire::cast;
 use saltern_wire::failure;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
-use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
+use saltern_wire::{JobId, Map, MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -176,15 +175,6 @@ async fn explain(
     Ok(0)
 }
 
-/// Formats `time` as Salt formats a job's start time, such as `2026, Nov 23 00:04:56.337738`.
-pub(crate) fn start_time(time: LogicalTime) -> String {
-    let micros = i64::try_from(time.unix_micros()).ok();
-    match micros.and_then(|micros| jiff::Timestamp::from_microsecond(micros).ok()) {
-        Some(stamp) => stamp.strftime("%Y, %b %d %H:%M:%S%.6f").to_string(),
-        None => time.to_string(),
-    }
-}
-
 /// Returns the job's arguments as Salt lists them: the positional ones, followed by one object with
 /// the keyword arguments if there are any.
 fn arguments(job: &JobSummary) -> Vec<Value> {
@@ -203,9 +193,9 @@ fn summary_fields(job: &JobSummary) -> Map {
         "Failed": job.failed,
         "Function": job.function,
         "Returned": format!("{} of {}", job.returned, job.targeted),
-        "StartTime": start_time(job.opened),
+        "StartTime": job.opened.to_salt_start_time(),
         "State": state_word(job.state),
-        "Target": target_shown(&job.target),
+        "Target": job.target.to_salt_value(),
         "Target-type": job.target.kind.as_str(),
         "User": job.user,
     });
@@ -503,7 +493,7 @@ mod tests {
             keywords: Map::new(),
             target: Target::new(TargetKind::List, "web-a,web-b"),
             user: "root".into(),
-            opened: LogicalTime::from_unix_micros(1_795_392_328_429_535),
+            opened: saltern_wire::LogicalTime::from_unix_micros(1_795_392_328_429_535),
             state: JobState::Open,
             targeted: 2,
             returned: 1,

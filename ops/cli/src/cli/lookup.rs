@@ -189,10 +189,8 @@ pub fn report_unmatched(
     unmatched: &[MissingMinion],
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    for MissingMinion { minion, reason, .. } in unmatched {
-        session
-            .screen
-            .error(&format!("minion {minion} is listed in the target but was skipped: {reason}"))?;
+    for missing in unmatched {
+        session.screen.error(&missing.skipped_message())?;
     }
     Ok(if unmatched.is_empty() { 0 } else { EXIT_MISSING })
 }

@@ -44,6 +44,7 @@ mod minion;
 mod pillar;
 mod plan;
 pub(crate) mod run;
+pub(crate) mod runner;
 mod schema;
 mod secret;
 mod session;
@@ -191,6 +192,8 @@ enum ApiCommand {
     Enrolment(enrolment::EnrolmentCommand),
     /// Run a function on minions and print what they return
     Run(run::RunArguments),
+    /// Call a runner or wheel function on the masters
+    Runner(runner::RunnerArguments),
     #[command(flatten)]
     Plan(plan::PlanCommand),
     /// Make minions forget an owed reaction or a leftover
@@ -441,6 +444,7 @@ impl ApiCommand {
         match self {
             Self::Key(command) => key::run(command, session).await,
             Self::Run(arguments) => run::run(arguments, session).await,
+            Self::Runner(arguments) => runner::run(arguments, session).await,
             Self::Plan(command) => plan::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
             Self::Freeze(command) => freeze::run(command, session).await,

@@ -99,23 +99,3 @@ pub fn mine_query(target: &Target, function: &str) -> String {
 pub fn kind_name(kind: TargetKind) -> String {
     crate::output::document(&kind).as_str().unwrap_or_default().to_owned()
 }
-
-/// Returns a target as Salt prints it: an array of ids for a list target, and the expression string
-/// for every other kind.
-pub fn to_salt_value(target: &Target) -> saltern_wire::Value {
-    match target.kind {
-        TargetKind::List => {
-            target.expression.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
-        }
-        TargetKind::Glob
-        | TargetKind::Regex
-        | TargetKind::Grain
-        | TargetKind::Compound
-        | TargetKind::Pillar
-        | TargetKind::PillarExact
-        | TargetKind::GrainRegex
-        | TargetKind::Subnet
-        | TargetKind::NodeGroup
-        | TargetKind::PillarRegex => target.expression.as_str().into(),
-    }
-}

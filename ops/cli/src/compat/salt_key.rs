@@ -258,7 +258,7 @@ fn list_keys(
 
         for key in &section_keys {
             let suffix = if with_fingerprints {
-                format!(":  {}", colon_fingerprint(key))
+                format!(":  {}", key.fingerprint.with_colons())
             } else {
                 String::new()
             };
@@ -269,7 +269,7 @@ fn list_keys(
         let section_value: Value = if with_fingerprints {
             section_keys
                 .iter()
-                .map(|key| (key.minion.to_string(), Value::from(colon_fingerprint(key))))
+                .map(|key| (key.minion.to_string(), Value::from(key.fingerprint.with_colons())))
                 .collect::<Map>()
                 .into()
         } else {
@@ -295,12 +295,6 @@ fn list_keys(
     }
 
     Ok(0)
-}
-
-/// Formats a key's fingerprint as Salt does, in hexadecimal pairs separated by colons.
-fn colon_fingerprint(key: &KeyView) -> String {
-    let digits: Vec<char> = key.fingerprint.to_string().chars().collect();
-    digits.chunks(2).map(|pair| pair.iter().collect::<String>()).collect::<Vec<_>>().join(":")
 }
 
 /// Returns Salt's message for a glob that matches no minion key. `description` names the kind of

@@ -234,13 +234,7 @@ fn transcript_handler(
     let lookups = AtomicUsize::new(0);
     move |request| match request.line.split('?').next().unwrap_or_default() {
         "GET /v1/keys" => ok_reply(json!([key("web-a"), key("web-b")])),
-        "GET /v1/minions" => {
-            // Report a disconnected minion if Salt's output has a non-empty `down` list.
-            minions(if output.contains("\"down\": [\n") { "disconnected" } else { "connected" })
-        }
-        "GET /v1/cluster/status" => status(),
-        "GET /v1/jobs" if request.line.contains("active=true") => ok_reply(json!({"jobs": []})),
-        "GET /v1/jobs" => ok_reply(json!({"jobs": parse_job_list(&output)})),
+        "POST /v1/runners" => ok_reply(json!({"value": runner_value(&request.body, &output)})),
         "POST /v1/jobs" if request.body["target"]["expression"] == "nope*" => {
             error_reply("no_match", "absent")
         }
@@ -277,82 +271,46 @@ fn key(minion: &str) -> Value {
     })
 }
 
-/// Returns a minion list in which `web-a` is connected and `web-b` has the given presence.
-fn minions(web_b_presence: &str) -> Reply {
-    let minion = |id: &str, presence: &str| json!({"id": id, "ordinal": 1, "presence": presence});
-    let minions = json!([minion("web-a", "connected"), minion("web-b", web_b_presence)]);
-    ok_reply(json!({"minions": minions, "masters_heard": 1, "masters_all": 1}))
-}
-
-fn status() -> Reply {
-    let member = json!({
-        "id": 1, "name": "vm_master", "role": "leader", "state": "active", "region": "",
-        "zone": "", "reachable": true,
-        "endpoints": {
-            "fanout": "127.0.0.1:4505", "session": "127.0.0.1:4506",
-            "mesh": "127.0.0.1:4510", "api": "127.0.0.1:4511",
-        },
-    });
-    let status = json!({
-        "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true,
-        "failure_tolerance": 0, "leader": "vm_master", "term": 2, "members": [member],
-        "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1,
-        "master_list": [1, 4],
-    });
-    Reply::Json(
-        200,
-        json!({
-            "revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "vm_master",
-            "value": status,
+/// Returns the value of the runner in `call`, given the `output` that Salt printed for it.
+fn runner_value(call: &Value, output: &str) -> Value {
+    match call["function"].as_str().expect("a function") {
+        "manage.status" if output.contains("\"down\": [\n") => {
+            json!({"up": ["web-a"], "down": ["web-b"]})
+        }
+        "manage.status" => json!({"up": ["web-a", "web-b"], "down": []}),
+        "cluster.members" => json!({
+            "leader_id": "vm_master", "learner_count": 0, "learners": [], "membership_version": 4,
+            "node_id": "vm_master", "recently_demoted": [], "term": 2, "unhealthy_voters": [],
+            "voter_count": 1, "voters": ["vm_master"],
         }),
-    )
+        "cluster.ring_info" => {
+            json!({"is_clustered": false, "node_count": 1, "nodes": ["vm_master"], "vnodes": 0})
+        }
+        "jobs.list_jobs" => parse_job_list(output),
+        _ => json!({}),
+    }
 }
 
-/// Parses Salt's recorded `jobs.list_jobs` output into the API's job summaries, newest first.
-fn parse_job_list(output: &str) -> Vec<Value> {
-    let mut jobs: Vec<Value> = Vec::new();
-    let mut heading = String::new();
+/// Parses Salt's recorded `jobs.list_jobs` output into the runner's value.
+fn parse_job_list(output: &str) -> Value {
+    let mut jobs = json!({});
+    let mut jid = "";
+    let mut field = "";
     for line in output.lines().filter(|line| !line.starts_with('[')) {
         let text = line.trim_start();
 
         // The indentation shows what a line is: a jid at 0, a field name at 4, a value beyond that.
-        match line.len() - text.len() {
-            0 => jobs.push(json!({
-                "jid": text.trim_end_matches(':'), "arguments": [], "state": "done",
-                "targeted": 2, "returned": 2, "target": {"kind": "glob", "expression": ""},
-            })),
-            4 => text.trim_end_matches(':').clone_into(&mut heading),
-            _ => {
-                let job = jobs.last_mut().expect("a job");
-                let item = text.strip_prefix("- ");
-                match heading.as_str() {
-                    "Arguments" => {
-                        job["arguments"].as_array_mut().expect("a list").push(json!(item))
-                    }
-                    "Function" => job["fun"] = json!(text),
-                    "StartTime" => job["opened"] = json!(micros(text)),
-                    "Target" => {
-                        let before = job["target"]["expression"].as_str().expect("text");
-                        let comma = if before.is_empty() { "" } else { "," };
-                        job["target"]["expression"] =
-                            json!(format!("{before}{comma}{}", item.unwrap_or(text)));
-                    }
-                    "Target-type" => job["target"]["kind"] = json!(text),
-                    "User" => job["user"] = json!(text),
-                    other => panic!("{other:?} is not a field of Salt's job list"),
-                }
+        match (line.len() - text.len(), text.strip_prefix("- ")) {
+            (0, _) => jid = text.trim_end_matches(':'),
+            (4, _) => {
+                field = text.trim_end_matches(':');
+                jobs[jid][field] = json!([]);
             }
+            (_, Some(item)) => jobs[jid][field].as_array_mut().expect("a list").push(json!(item)),
+            (_, None) => jobs[jid][field] = json!(text),
         }
     }
-
-    jobs.reverse();
     jobs
-}
-
-/// Parses a time in Salt's `StartTime` format into microseconds since the Unix epoch.
-fn micros(text: &str) -> i64 {
-    let at = jiff::civil::DateTime::strptime("%Y, %b %d %H:%M:%S%.f", text).expect("Salt's time");
-    at.to_zoned(jiff::tz::TimeZone::UTC).expect("a time").timestamp().as_microsecond()
 }
 
 /// Runs the compiled program against the socket `server`, through a symlink in `dir` that is named
@@ -515,20 +473,17 @@ async fn salt_commands_explain_invalid_arguments() {
         ("salt-run -d jobs.act", 0, "jobs.active:\n    list the jobs"),
         ("salt * test.ping -c /etc/other", 64, "has no master.yaml; Saltern does not read Salt's"),
         ("salt * test.ping --log-file=/", 64, "cannot open the --log-file /"),
-        ("salt-run no.such --log-file=/dev/stderr", 64, "Z ERROR 'no.such' is not available"),
+        ("salt-run no_such --log-file=/dev/stderr", 64, "Z ERROR 'no_such' is not available"),
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
         ("salt * test.ping --batch-wait=-1 -b 1", 64, "invalid --batch-wait -1"),
         ("salt -C web*\u{20}and test.ping", 64, "position"),
-        ("salt-run no.such", 64, "'no.such' is not available; run `salt-run --help`"),
+        ("salt-run no_such", 64, "'no_such' is not available; run `salt-run --help`"),
         ("salt-run jobs.lookup_jid", 64, "jobs.lookup_jid is missing the argument jid"),
-        ("salt-run jobs.lookup_jid 12", 64, "20 digits"),
-        ("salt-run jobs.list_jobs count=many", 64, "invalid argument count=many"),
         ("salt-run jobs.list_jobs 1 2", 64, "does not accept 1, 2"),
-        (
-            "salt-run manage.status tgt=* tgt_type=grain",
-            64,
-            "supports only tgt_type=glob, not grain",
-        ),
+        ("salt-run state.event count=many", 64, "state.event: invalid argument count="),
+        ("salt-run --async state.event", 64, "state.event prints a stream; remove --async"),
+        ("salt-run --async manage.up", 64, "only reads, so it returns at once and has no job id"),
+        ("salt-run -d absent", 64, "'absent' is not available"),
         ("salt-run mine.get *", 64, "mine.get is missing the argument fun"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {

@@ -280,6 +280,11 @@ pub struct MissingMinion {
 }
 
 impl MissingMinion {
+    /// Returns the message for an id that a target lists, but that no accepted minion has.
+    pub fn skipped_message(&self) -> String {
+        format!("minion {} is listed in the target but was skipped: {}", self.minion, self.reason)
+    }
+
     /// Creates the entry for a minion whose presence and activity are not known.
     pub fn new(minion: MinionId, state: Progress, reason: impl Into<String>) -> Self {
         Self {

@@ -1,5 +1,6 @@
 //! The response to a call of a runner or wheel function.
 
+use crate::automation::reaction::ActionOutcome;
 use crate::automation::runner::RunnerCall;
 use crate::{JobId, Value};
 use schemars::JsonSchema;
@@ -40,6 +41,20 @@ impl From<Value> for RunnerResponse {
 }
 
 impl RunnerResponse {
+    /// Creates the response of a call that went through the log.
+    pub fn from_outcome(outcome: ActionOutcome) -> Self {
+        match outcome {
+            ActionOutcome::Returned { jid, value } => Self { jid: Some(jid), ..value.into() },
+            ActionOutcome::Started(jid) | ActionOutcome::Opened(jid) => {
+                Self { jid: Some(jid), running: true, ..Self::default() }
+            }
+            ActionOutcome::Sent => Value::Bool(true).into(),
+            ActionOutcome::Failed(error) => {
+                Self { retcode: 1, errors: vec![error], ..Self::default() }
+            }
+        }
+    }
+
     /// Adds `page`, the response to the call in `next`.
     pub fn add_page(&mut self, page: Self) {
         merge(&mut self.value, page.value);

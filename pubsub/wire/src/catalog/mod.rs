@@ -21,9 +21,7 @@ mod rows;
 mod tests;
 
 pub use flag::Flag;
-pub use parameter::{
-    ANY_TEXT, ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value,
-};
+pub use parameter::{ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value};
 
 /// The modules in which Salt has further functions that can run any function, or reveal the
 /// configuration or the pillar. A permission such as `test.*` is not meant to allow that.

@@ -9,9 +9,6 @@ use std::fmt;
 /// parameters of a function that is not in the catalog.
 pub const ANYTHING: &[Parameter] = &[value("args").rest(), value("kwargs").keywords()];
 
-/// The parameters of a function that takes any arguments and passes each of them on as text.
-pub const ANY_TEXT: &[Parameter] = &[text("args").rest(), text("kwargs").keywords()];
-
 /// One parameter of a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Parameter {

@@ -176,6 +176,13 @@ hex_bytes!(PublicKey, 32);
 pub struct Fingerprint(pub [u8; 32]);
 hex_bytes!(Fingerprint, 32);
 
+impl Fingerprint {
+    /// Formats the fingerprint as Salt does, in hexadecimal pairs separated by colons.
+    pub fn with_colons(&self) -> String {
+        self.0.map(|byte| format!("{byte:02x}")).join(":")
+    }
+}
+
 /// An ed25519 signature.
 #[derive(Clone, Copy, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{128}$"))]

@@ -375,6 +375,16 @@ impl Target {
         Self::new(TargetKind::Glob, expression)
     }
 
+    /// Returns the target as Salt prints it: an array of ids for a list target, and the expression
+    /// for every other kind.
+    pub fn to_salt_value(&self) -> serde_json::Value {
+        if self.kind == TargetKind::List {
+            crate::config::list_items(&self.expression).collect()
+        } else {
+            self.expression.as_str().into()
+        }
+    }
+
     /// Compiles the expression within `budget`. The matcher can be reused for any number of
     /// minions.
     ///

@@ -3,15 +3,14 @@
 //! Each event is one line of the form `TAG<tab>DATA`. With `pretty=True`, the data is indented over
 //! several lines.
 
-use super::RunnerArguments;
 use crate::cli::{CliError, Session};
 use crate::compat::form::{SaltFormat, json};
 use crate::output::style;
 use crate::termination::termination_signal;
 use saltern_client::ClientError;
-use saltern_wire::Value;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;
+use saltern_wire::{Map, Value};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -27,27 +26,32 @@ const ATTEMPTS_MAX: u32 = 60;
 ///
 /// Fails if the arguments are invalid, the event stream cannot be opened, or the output cannot be
 /// written.
-pub async fn run(
-    mut arguments: RunnerArguments,
-    form: SaltFormat,
-    session: &mut Session,
-) -> Result<u8, CliError> {
-    let remaining = arguments.take_number("count")?.filter(|count| *count > 0);
-    let pretty = arguments
-        .take_keyword("pretty")
-        .is_some_and(|text| matches!(text.as_str(), "true" | "True"));
-    drop(arguments.take_keyword("quiet"));
-
-    // Salt's tagmatch is a glob that defaults to everything.
-    let tag = Glob::new(arguments.take("tagmatch").as_deref().unwrap_or("*"));
-    arguments.reject_unused()?;
+pub async fn run(arguments: &Map, form: SaltFormat, session: &mut Session) -> Result<u8, CliError> {
+    // As in Salt, a count of -1 means no limit, and the glob defaults to everything.
+    let count = argument(arguments, "count", "a whole number", Value::as_i64)?;
+    let remaining = count.and_then(|count| u64::try_from(count).ok()).filter(|count| *count > 0);
+    let pretty = argument(arguments, "pretty", "True or False", Value::as_bool)?.unwrap_or(false);
+    let quiet = argument(arguments, "quiet", "True or False", Value::as_bool)?.unwrap_or(false);
+    let tag = Glob::new(arguments.get("tagmatch").and_then(Value::as_str).unwrap_or("*"));
 
     let mut interrupt = termination_signal();
-    let listener = EventListener { tag, remaining, pretty, form };
+    let listener = EventListener { tag, remaining, pretty, quiet, form };
     tokio::select! {
         end = listener.run(session) => end,
         _ = &mut interrupt => Ok(0),
     }
+}
+
+/// Returns the argument `name` as `convert` reads it. Fails unless it is what `expected` describes.
+fn argument<T>(
+    arguments: &Map,
+    name: &str,
+    expected: &str,
+    convert: fn(&Value) -> Option<T>,
+) -> Result<Option<T>, CliError> {
+    let Some(value) = arguments.get(name) else { return Ok(None) };
+    let wrong = || format!("state.event: invalid argument {name}={value}; specify {expected}");
+    convert(value).map(Some).ok_or_else(|| CliError::Usage(wrong()))
 }
 
 /// A subscriber to the event stream, with the filter and output options of `state.event`.
@@ -56,6 +60,8 @@ struct EventListener {
     /// The number of events still to be printed, or `None` if there is no limit.
     remaining: Option<u64>,
     pretty: bool,
+    /// Whether events are only counted, and not printed.
+    quiet: bool,
     form: SaltFormat,
 }
 
@@ -120,7 +126,9 @@ impl EventListener {
             return Ok(false);
         }
 
-        session.screen.write_data(&format_event(event, self.pretty, self.form))?;
+        if !self.quiet {
+            session.screen.write_data(&format_event(event, self.pretty, self.form))?;
+        }
         self.remaining = self.remaining.map(|left| left - 1);
         if self.remaining == Some(0) {
             // Salt ends by printing the runner's own return value, which is Python's `None`.

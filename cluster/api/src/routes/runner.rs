@@ -1,0 +1,87 @@
+//! The route that calls runner and wheel functions.
+
+use super::{Api, ApiResult};
+use crate::http::{HttpError, JsonBody, Operator};
+use crate::routes::extract::{ClientRequestId, Fresh};
+use axum::Extension;
+use axum::extract::State;
+use saltern_automation::runners::{Caller, plan_call};
+use saltern_store::command::{AutomationCommand, Command, Reply};
+use saltern_wire::JobId;
+use saltern_wire::access::Role;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::runner::RunnerResponse;
+use saltern_wire::automation::catalog::Runner;
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
+use saltern_wire::value::check_depth;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest time for which a request waits for the result of a started call. It is below the
+/// time after which a client also tries the next master.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Handles `POST /v1/runners`: calls a runner or wheel function.
+///
+/// A function that only reads runs on this master, and returns what the operator may see. Any other
+/// function goes through the log, once for each request id. If it has not finished within a second,
+/// the response says so, and the same request gets the result later.
+///
+/// Fails if the function is refused, its arguments are wrong, the operator lacks the permission, or
+/// the call cannot be committed.
+pub async fn call(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
+    _: Fresh,
+    JsonBody(call): JsonBody<RunnerCall>,
+) -> ApiResult<RunnerResponse> {
+    check_depth(call.arguments.iter().chain(call.keywords.values()))
+        .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
+    api.runners.check_available(&call)?;
+
+    let grant = api.pusher(&operator).grant;
+    if Runner::find(&call.function).is_some_and(|runner| runner.work.only_reads()) {
+        let caller = Caller { actor: operator.actor(), grant, follows_pages: true };
+        return Ok(api.answer(api.runners.read(&call, caller).await?));
+    }
+
+    // A retry must not plan again, because the keys that the call selects may have changed.
+    operator.require_role(Role::Operator)?;
+    let request_id = request_id.bind(&api, &operator, "runner.call", &call)?;
+    let applied = match api.consensus.tables().stored_reply(request_id)? {
+        Some((_, applied)) => applied,
+        None => {
+            let work = plan_call(api.consensus.tables(), &call, &grant, None)?;
+            let action = RunnerAction { jid: api.jobs.new_jid(), call, work };
+            let command = Command::Automation(AutomationCommand::Run(action));
+            api.propose(&operator, command, request_id).await?.applied
+        }
+    };
+    let Reply::Runner(outcome) = applied? else {
+        let message =
+            "this request id was already used for a different write; retry with a new request id";
+        return Err(HttpError::new(ApiErrorCode::Conflict, message));
+    };
+
+    let ActionOutcome::Started(jid) = outcome else {
+        return Ok(api.answer(RunnerResponse::from_outcome(outcome)));
+    };
+    let waited = tokio::time::timeout(WAIT_MAX.min(api.time_left() / 2), result_of(&api, jid));
+    let outcome = waited.await.unwrap_or(Ok(ActionOutcome::Started(jid)))?;
+    Ok(api.answer(RunnerResponse { jid: Some(jid), ..RunnerResponse::from_outcome(outcome) }))
+}
+
+/// Waits until the started call `jid` has a result, or this master stops.
+async fn result_of(api: &Api, jid: JobId) -> Result<ActionOutcome, HttpError> {
+    let mut applied = api.consensus.applied();
+    loop {
+        applied.mark_unchanged();
+        let outcome = api.consensus.tables().runner_result(&jid)?;
+        let outcome = outcome.ok_or_else(|| super::job::no_such_job(jid))?;
+        if outcome != ActionOutcome::Started(jid) || applied.changed().await.is_err() {
+            return Ok(outcome);
+        }
+    }
+}

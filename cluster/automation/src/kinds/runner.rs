@@ -1,0 +1,243 @@
+//! The automation that finishes one runner call.
+//!
+//! A function that is harmless to repeat simply runs, and one step reports its result. A call to
+//! the outside takes two steps, so that it starts at most once:
+//!
+//! ```text
+//!   claim (a random number and a deadline) ─▶ applied here ─▶ call ─▶ result
+//!                    └─▶ no result in time, seen by any leader ─────▶ unknown
+//! ```
+//!
+//! The row's version lets only one claim be applied. Only the task that drew its number makes the
+//! call, and forgets the number first. After a restart the number is gone, so even the same master
+//! does not call again.
+
+use super::{Blocked, Kind, Next, step_from};
+use crate::context::Context;
+use crate::runners::OutsideCall;
+use saltern_consensus::handle::ProposeRequest;
+use saltern_store::command::{AutomationCommand, Command};
+use saltern_wire::automation::reaction::ActionSource;
+use saltern_wire::automation::runner::StartedRunner;
+use saltern_wire::automation::step::{Action, Decision};
+use saltern_wire::automation::{Automation, DefinitionKind, Step};
+use saltern_wire::event::{Cause, Cursor};
+use saltern_wire::io::draw;
+use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::value::check_depth;
+use saltern_wire::{LogicalTime, Value};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// The key of the claim in the automation's memory.
+const CLAIM_KEY: &str = "claim";
+
+/// The time within which a claimed call must start. It allows for an election.
+const START_WITHIN: Duration = Duration::from_secs(10);
+
+/// The time beyond a call's own limit in which it must end and its result must be committed.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The pause between two attempts to commit a result.
+const REPORT_PAUSE: Duration = Duration::from_millis(250);
+
+/// The number of attempts to commit the result of a call to the outside, whether or not this master
+/// still leads. They take a minute at least.
+const REPORT_ATTEMPTS: u32 = 240;
+
+/// The maximum size of a result, in bytes of JSON. Results are stored in the replicated state.
+const RESULT_BYTES_MAX: usize = 256 * 1024;
+
+/// The number of characters of an error message that are stored.
+const ERROR_CHARS_MAX: usize = 4000;
+
+/// The logic of a started runner call.
+#[derive(Default)]
+pub(crate) struct RunnerKind {
+    /// The number of the claim that this task has proposed and not used yet, and its slot.
+    unused_claim: Option<(u64, Option<OwnedSemaphorePermit>)>,
+    /// The call's result, until it is committed.
+    result: Option<Result<Value, String>>,
+}
+
+/// A master's claim to make a call to the outside.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Claim {
+    number: u64,
+    /// The cluster time after which the call must not start.
+    start_by: LogicalTime,
+}
+
+impl RunnerKind {
+    /// Takes the next step of a call to the outside: claims it, makes it, or waits for the master
+    /// that has claimed it.
+    async fn next_outside(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+        started: &StartedRunner,
+        outside: &OutsideCall,
+    ) -> Result<Next, Blocked> {
+        let grant = &row.definition.grant;
+        if stored_claim(context, row)?.is_none() {
+            let step = self.claim(context, row, outside).await;
+            if planted::is(Planted::CallBeforeClaim) {
+                let called =
+                    context.runners.call_outside(started.jid, &started.call, outside, grant);
+                let result = called.await;
+                propose(context, step).await?;
+                return Ok(self.report(context, row, result).await);
+            }
+
+            // The claim is proposed here, so that the call follows even if the leader changes.
+            propose(context, step).await?;
+        }
+        let Some(claim) = stored_claim(context, row)? else {
+            return Ok(Next::Idle { wake_after: Some(REPORT_PAUSE) });
+        };
+
+        let now = context.replica.now();
+        let own_claim = self.unused_claim.take().filter(|(number, _)| *number == claim.number);
+        let Some((_, slot)) = own_claim else {
+            let given_up = claim.start_by.plus(outside.timeout + GRACE);
+            if now < given_up {
+                return Ok(Next::Idle { wake_after: Some(given_up.since(now)) });
+            }
+            let unknown = "the result is unknown, because the master that made the call has not \
+                           reported back; check whether the call took effect before you repeat it";
+            return Ok(Next::Step(final_step(row, Err(unknown.into()))));
+        };
+
+        let result = if now > claim.start_by {
+            Err("the call was not made, because the cluster took too long to confirm it; it is \
+                 safe to repeat"
+                .into())
+        } else {
+            let called = context.runners.call_outside(started.jid, &started.call, outside, grant);
+            tokio::time::timeout(outside.timeout + GRACE, called).await.unwrap_or_else(|_| {
+                Err(format!(
+                    "the call did not end within {} s; check whether it took effect before you \
+                     repeat it",
+                    outside.timeout.as_secs()
+                ))
+            })
+        };
+        drop(slot);
+        Ok(self.report(context, row, result).await)
+    }
+
+    /// Returns the step that claims the call. Waits for a slot first, so that no claim expires in
+    /// a queue.
+    async fn claim(&mut self, context: &Context, row: &Automation, outside: &OutsideCall) -> Step {
+        // An earlier proposal may still be applied, so a second one keeps the number.
+        let number = match &self.unused_claim {
+            Some((number, _)) => *number,
+            None => {
+                let slot = context.runners.reserve(outside).await;
+                let number = u64::from_be_bytes(draw(&*context.io.entropy));
+                self.unused_claim = Some((number, slot));
+                number
+            }
+        };
+
+        let claim = Claim { number, start_by: context.replica.now().plus(START_WITHIN) };
+        let mut step = step_from(row);
+        step.memory.insert(CLAIM_KEY.into(), serde_json::to_value(claim).ok());
+        step
+    }
+
+    /// Commits the result of a call to the outside. Only this master knows it, so it keeps trying
+    /// even if it no longer leads.
+    async fn report(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+        result: Result<Value, String>,
+    ) -> Next {
+        for _ in 0..REPORT_ATTEMPTS {
+            let Some(row) = context.tables().automation(&row.definition.id) else { break };
+            if propose(context, final_step(&row, result.clone())).await.is_ok() {
+                break;
+            }
+            tokio::time::sleep(REPORT_PAUSE).await;
+        }
+
+        self.result = Some(result);
+        Next::Idle { wake_after: Some(Duration::ZERO) }
+    }
+}
+
+#[async_trait::async_trait]
+impl Kind for RunnerKind {
+    async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
+        let DefinitionKind::Runner(started) = &row.definition.kind else {
+            return Ok(Next::Idle { wake_after: None });
+        };
+
+        let result = match (self.result.take(), OutsideCall::of(&started.call)) {
+            (Some(result), _) => result,
+            (None, Err(invalid)) => Err(invalid.message),
+            (None, Ok(None)) => {
+                context.runners.call_repeatable(&started.call, &row.definition.grant).await
+            }
+            (None, Ok(Some(outside))) => {
+                return self.next_outside(context, row, started, &outside).await;
+            }
+        };
+        self.result = Some(result.clone());
+        Ok(Next::Step(final_step(row, result)))
+    }
+}
+
+/// Returns the claim that this master has applied for the call in `row`, if there is one.
+fn stored_claim(context: &Context, row: &Automation) -> Result<Option<Claim>, Blocked> {
+    let stored = context.tables().automation_memory_value(&row.definition.id, CLAIM_KEY)?;
+    stored
+        .map(serde_json::from_value::<Claim>)
+        .transpose()
+        .map_err(|error| Blocked(error.to_string()))
+}
+
+async fn propose(context: &Context, step: Step) -> Result<(), Blocked> {
+    let command = Command::Automation(AutomationCommand::Step(step));
+    let committed = context.replica.propose(ProposeRequest::control(command)).await;
+    let applied = committed.map_err(|error| Blocked(error.to_string()))?.applied;
+    applied.map(drop).map_err(|error| Blocked(error.to_string()))
+}
+
+/// Returns the step that reports `result` and ends the automation.
+fn final_step(row: &Automation, result: Result<Value, String>) -> Step {
+    let cause = Cause {
+        event: Cursor::default(),
+        tag: String::new(),
+        rule: row.definition.id.clone(),
+        earlier_rules: Vec::new(),
+    };
+    let finish = (ActionSource::default(), Action::FinishRunner(storable(result)));
+    let decision = Decision { cause, skipped: None, actions: vec![finish] };
+    Step { decisions: vec![decision], ..step_from(row) }
+}
+
+/// Returns `result` in a size and depth that a log entry can hold.
+fn storable(result: Result<Value, String>) -> Result<Value, String> {
+    let value = result.map_err(|error| error.chars().take(ERROR_CHARS_MAX).collect::<String>())?;
+    if check_depth([&value]).is_err() || value.to_string().len() > RESULT_BYTES_MAX {
+        return Err(format!(
+            "the call has been made, but its result is nested too deeply or is larger than \
+             {RESULT_BYTES_MAX} bytes; make it return less"
+        ));
+    }
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_that_does_not_fit_into_the_log_says_that_the_call_was_made() {
+        let error = storable(Ok("a".repeat(RESULT_BYTES_MAX).into())).expect_err("it is too large");
+        assert!(error.starts_with("the call has been made, but its result"), "{error}");
+    }
+}

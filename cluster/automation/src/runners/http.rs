@@ -1,0 +1,262 @@
+//! The runner `http.query`, which sends one HTTP request with `curl`.
+//!
+//! The request is never repeated, and a redirect is not followed, because it could lead to a URL
+//! that the caller's permissions do not cover. No message quotes the URL, whose path may be a
+//! password.
+
+use super::arguments::Arguments;
+use super::invalid;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use saltern_wire::api::ApiError;
+use saltern_wire::{JobId, Map, Value};
+use std::time::Duration;
+
+/// The bytes that are percent-encoded in a query parameter.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The header by which a server can recognise a request that it has already seen.
+const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+/// The headers that could make a request reach another site than its URL names.
+const ROUTING_HEADERS: [&str; 3] = ["host", "content-length", "transfer-encoding"];
+
+/// The number of characters of a response that an error message quotes.
+const QUOTED_CHARS_MAX: usize = 200;
+
+/// A validated request, with the options that shape its result.
+#[derive(Debug)]
+pub(crate) struct HttpQuery {
+    /// The options of `curl`, by name.
+    options: Vec<(&'static str, String)>,
+    has_idempotency_key: bool,
+    with_status: bool,
+    with_headers: bool,
+    with_text: bool,
+    /// The value of `decode_type`, or `None` if the body is not to be decoded.
+    decode: Option<String>,
+    raise_error: bool,
+}
+
+impl HttpQuery {
+    /// Validates the arguments of `http.query`.
+    pub(super) fn new(arguments: &Arguments) -> Result<Self, ApiError> {
+        let mut options = vec![("url", url(arguments)?)];
+
+        let method = arguments.text_or("method", "GET")?.to_ascii_uppercase();
+        if !["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"].contains(&method.as_str()) {
+            return Err(arguments.wrong("method", "use GET, POST, PUT, PATCH, DELETE or OPTIONS"));
+        }
+        let is_binary = |character: char| character.is_control() && !"\n\r\t".contains(character);
+        match arguments.text("data")?.filter(|data| !data.is_empty()) {
+            Some(data) if data.contains(is_binary) => {
+                return Err(invalid("http.query cannot send control characters; encode the data"));
+            }
+            Some(data) => options.push(("data-raw", data)),
+            None if method.starts_with('P') => options.push(("header", "Content-Length: 0".into())),
+            None => {}
+        }
+        options.push(("request", method));
+
+        let headers = headers(arguments)?;
+        let has_idempotency_key =
+            headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(IDEMPOTENCY_KEY));
+        options.extend(headers.iter().map(|(name, value)| ("header", format!("{name}: {value}"))));
+
+        match (arguments.text("username")?, arguments.text("password")?) {
+            (Some(user), Some(password)) => options.push(("user", format!("{user}:{password}"))),
+            (None, None) => {}
+            (Some(_), None) | (None, Some(_)) => {
+                return Err(invalid("http.query needs both username and password, or neither"));
+            }
+        }
+        if !arguments.flag("verify_ssl", true)? {
+            options.push(("insecure", String::new()));
+        }
+
+        let decode_type = arguments.text_or("decode_type", "auto")?;
+        if !["auto", "json", "plain"].contains(&decode_type.as_str()) {
+            return Err(arguments.wrong("decode_type", "use auto, json or plain"));
+        }
+        Ok(Self {
+            options,
+            has_idempotency_key,
+            with_status: arguments.flag("status", false)?,
+            with_headers: arguments.flag("headers", false)?,
+            with_text: arguments.flag("text", false)?,
+            decode: arguments.flag("decode", false)?.then_some(decode_type),
+            raise_error: arguments.flag("raise_error", true)?,
+        })
+    }
+
+    /// Sends the request of the call `jid`, and returns Salt's result for it.
+    ///
+    /// Fails if no response arrives within `timeout`. With `raise_error`, also fails unless the
+    /// status is below 300.
+    pub(super) async fn send(&self, jid: JobId, timeout: Duration) -> Result<Value, String> {
+        let mut options = self.options.clone();
+        options.push(("dump-header", "-".into()));
+        options.push(("suppress-connect-headers", String::new()));
+        if !self.has_idempotency_key {
+            options.push(("header", format!("{IDEMPOTENCY_KEY}: {jid}")));
+        }
+
+        let (status, output) = saltern_pillar::curl(&options, timeout).await.map_err(|error| {
+            format!("{error}; the server may have received the request, so check before a retry")
+        })?;
+        self.result(status, &String::from_utf8_lossy(&output))
+    }
+
+    /// Builds the result from the output of `curl`, which has the headers before the body.
+    fn result(&self, status: u16, output: &str) -> Result<Value, String> {
+        let (headers, body) = split_response(output);
+        if self.raise_error && status >= 300 {
+            let start: String = body.chars().take(QUOTED_CHARS_MAX).collect();
+            return Err(format!("the server responded with HTTP status {status}: {start:?}"));
+        }
+
+        let is_json = |(name, value): (&String, &Value)| {
+            name.eq_ignore_ascii_case("content-type")
+                && value.as_str().is_some_and(|kind| kind.contains("json"))
+        };
+        let decodes_json = match self.decode.as_deref() {
+            Some("auto") => headers.iter().any(is_json),
+            other => other == Some("json"),
+        };
+
+        let mut result = Map::from_iter([("body".to_owned(), Value::from(body))]);
+        if self.with_status {
+            result.insert("status".into(), status.into());
+        }
+        if self.with_headers {
+            result.insert("headers".into(), headers.into());
+        }
+        if decodes_json {
+            let decoded: Value = serde_json::from_str(body).map_err(|error| {
+                format!("the request has been sent, but the response is not JSON: {error}")
+            })?;
+            result.insert("dict".into(), decoded);
+        }
+        if self.with_text || (self.decode.is_some() && !decodes_json) {
+            result.insert("text".into(), body.into());
+        }
+        Ok(result.into())
+    }
+}
+
+/// Returns the URL with the query parameters in `params`.
+fn url(arguments: &Arguments) -> Result<String, ApiError> {
+    let mut url = arguments.text_or("url", "")?;
+    let has_scheme = url.starts_with("https://") || url.starts_with("http://");
+    if !has_scheme || !url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+        return Err(invalid(
+            "http.query needs a URL that begins with https:// or http://; percent-encode spaces, \
+             # and characters outside ASCII",
+        ));
+    }
+
+    for (name, value) in arguments.pairs("params")? {
+        url.push(if url.contains('?') { '&' } else { '?' });
+        url.extend(utf8_percent_encode(&name, ENCODED));
+        url.push('=');
+        url.extend(utf8_percent_encode(&value, ENCODED));
+    }
+    Ok(url)
+}
+
+/// Returns the headers in `header_dict` and `header_list`.
+fn headers(arguments: &Arguments) -> Result<Vec<(String, String)>, ApiError> {
+    let mut headers = arguments.pairs("header_dict")?;
+    for line in arguments.list("header_list")? {
+        let (name, value) = line.split_once(':').unwrap_or_default();
+        headers.push((name.trim().into(), value.trim().into()));
+    }
+
+    // `curl` would read a header that begins with `@` from a file on the master.
+    let is_valid = |(name, value): &(String, String)| {
+        !name.is_empty()
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            && !ROUTING_HEADERS.contains(&name.to_ascii_lowercase().as_str())
+            && !value.contains(char::is_control)
+    };
+    match headers.iter().find(|header| !is_valid(header)) {
+        Some((name, _)) => Err(invalid(format!(
+            "http.query cannot send the header {name:?}; write each header as `Name: value` on \
+             one line, and leave out Host, Content-Length and Transfer-Encoding"
+        ))),
+        None => Ok(headers),
+    }
+}
+
+/// Splits the output of `curl` into the headers of the final response, and its body.
+fn split_response(mut output: &str) -> (Map, &str) {
+    loop {
+        let (head, rest) = output.split_once("\r\n\r\n").unwrap_or((output, ""));
+        let is_interim = head.split(' ').nth(1).is_some_and(|status| status.starts_with('1'));
+        if !is_interim {
+            let fields = head.lines().skip(1).filter_map(|line| line.split_once(':'));
+            let headers = fields.map(|(name, value)| (name.to_owned(), Value::from(value.trim())));
+            return (headers.collect(), rest);
+        }
+        output = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn query(mut keywords: Value) -> Result<HttpQuery, ApiError> {
+        keywords.as_object_mut().expect("a map").entry("url").or_insert(json!("http://a/b"));
+        HttpQuery::new(&Arguments::of("http.query", keywords))
+    }
+
+    #[test]
+    fn parameters_are_encoded_into_the_url() {
+        let query = query(json!({"params": {"text": "a b&c", "n": 1}})).unwrap();
+        assert_eq!(query.options[0], ("url", "http://a/b?text=a%20b%26c&n=1".to_owned()));
+    }
+
+    #[test]
+    fn a_request_that_could_reach_something_else_is_refused() {
+        for (keywords, message) in [
+            (json!({"url": "file:///etc/passwd"}), "needs a URL that begins with https://"),
+            (json!({"url": "http://a/b/.\t./c"}), "percent-encode spaces"),
+            (json!({"header_list": ["@/etc/passwd: a"]}), "cannot send the header"),
+            (json!({"header_dict": {"A": "b\r\nC: d"}}), "cannot send the header"),
+            (json!({"header_dict": {"Host": "other"}}), "leave out Host, Content-Length"),
+            (json!({"method": "GET /other"}), "use GET, POST, PUT, PATCH, DELETE or OPTIONS"),
+            (json!({"data": "\u{0}"}), "cannot send control characters"),
+            (json!({"username": "me"}), "needs both username and password"),
+            (json!({"decode_type": "xml"}), "use auto, json or plain"),
+        ] {
+            let error = query(keywords).expect_err(message);
+            assert!(error.message.contains(message), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_result_describes_the_final_response() {
+        let output = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Type: \
+                      application/json\r\n\r\n[1]";
+        let query = query(json!({"decode": true, "status": true})).unwrap();
+
+        assert_eq!(
+            query.result(200, output),
+            Ok(json!({"body": "[1]", "status": 200, "dict": [1]}))
+        );
+        let broken = query.result(200, &output.replace("[1]", "[")).unwrap_err();
+        assert!(broken.contains("has been sent, but the response is not JSON"), "{broken}");
+    }
+
+    #[test]
+    fn an_error_status_fails_the_call_unless_it_is_expected() {
+        let output = "HTTP/1.1 503 Unavailable\r\n\r\nlater";
+
+        let failure = query(json!({})).unwrap().result(503, output);
+        let tolerated = query(json!({"raise_error": false})).unwrap().result(503, output);
+
+        assert_eq!(failure, Err("the server responded with HTTP status 503: \"later\"".into()));
+        assert_eq!(tolerated, Ok(json!({"body": "later"})));
+    }
+}

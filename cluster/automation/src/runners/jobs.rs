@@ -1,0 +1,305 @@
+//! The `jobs` functions, which show stored jobs with Salt's field names.
+//!
+//! A caller sees a job if it may read at least one of the job's minions, and sees only those.
+
+use super::{RESULT_BYTES_MAX, Reading, invalid};
+use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
+use saltern_wire::api::runner::RunnerResponse;
+use saltern_wire::api::{ApiError, JobSummary, JobView};
+use saltern_wire::automation::catalog::Read;
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::config::list_items;
+use saltern_wire::job::Progress;
+use saltern_wire::target::Budget;
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, cast};
+use serde_json::json;
+
+/// The maximum number of jobs that `jobs.list_jobs` returns, which is about what a terminal's
+/// scrollback can hold.
+const JOBS_MAX: usize = 10_000;
+
+/// The maximum number of jobs that `jobs.active` shows. Each has a row for each of its minions.
+const ACTIVE_MAX: usize = 200;
+
+/// The maximum number of jobs that one call examines. Reading them takes a few seconds.
+const SCANNED_MAX: usize = 200_000;
+
+/// The number of jobs that are read from the tables at once. This many jobs still fit in memory if
+/// all have the longest allowed arguments.
+const SCAN_CHUNK: usize = 64;
+
+/// The jobs that a scan has found, newest first.
+#[derive(Default)]
+struct Found {
+    jobs: Vec<JobSummary>,
+    /// The last job that was examined, if a limit ended the scan early.
+    stopped_at: Option<JobId>,
+}
+
+impl Reading<'_> {
+    /// Returns the argument `jid`.
+    pub(super) fn jid(&self) -> Result<JobId, ApiError> {
+        Ok(self.arguments.text_or("jid", "")?.parse::<JobId>()?)
+    }
+
+    /// Runs `jobs.list_jobs`, which returns the newest matching jobs by jid, oldest first.
+    pub(super) fn jobs(&self) -> Result<RunnerResponse, ApiError> {
+        let count = self.arguments.number("count")?.map_or(usize::MAX, cast::saturating::<usize>);
+        let since = self.time("start_time")?;
+        let until = self.time("end_time")?;
+        let mut functions = self.arguments.globs("search_function", Budget::full())?;
+        let mut targets = self.arguments.globs("search_target", Budget::full())?;
+
+        let only_open = false;
+        let found = self.scan(only_open, count.min(JOBS_MAX), |job| {
+            let is_in_time = since.is_none_or(|since| job.opened >= since)
+                && until.is_none_or(|until| job.opened <= until);
+            if !is_in_time || !functions.matches(&job.function)? {
+                return Ok(false);
+            }
+
+            // A list target matches if any of its minion ids does.
+            for item in list_items(&job.target.expression) {
+                if targets.matches(item)? {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })?;
+
+        let entry = |job: &JobSummary| (job.jid.to_string(), summary_fields(job));
+        let value: Value = found.jobs.iter().rev().map(entry).collect();
+        Ok(with_cut_warning(value, found.stopped_at.filter(|_| found.jobs.len() < count)))
+    }
+
+    /// Runs `jobs.active`, which names for each open job the minions that have returned and those
+    /// that are still running it.
+    pub(super) fn active_jobs(&self) -> Result<RunnerResponse, ApiError> {
+        let only_open = true;
+        let found = self.scan(only_open, ACTIVE_MAX, |_| Ok(true))?;
+
+        let mut jobs = Map::new();
+        for job in found.jobs.iter().rev() {
+            let mut returned = Vec::new();
+            let mut running = Vec::new();
+            for (minion, progress) in self.readable_progress(job.jid)? {
+                if matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted)
+                {
+                    returned.push(minion);
+                } else if progress == Progress::Accepted {
+                    // Salt shows a process id, which the masters do not have.
+                    running.push(json!({ (minion.as_str()): null }));
+                }
+            }
+
+            let mut fields = summary_fields(job);
+            fields["Returned"] = json!(returned);
+            fields["Running"] = running.into();
+            jobs.insert(job.jid.to_string(), fields);
+        }
+        Ok(with_cut_warning(jobs.into(), found.stopped_at))
+    }
+
+    /// Runs `jobs.last_run`.
+    pub(super) fn last_job(&self) -> Result<RunnerResponse, ApiError> {
+        let mut functions = self.arguments.globs("function", Budget::full())?;
+        let only_open = false;
+        let found = self.scan(only_open, 1, |job| functions.matches(&job.function))?;
+        match found.jobs.first() {
+            Some(job) => self.job(job.jid, Read::JobByJid),
+            None => Ok(with_cut_warning(json!({}), found.stopped_at)),
+        }
+    }
+
+    /// Runs `jobs.exit_success`. A minion that has not returned counts as failed.
+    pub(super) fn job_success(&self, jid: JobId) -> Result<Value, ApiError> {
+        let record = self.tables.job(&jid)?.ok_or_else(|| no_such_job(jid))?;
+        let progress = self.readable_progress(jid)?;
+        self.require_some(jid, progress.len())?;
+
+        let targeted =
+            progress.iter().map(|(minion, progress)| (minion, *progress == Progress::Returned));
+        let unmatched = record.job.unmatched.iter().filter(|minion| self.scope.contains(minion));
+        let all = targeted.chain(unmatched.map(|minion| (minion, false)));
+        Ok(all.map(|(minion, success)| (minion.to_string(), success)).collect())
+    }
+
+    /// Runs `jobs.lookup_jid`, `jobs.list_job` or `jobs.print_job`, as `read` selects.
+    pub(super) fn job(&self, jid: JobId, read: Read) -> Result<RunnerResponse, ApiError> {
+        let Some(view) = self.view(jid)? else {
+            return self.runner_call(jid, read);
+        };
+
+        let mut response = RunnerResponse::default();
+        let function = if read == Read::Returns {
+            let returns = view.returns.iter();
+            response.value =
+                returns.map(|(minion, view)| (minion.to_string(), view.value.clone())).collect();
+            response.retcode = view.returns.values().any(|view| !view.success).into();
+            "jobs.lookup_jid"
+        } else if read == Read::Job {
+            response.value = job_details(&view);
+            "jobs.list_job"
+        } else {
+            response.value = json!({ (jid.to_string()): job_details(&view) });
+            "jobs.print_job"
+        };
+
+        response.next = view.next.map(|after| RunnerCall {
+            function: function.into(),
+            arguments: vec![jid.to_string().into()],
+            keywords: Map::from_iter([("after".to_owned(), Value::from(after.0))]),
+            ..RunnerCall::default()
+        });
+        Ok(response)
+    }
+
+    /// Returns the result of the runner call `jid`, which only `jobs.lookup_jid` shows.
+    fn runner_call(&self, jid: JobId, read: Read) -> Result<RunnerResponse, ApiError> {
+        let outcome = self.tables.runner_result(&jid)?.filter(|_| read == Read::Returns);
+        let outcome = outcome.ok_or_else(|| no_such_job(jid))?;
+        if !self.scope.is_unrestricted() {
+            return Err(self.out_of_scope(&format!("the result of runner call {jid}")));
+        }
+
+        let mut response = RunnerResponse::from_outcome(outcome);
+        if std::mem::take(&mut response.running) {
+            response.value = json!({});
+            response
+                .warnings
+                .push(format!("runner call {jid} has no result yet; look again later"));
+        }
+        Ok(response)
+    }
+
+    /// Returns the job with the minions that the caller may read, or `None` if there is no such
+    /// job.
+    fn view(&self, jid: JobId) -> Result<Option<JobView>, ApiError> {
+        let after =
+            self.arguments.number("after")?.map(|after| Ordinal(cast::saturating::<u32>(after)));
+        let returns = match after {
+            Some(after) => Returns::After(after),
+            None if self.caller.follows_pages => Returns::After(Ordinal(0)),
+            None => Returns::All(RESULT_BYTES_MAX),
+        };
+        let mut view = match job_view(self.tables, &self.runners.presence, jid, &returns) {
+            Ok(Some(view)) => view,
+            Ok(None) => return Ok(None),
+            Err(ViewError::Store(error)) => return Err(error.into()),
+            Err(large @ ViewError::Large { .. }) => return Err(invalid(large)),
+        };
+
+        view.minions.retain(|minion| self.scope.contains(minion));
+        view.returns.retain(|minion, _| self.scope.contains(minion));
+        self.require_some(jid, view.minions.len())?;
+        Ok(Some(view))
+    }
+
+    /// Fails if the caller is limited to some minions, and `readable` counts none of the job's.
+    fn require_some(&self, jid: JobId, readable: usize) -> Result<(), ApiError> {
+        if readable == 0 && !self.scope.is_unrestricted() {
+            return Err(self.out_of_scope(&format!("job {jid}")));
+        }
+        Ok(())
+    }
+
+    /// Returns the progress of the job's minions that the caller may read, sorted by id.
+    fn readable_progress(&self, jid: JobId) -> Result<Vec<(MinionId, Progress)>, ApiError> {
+        let rows = self.tables.progress(&jid)?.into_iter();
+        let mut rows: Vec<_> = rows.map(|(_, minion, progress)| (minion, progress)).collect();
+        rows.retain(|(minion, _)| self.scope.contains(minion));
+        rows.sort_by(|one, other| one.0.cmp(&other.0));
+        Ok(rows)
+    }
+
+    fn time(&self, name: &str) -> Result<Option<LogicalTime>, ApiError> {
+        let now = self.runners.replica.now();
+        self.arguments
+            .text(name)?
+            .map(|text| LogicalTime::parse(&text, now).map_err(invalid))
+            .transpose()
+    }
+
+    /// Finds the newest `count` jobs that the caller may read and that pass `is_wanted`.
+    fn scan(
+        &self,
+        only_open: bool,
+        count: usize,
+        mut is_wanted: impl FnMut(&JobSummary) -> Result<bool, ApiError>,
+    ) -> Result<Found, ApiError> {
+        let readable = if self.scope.is_unrestricted() {
+            None
+        } else {
+            Some(self.tables.ordinals_ever(|id| Ok::<_, ApiError>(self.scope.contains(id)))?)
+        };
+
+        let mut found = Found::default();
+        let mut before = None;
+        let mut scanned = 0;
+        let mut bytes = 0;
+        loop {
+            let chunk = self.tables.jobs(before, SCAN_CHUNK, only_open)?;
+            if chunk.is_empty() {
+                return Ok(found);
+            }
+
+            for record in chunk {
+                if found.jobs.len() >= count || scanned >= SCANNED_MAX || bytes > RESULT_BYTES_MAX {
+                    return Ok(Found { stopped_at: before, ..found });
+                }
+                before = Some(record.jid);
+                scanned += 1;
+
+                let (job, _) = summary(&record);
+                let is_hidden =
+                    readable.as_ref().is_some_and(|set| set.is_disjoint(&record.job.targets));
+                if !is_hidden && is_wanted(&job)? {
+                    bytes += summary_fields(&job).to_string().len();
+                    found.jobs.push(job);
+                }
+            }
+        }
+    }
+}
+
+/// Returns a response with `value`, which warns if older jobs than `stopped_at` were not examined.
+fn with_cut_warning(value: Value, stopped_at: Option<JobId>) -> RunnerResponse {
+    let warning = stopped_at.map(|jid| {
+        format!(
+            "there are too many jobs to show; for older ones, run: saltern job list --before {jid}"
+        )
+    });
+    RunnerResponse { warnings: warning.into_iter().collect(), ..value.into() }
+}
+
+/// Returns the fields that Salt shows for every job, such as `Function`, `Target` and `StartTime`.
+fn summary_fields(job: &JobSummary) -> Value {
+    let mut arguments = job.arguments.clone();
+    if !job.keywords.is_empty() {
+        arguments.push(Value::Object(job.keywords.clone()));
+    }
+
+    json!({
+        "Function": job.function,
+        "Arguments": arguments,
+        "Target": job.target.to_salt_value(),
+        "Target-type": job.target.kind.as_str(),
+        "User": job.user,
+        "StartTime": job.opened.to_salt_start_time(),
+    })
+}
+
+/// Returns the job's summary, its minions and their returns.
+fn job_details(view: &JobView) -> Value {
+    let results = view.returns.iter().map(|(minion, view)| {
+        let result =
+            json!({"return": view.value, "retcode": view.retcode, "success": view.success});
+        (minion.to_string(), result)
+    });
+
+    let mut fields = summary_fields(&view.summary);
+    fields["jid"] = view.summary.jid.to_string().into();
+    fields["Minions"] = json!(view.minions);
+    fields["Result"] = results.collect();
+    fields
+}

@@ -1,0 +1,243 @@
+//! The `key` functions, which list minion keys and select those to accept, reject or delete.
+//!
+//! As in Salt, a glob that matches no key changes nothing and is no error. A rule then does not
+//! fail because an operator was quicker.
+
+use super::arguments::Arguments;
+use super::{Reading, invalid};
+use saltern_store::Tables;
+use saltern_wire::access::Grant;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::catalog::Read;
+use saltern_wire::automation::runner::KeyChange;
+use saltern_wire::crypto::Fingerprint;
+use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::target::Budget;
+use saltern_wire::{Map, MinionId, Value};
+
+/// The maximum number of keys that one call changes. They must fit into one log entry.
+const KEYS_MAX: usize = 1024;
+
+/// Each state of a key, with Salt's name for its list and the prefixes that select it in
+/// `key.list`.
+const STATES: [(KeyState, &str, &[&str]); 4] = [
+    (KeyState::Accepted, "minions", &["acc"]),
+    (KeyState::Pending, "minions_pre", &["un", "pre"]),
+    (KeyState::Rejected, "minions_rejected", &["rej"]),
+    (KeyState::Denied, "minions_denied", &["den"]),
+];
+
+/// Returns all minion keys, including denied ones, sorted by minion id.
+pub(super) fn all(tables: &Tables) -> Result<Vec<KeyRecord>, ApiError> {
+    let mut keys = tables.keys();
+    keys.extend(tables.denied()?);
+    keys.sort_by(|one, other| one.minion.cmp(&other.minion));
+    Ok(keys)
+}
+
+/// Returns those of `keys`, which are sorted by minion id, that the call asks to change.
+///
+/// With `pinned`, only that key can be accepted. Fails if `grant` does not cover a selected key, or
+/// if a key would be accepted for an id that several machines claim.
+pub(super) fn select(
+    keys: &[KeyRecord],
+    change: KeyChange,
+    arguments: &Arguments,
+    grant: &Grant,
+    pinned: Option<&(MinionId, Fingerprint)>,
+) -> Result<Vec<(MinionId, Fingerprint)>, ApiError> {
+    let is_accept = change == KeyChange::Accept;
+    let pinned = pinned.filter(|_| is_accept);
+    let include_denied = arguments.flag("include_denied", false)?;
+    let include_decided =
+        arguments.flag("include_rejected", false)? || arguments.flag("include_accepted", false)?;
+    if include_denied && pinned.is_none() {
+        let advice = "only a reaction to the key's own event can accept a denied key, so use \
+                      `saltern key accept --fingerprint`";
+        return Err(arguments.wrong("include_denied", advice));
+    }
+
+    let mut globs = arguments.globs("match", Budget::small())?;
+    if let Some((minion, _)) = pinned
+        && !globs.matches(minion.as_str())?
+    {
+        let advice = format!("a reaction to the key of {minion} can accept only that key");
+        return Err(arguments.wrong("match", &advice));
+    }
+
+    let mut selected = Vec::new();
+    for of_minion in keys.chunk_by(|one, other| one.minion == other.minion) {
+        let minion = &of_minion[0].minion;
+        if !globs.matches(minion.as_str())? {
+            continue;
+        }
+
+        for key in of_minion {
+            let is_included =
+                if key.state == KeyState::Denied { include_denied } else { include_decided };
+            if !change.applies_to(key.state, is_included, pinned.is_some())
+                || pinned.is_some_and(|(id, print)| id != minion || *print != key.fingerprint())
+            {
+                continue;
+            }
+
+            let allowed = grant.may_change_key("this call", minion);
+            allowed.map_err(|denied| ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))?;
+
+            // The first key that was submitted for an id may be an impostor's.
+            if is_accept && of_minion.len() > 1 && key.state != KeyState::Denied {
+                let message = format!(
+                    "minion {minion} has several keys, and one may belong to an impostor; accept \
+                     the right one with `saltern key accept --fingerprint`"
+                );
+                return Err(ApiError::new(ApiErrorCode::Conflict, message));
+            }
+            selected.push((minion.clone(), key.fingerprint()));
+        }
+    }
+
+    if selected.len() > KEYS_MAX {
+        return Err(invalid(format!(
+            "the call matches {} keys, but can change at most {KEYS_MAX}; use `saltern key`",
+            selected.len()
+        )));
+    }
+    Ok(selected)
+}
+
+impl Reading<'_> {
+    /// Runs `key.list` or `key.list_all`.
+    pub(super) fn keys_by_state(&self) -> Result<Value, ApiError> {
+        let wanted = self.arguments.text_or("match", "all")?;
+        let keys = self.readable_keys()?;
+
+        let mut lists = Map::new();
+        for (state, name, prefixes) in STATES {
+            if wanted == "all" || prefixes.iter().any(|prefix| wanted.starts_with(prefix)) {
+                let in_state = keys.iter().filter(|key| key.state == state);
+                lists.insert(name.into(), in_state.map(|key| key.minion.as_str()).collect());
+            }
+        }
+
+        if lists.is_empty() {
+            let advice = "specify accepted, unaccepted, rejected, denied or all";
+            return Err(self.arguments.wrong("match", advice));
+        }
+        Ok(lists.into())
+    }
+
+    /// Runs `key.glob_match` or `key.finger`. States without a matching key are left out.
+    pub(super) fn matching_keys(&self, read: Read) -> Result<Value, ApiError> {
+        let mut globs = self.arguments.globs("match", Budget::small())?;
+        let keys = self.readable_keys()?;
+
+        let mut lists = Map::new();
+        for (state, name, _) in STATES {
+            let mut matching = Map::new();
+            for key in keys.iter().filter(|key| key.state == state) {
+                if globs.matches(key.minion.as_str())? {
+                    matching.insert(key.minion.to_string(), key.fingerprint().with_colons().into());
+                }
+            }
+
+            if !matching.is_empty() {
+                let ids: Value = matching.keys().cloned().collect();
+                let list = if read == Read::Fingerprints { matching.into() } else { ids };
+                lists.insert(name.into(), list);
+            }
+        }
+        Ok(lists.into())
+    }
+
+    fn readable_keys(&self) -> Result<Vec<KeyRecord>, ApiError> {
+        let mut keys = all(self.tables)?;
+        keys.retain(|key| self.scope.contains(&key.minion));
+        Ok(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::LogicalTime;
+    use saltern_wire::access::Role;
+    use saltern_wire::crypto::PublicKey;
+    use serde_json::json;
+
+    fn key(minion: &str, byte: u8, state: KeyState) -> KeyRecord {
+        KeyRecord {
+            minion: minion.parse().expect("an id"),
+            public_key: PublicKey([byte; 32]),
+            state,
+            ordinal: None,
+            submitted: LogicalTime::ZERO,
+            source: None,
+            decided: None,
+            decided_by: None,
+            cloned: None,
+        }
+    }
+
+    /// Returns the ids that `key.accept` selects, or its error message. `pinned` is an id with the
+    /// byte that its key is made of. The grant covers all minions but `other`.
+    fn accept(keywords: Value, pinned: Option<(&str, u8)>) -> Result<Vec<String>, String> {
+        let keys = [
+            key("db-1", 1, KeyState::Pending),
+            key("db-1", 2, KeyState::Denied),
+            key("other", 3, KeyState::Pending),
+            key("web-1", 4, KeyState::Pending),
+            key("web-2", 5, KeyState::Pending),
+            key("web-3", 6, KeyState::Rejected),
+        ];
+        let grant = Grant { keys: vec!["*-*".into()], ..Grant::from_role(Role::Operator) };
+        let pinned: Option<(MinionId, Fingerprint)> = pinned
+            .map(|(id, byte)| (id.parse().expect("an id"), PublicKey([byte; 32]).fingerprint()));
+
+        let arguments = Arguments::of("key.accept", keywords);
+        let selected = select(&keys, KeyChange::Accept, &arguments, &grant, pinned.as_ref());
+        let selected = selected.map_err(|error| error.message)?;
+        Ok(selected.iter().map(|(minion, _)| minion.to_string()).collect())
+    }
+
+    #[test]
+    fn a_glob_selects_the_pending_keys() {
+        assert_eq!(accept(json!({"match": "web-*"}), None).unwrap(), ["web-1", "web-2"]);
+        let rejected = json!({"match": ["web-3"], "include_rejected": true});
+        assert_eq!(accept(rejected, None).unwrap(), ["web-3"]);
+        assert_eq!(accept(json!({"match": "absent"}), None), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_reaction_to_a_key_accepts_only_that_key() {
+        assert_eq!(accept(json!({"match": "*"}), Some(("web-1", 4))).unwrap(), ["web-1"]);
+
+        // The key has been replaced since the event.
+        assert_eq!(accept(json!({"match": "web-1"}), Some(("web-1", 9))), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_doubtful_key_is_refused() {
+        for (keywords, pinned, message) in [
+            (json!({"match": "db-1"}), None, "db-1 has several keys, and one may belong to an"),
+            (json!({"match": "db-1"}), Some(("db-1", 1)), "db-1 has several keys"),
+            (json!({"match": "web-2"}), Some(("web-1", 4)), "can accept only that key"),
+            (json!({"match": "db-1", "include_denied": true}), None, "can accept a denied key"),
+            (json!({"match": "other"}), None, "not allowed to change the key of other"),
+        ] {
+            let error = accept(keywords, pinned).expect_err(message);
+            assert!(error.contains(message), "{error}");
+        }
+    }
+
+    #[test]
+    fn one_call_changes_a_limited_number_of_keys() {
+        let pending = |number| key(&format!("web-{number:05}"), 1, KeyState::Pending);
+        let keys: Vec<KeyRecord> = (0..=KEYS_MAX).map(pending).collect();
+        let arguments = Arguments::of("key.delete", json!({"match": "*"}));
+
+        let error =
+            select(&keys, KeyChange::Delete, &arguments, &Grant::admin(), None).unwrap_err();
+
+        assert!(error.message.contains("1025 keys, but can change at most 1024"), "{error}");
+    }
+}

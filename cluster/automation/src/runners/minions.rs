@@ -1,0 +1,155 @@
+//! The functions that describe minions: their presence, their grains and their mine data.
+//!
+//! The masters track which minions are connected, so no minion is pinged. A minion whose master
+//! does not respond counts as down and is named in a warning.
+
+use super::{RESULT_BYTES_MAX, Reading, invalid};
+use roaring::RoaringBitmap;
+use saltern_delivery::target::{explain_unmatched, selection_api_error};
+use saltern_wire::api::runner::RunnerResponse;
+use saltern_wire::api::{ApiError, MissingMinion, Presence};
+use saltern_wire::automation::catalog::Read;
+use saltern_wire::target::Budget;
+use saltern_wire::{Map, MinionId, Ordinal, Value};
+use serde_json::json;
+
+/// The exit code if there is no mine data.
+const RETCODE_NO_MATCH: u8 = 2;
+
+/// The exit code if the target lists a minion that is not accepted.
+const RETCODE_MISSING: u8 = 3;
+
+impl Reading<'_> {
+    /// Runs one of the `manage` functions.
+    pub(super) fn presence(&self, read: Read) -> Result<RunnerResponse, ApiError> {
+        // Salt's timeouts are always met, because no minion is pinged.
+        self.arguments.number("timeout")?;
+        self.arguments.number("gather_job_timeout")?;
+
+        let own_version = env!("CARGO_PKG_VERSION");
+        let mut versions = json!({"Master": own_version});
+        let mut up = Vec::new();
+        let mut down = Vec::new();
+        let mut unknown = Vec::new();
+        for minion in self.targeted_ids()? {
+            let whereabouts = self.runners.presence.where_is(&minion);
+            let is_up = whereabouts.presence == Presence::Connected;
+            let version = whereabouts.version.filter(|_| is_up);
+            let heading = match &version {
+                Some(version) if version == own_version => "Up to date",
+                Some(_) => "Other version",
+                None => "Minion offline",
+            };
+            versions[heading][minion.as_str()] = version.into();
+
+            if whereabouts.presence == Presence::Unknown {
+                unknown.push(minion.to_string());
+            }
+            if is_up { up.push(minion) } else { down.push(minion) }
+        }
+
+        let mut response = RunnerResponse::from(if read == Read::Up {
+            json!(up)
+        } else if read == Read::Down {
+            json!(down)
+        } else if read == Read::Status {
+            json!({"up": up, "down": down})
+        } else {
+            versions
+        });
+        if !unknown.is_empty() {
+            let coverage = self.runners.presence.coverage();
+            response.warnings.push(format!(
+                "cannot determine whether these minions are up, because only {} of {} masters \
+                 responded: {}; check `saltern cluster status`",
+                coverage.responsive,
+                coverage.all,
+                unknown.join(", ")
+            ));
+        }
+        Ok(response)
+    }
+
+    /// Runs `mine.get`.
+    pub(super) fn mine(&self) -> Result<RunnerResponse, ApiError> {
+        let function = self.arguments.text_or("fun", "")?;
+        let (owners, unmatched) = self.targeted()?;
+        let entries = self.tables.gather_mine(&owners, &function, None, RESULT_BYTES_MAX);
+        let entries = entries.map_err(selection_api_error)?;
+
+        let retcode = match (entries.is_empty(), unmatched.is_empty()) {
+            (true, _) => RETCODE_NO_MATCH,
+            (false, false) => RETCODE_MISSING,
+            (false, true) => 0,
+        };
+        let skipped = explain_unmatched(self.tables, &unmatched);
+        Ok(RunnerResponse {
+            value: entries
+                .into_iter()
+                .map(|entry| (entry.minion.to_string(), entry.value))
+                .collect(),
+            retcode,
+            warnings: skipped.iter().map(MissingMinion::skipped_message).collect(),
+            ..RunnerResponse::default()
+        })
+    }
+
+    /// Runs `cache.grains`.
+    pub(super) fn grains(&self) -> Result<Value, ApiError> {
+        self.by_minion(|minion| {
+            Ok(self.tables.facts(minion)?.map(|record| record.facts).unwrap_or_default().into())
+        })
+    }
+
+    /// Runs `cache.mine`.
+    pub(super) fn all_mine(&self) -> Result<Value, ApiError> {
+        self.by_minion(|minion| {
+            let entries = self.tables.mine_of(minion)?.into_iter();
+            Ok(entries.map(|entry| (entry.function, entry.value)).collect())
+        })
+    }
+
+    /// Returns a map from each targeted minion to its `data`. Fails if the map is too large.
+    fn by_minion(
+        &self,
+        data: impl Fn(&MinionId) -> Result<Value, ApiError>,
+    ) -> Result<Value, ApiError> {
+        let mut all = Map::new();
+        let mut bytes = 0;
+        for minion in self.targeted_ids()? {
+            let value = data(&minion)?;
+            bytes += value.to_string().len();
+            if bytes > RESULT_BYTES_MAX {
+                return Err(invalid(format!(
+                    "the minions' data exceeds the limit of {RESULT_BYTES_MAX} bytes for one \
+                     response; target fewer minions"
+                )));
+            }
+            all.insert(minion.to_string(), value);
+        }
+        Ok(all.into())
+    }
+
+    /// Returns the targeted minions that the caller may read, sorted by id.
+    fn targeted_ids(&self) -> Result<Vec<MinionId>, ApiError> {
+        let (ordinals, _) = self.targeted()?;
+        let id_of = |ordinal| self.tables.minion_by_ordinal(Ordinal(ordinal));
+        let mut ids: Vec<MinionId> = ordinals.iter().filter_map(id_of).collect();
+        ids.sort();
+        Ok(ids)
+    }
+
+    /// Returns the ordinals of the targeted minions that the caller may read, and the ids within
+    /// its scope that the target lists in vain.
+    fn targeted(&self) -> Result<(RoaringBitmap, Vec<MinionId>), ApiError> {
+        let mut budget = Budget::full();
+        let target = self.arguments.target()?;
+        let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;
+        let selected = self.tables.select(&matcher, &self.scope, &mut budget);
+
+        let is_known =
+            |id: &MinionId| !self.scope.contains(id) || self.tables.ordinal_of(id).is_some();
+        let ordinals = selected.map_err(selection_api_error)?;
+        Ok((ordinals, matcher.unmatched(is_known, &mut budget).map_err(invalid)?))
+    }
+}

@@ -1,0 +1,366 @@
+//! Runs Salt's runner and wheel functions on a master.
+//!
+//! [`saltern_wire::automation::catalog`] lists the functions. There are three kinds:
+//!
+//! ```text
+//!   a function that reads   Runners::read   on the master that was asked, with no log entry
+//!   an action               plan            one log entry changes keys or sends an event
+//!   any other function      plan            one entry starts an automation, which the leader runs
+//! ```
+//!
+//! A read shows only what its caller may see. For the other kinds, the state machine checks the
+//! caller's permissions. A call to the outside starts at most once, because its automation claims
+//! it in the log first (`kinds/runner.rs`).
+
+mod arguments;
+mod cluster;
+mod files;
+mod http;
+mod jobs;
+mod keys;
+mod minions;
+mod outside;
+mod python;
+
+pub use outside::Outside;
+pub(crate) use outside::OutsideCall;
+
+use arguments::Arguments;
+use saltern_config::pillar::PillarConfig;
+use saltern_consensus::admission::workers::FairWorkers;
+use saltern_consensus::replica::Replica;
+use saltern_delivery::presence::Presence;
+use saltern_fileserver::Files;
+use saltern_pillar::{Pillars, ReadingRunners};
+use saltern_sources::Followers;
+use saltern_store::Tables;
+use saltern_wire::access::{Actor, Grant, ReadScope, Role};
+use saltern_wire::api::runner::RunnerResponse;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::catalog::{Callee, Read, Work, classify};
+use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
+use saltern_wire::crypto::Fingerprint;
+use saltern_wire::event::check_custom_tag;
+use saltern_wire::io::Io;
+use saltern_wire::{MinionId, Value};
+use serde_json::json;
+use std::sync::{Arc, OnceLock, Weak};
+
+/// The maximum total size of the minions' data in one result, in bytes. The result is held in
+/// memory twice.
+const RESULT_BYTES_MAX: usize = 64 << 20;
+
+/// The handle for calling runner and wheel functions on this master. It is cheap to clone.
+#[derive(Clone)]
+pub struct Runners(Arc<Inner>);
+
+/// The state that the clones of [`Runners`] share.
+struct Inner {
+    replica: Arc<dyn Replica>,
+    presence: Presence,
+    io: Io,
+    /// The threads on which reads run, which callers share fairly.
+    readers: FairWorkers,
+    slots: outside::Slots,
+    services: OnceLock<Services>,
+    /// The sources of files. The simulation has none.
+    followers: OnceLock<Arc<Followers>>,
+    /// The replacement for calls to the outside, if a test has installed one.
+    outside: OnceLock<Arc<dyn Outside>>,
+}
+
+/// The parts of a master that only some functions need.
+pub struct Services {
+    /// The file server, which also gives access to Raft's status.
+    pub files: Files,
+    /// The service that renders pillar and reaction files.
+    pub pillar: Pillars,
+    /// The settings for running stock Salt on this master.
+    pub config: PillarConfig,
+}
+
+/// The caller of a function that reads.
+#[derive(Debug, Clone)]
+pub struct Caller {
+    /// The caller's identity.
+    pub actor: Actor,
+    /// The caller's permissions.
+    pub grant: Grant,
+    /// Whether the caller follows [`RunnerResponse::next`]. Otherwise a job's returns must fit into
+    /// one result.
+    pub follows_pages: bool,
+}
+
+/// The inputs of one read of the tables.
+struct Reading<'a> {
+    runners: &'a Inner,
+    tables: &'a Tables,
+    caller: &'a Caller,
+    scope: ReadScope,
+    arguments: &'a Arguments,
+}
+
+/// The access of templates to the reading runners. The reference is weak, because the runners hold
+/// the service that renders the templates.
+struct ForTemplates(Weak<Inner>);
+
+impl Caller {
+    /// Creates the caller for a template or an automation that is called `name` in messages.
+    pub(crate) fn internal(name: &str, grant: Grant) -> Self {
+        let actor = Actor { name: name.into(), role: grant.role, token: None };
+        Self { actor, grant, follows_pages: false }
+    }
+
+    fn require_admin(&self) -> Result<(), ApiError> {
+        let required = self.grant.require(&self.actor.name, Role::Admin);
+        required.map_err(|denied| ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
+    }
+}
+
+impl Runners {
+    /// Creates the handle. Functions that need files, pillar or Raft's status fail until
+    /// [`Self::attach`] has been called.
+    pub fn new(replica: Arc<dyn Replica>, presence: Presence, io: Io) -> Self {
+        Self(Arc::new(Inner {
+            readers: FairWorkers::new(replica.blocking_runtime()),
+            replica,
+            presence,
+            io,
+            slots: outside::Slots::default(),
+            services: OnceLock::new(),
+            followers: OnceLock::new(),
+            outside: OnceLock::new(),
+        }))
+    }
+
+    /// Provides the master's other parts, and lets templates call the reading runners.
+    pub fn attach(&self, services: Services) {
+        services.pillar.set_runners(Arc::new(ForTemplates(Arc::downgrade(&self.0))));
+        self.0.services.get_or_init(|| services);
+    }
+
+    /// Provides the sources of files, for the `fileserver` functions.
+    pub fn attach_sources(&self, followers: Arc<Followers>) {
+        self.0.followers.get_or_init(|| followers);
+    }
+
+    /// Sends all calls to the outside to `outside`, so that a simulation can count them.
+    pub fn replace_outside(&self, outside: Arc<dyn Outside>) {
+        self.0.outside.get_or_init(|| outside);
+    }
+
+    /// Runs a function that only reads, and returns what `caller` may see of its result.
+    ///
+    /// Fails with `Invalid` if the function does more than read or its arguments are wrong, and
+    /// with `Forbidden` if the caller may not read its subject.
+    pub async fn read(
+        &self,
+        call: &RunnerCall,
+        caller: Caller,
+    ) -> Result<RunnerResponse, ApiError> {
+        let does_more = || {
+            invalid(format!(
+                "{} does more than read, so a template or a Python runner cannot call it; make it \
+                 an action of a reaction file",
+                call.function
+            ))
+        };
+        let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
+            return Err(does_more());
+        };
+
+        let arguments = Arguments::new(runner, bound);
+        match runner.work {
+            Work::Read(read) => {
+                let runners = Arc::clone(&self.0);
+                let name = caller.actor.name.clone();
+                let work = move || {
+                    let reading = Reading {
+                        runners: &runners,
+                        tables: runners.replica.tables(),
+                        caller: &caller,
+                        scope: caller.grant.read_scope(),
+                        arguments: &arguments,
+                    };
+                    reading.run(read)
+                };
+                self.0.readers.run(&name, work).await?
+            }
+            Work::ListFiles(list) => {
+                Ok(files::list(self.0.followers()?, list, &arguments, caller).await?.into())
+            }
+            Work::ShowPillar => {
+                caller.require_admin()?;
+                let minion = MinionId::new(arguments.text_or("minion", "")?)?;
+                let environment = arguments.parsed("pillarenv")?;
+                Ok(self.0.services()?.pillar.view(&minion, environment, None).await?.value.into())
+            }
+            Work::Keys(_)
+            | Work::SendEvent
+            | Work::UpdateFiles
+            | Work::Http
+            | Work::Sleep
+            | Work::Stream => Err(does_more()),
+        }
+    }
+
+    /// Runs a function that only reads, and returns its value. `name` is the caller's name in
+    /// messages.
+    ///
+    /// Fails if the function reports an error, because only the value is passed on.
+    async fn read_value(
+        &self,
+        call: &RunnerCall,
+        name: &str,
+        grant: Grant,
+    ) -> Result<Value, String> {
+        let read = self.read(call, Caller::internal(name, grant)).await;
+        let response = read.map_err(|error| error.message)?;
+        if response.errors.is_empty() {
+            Ok(response.value)
+        } else {
+            Err(response.errors.join("; "))
+        }
+    }
+
+    /// Fails if `call` is left to Python and this master runs no Python runners. This gives a
+    /// mistyped name an immediate error.
+    pub fn check_available(&self, call: &RunnerCall) -> Result<(), ApiError> {
+        match classify(call).map_err(invalid)? {
+            Callee::Builtin(..) => Ok(()),
+            Callee::Python => python::check_enabled(&self.0.services()?.config, call),
+        }
+    }
+}
+
+/// Returns the change that `call` makes to the replicated state. It never blocks.
+///
+/// `pinned_key` is the key that the causing event is about. A call that accepts keys then accepts
+/// no other key, so that an impostor cannot replace it in the meantime.
+///
+/// Fails with a message for the operator if the function is refused or its arguments are wrong.
+pub fn plan(
+    tables: &Tables,
+    call: &RunnerCall,
+    grant: &Grant,
+    pinned_key: Option<(MinionId, Fingerprint)>,
+) -> Result<RunnerWork, String> {
+    plan_call(tables, call, grant, pinned_key.as_ref()).map_err(|error| error.message)
+}
+
+/// Does the same as [`plan`], and returns an API error.
+pub fn plan_call(
+    tables: &Tables,
+    call: &RunnerCall,
+    grant: &Grant,
+    pinned_key: Option<&(MinionId, Fingerprint)>,
+) -> Result<RunnerWork, ApiError> {
+    if call.function == saltern_pillar::reactions::PYTHON_REACTION {
+        return Ok(RunnerWork::Start);
+    }
+    let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
+        return Ok(RunnerWork::Start);
+    };
+
+    let arguments = Arguments::new(runner, bound);
+    match runner.work {
+        Work::Keys(change) => {
+            let keys = keys::select(&keys::all(tables)?, change, &arguments, grant, pinned_key)?;
+            Ok(RunnerWork::Keys { change, keys })
+        }
+        Work::SendEvent => {
+            let tag = arguments.text_or("tag", "")?;
+            check_custom_tag(&tag).map_err(invalid)?;
+            Ok(RunnerWork::SendEvent { tag, data: arguments.map("data")?.into() })
+        }
+        // Wrong arguments are refused now, not after the call has been claimed.
+        Work::Http | Work::Sleep => OutsideCall::of(call).map(|_| RunnerWork::Start),
+        Work::Read(_) | Work::ListFiles(_) | Work::ShowPillar | Work::UpdateFiles => {
+            Ok(RunnerWork::Start)
+        }
+        Work::Stream => Err(invalid(
+            "state.event is a stream, which has no result; use `salt-run state.event`, `saltern \
+             event watch` or GET /v1/events",
+        )),
+    }
+}
+
+impl Inner {
+    fn services(&self) -> Result<&Services, ApiError> {
+        self.services.get().ok_or_else(starting)
+    }
+
+    fn followers(&self) -> Result<&Followers, ApiError> {
+        self.followers.get().map(Arc::as_ref).ok_or_else(starting)
+    }
+}
+
+impl Reading<'_> {
+    fn run(&self, read: Read) -> Result<RunnerResponse, ApiError> {
+        Ok(match read {
+            Read::Up | Read::Down | Read::Status | Read::Versions => self.presence(read)?,
+            Read::Mine => self.mine()?,
+            Read::Grains => self.grains()?.into(),
+            Read::AllMine => self.all_mine()?.into(),
+            Read::Members => self.members()?.into(),
+            Read::Ring => self.ring().into(),
+            Read::Rules => self.rules()?.into(),
+            Read::Environments => files::environments(self.tables).into(),
+            Read::ActiveJobs => self.active_jobs()?,
+            Read::Jobs => self.jobs()?,
+            Read::LastJob => self.last_job()?,
+            Read::JobSuccess => self.job_success(self.jid()?)?.into(),
+            Read::Job | Read::JobByJid | Read::Returns => self.job(self.jid()?, read)?,
+            Read::Keys | Read::Fingerprints => self.matching_keys(read)?.into(),
+            Read::KeysByState => self.keys_by_state()?.into(),
+            Read::Sync => self.nothing_to_sync(json!([]))?.into(),
+            Read::SyncAll => {
+                self.nothing_to_sync(json!({"modules": [], "runners": [], "utils": []}))?.into()
+            }
+            Read::Arguments => self.arguments.all().into(),
+        })
+    }
+
+    /// Returns `unchanged`. Fails unless `saltenv` is the environment from which modules are loaded.
+    fn nothing_to_sync(&self, unchanged: Value) -> Result<Value, ApiError> {
+        if self.arguments.text_or("saltenv", "base")? != "base" {
+            return Err(self.arguments.wrong("saltenv", "masters load modules only from base"));
+        }
+        Ok(unchanged)
+    }
+
+    /// Returns the error for a caller whose targets do not include the minions of `subject`.
+    fn out_of_scope(&self, subject: &str) -> ApiError {
+        let message = format!(
+            "{} is not allowed to read {subject}, because its targets are limited to {}; ask an \
+             admin for wider targets",
+            self.caller.actor.name, self.scope
+        );
+        ApiError::new(ApiErrorCode::Forbidden, message)
+    }
+}
+
+impl ReadingRunners for ForTemplates {
+    fn read(
+        &self,
+        call: RunnerCall,
+        grant: Grant,
+    ) -> futures::future::BoxFuture<'static, Result<Value, String>> {
+        let runners = self.0.upgrade().map(Runners);
+        Box::pin(async move {
+            let runners = runners.ok_or_else(|| starting().message)?;
+            runners.read_value(&call, "the template", grant).await
+        })
+    }
+}
+
+fn invalid(message: impl ToString) -> ApiError {
+    ApiError::new(ApiErrorCode::Invalid, message.to_string())
+}
+
+fn starting() -> ApiError {
+    ApiError::new(
+        ApiErrorCode::Busy,
+        "this master is starting or stopping, and cannot run the function; try again",
+    )
+}

@@ -1,0 +1,151 @@
+//! Runs the functions that an automation has started, and limits how many run at a time.
+//!
+//! Nothing here decides whether a call to the outside may begin. That takes a claim in the log.
+
+use super::arguments::Arguments;
+use super::http::HttpQuery;
+use super::{Runners, files, invalid, python};
+use saltern_pillar::reactions::PYTHON_REACTION;
+use saltern_wire::access::Grant;
+use saltern_wire::api::ApiError;
+use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::{JobId, Value};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The longest time for which a call to the outside may run. If its master dies, the call is
+/// reported as unknown after this time.
+const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+/// The time limit of `http.query`, in seconds, unless the call gives one.
+const HTTP_TIMEOUT_SECONDS: u64 = 30;
+
+/// The maximum number of concurrent HTTP requests. Each is a `curl` process.
+const REQUESTS_MAX: usize = 32;
+
+/// The maximum number of concurrent Python calls. Each process takes about 100 MiB.
+const PYTHONS_MAX: usize = 4;
+
+/// A replacement for the world outside the cluster.
+#[async_trait::async_trait]
+pub trait Outside: Send + Sync {
+    /// Makes `call`, whose id is `jid`, and returns its result or an error message.
+    async fn call(&self, jid: JobId, call: &RunnerCall) -> Result<Value, String>;
+}
+
+/// A validated call that must not be repeated.
+#[derive(Debug)]
+pub(crate) struct OutsideCall {
+    /// The time for which the call may run.
+    pub timeout: Duration,
+    task: Task,
+}
+
+/// The work of an [`OutsideCall`].
+#[derive(Debug)]
+enum Task {
+    Http(HttpQuery),
+    Sleep,
+    PythonRunner,
+    PythonReaction,
+}
+
+/// The permits for calls to the outside. Slow Python runners do not delay HTTP requests.
+pub(super) struct Slots {
+    requests: Arc<Semaphore>,
+    pythons: Arc<Semaphore>,
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self {
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            pythons: Arc::new(Semaphore::new(PYTHONS_MAX)),
+        }
+    }
+}
+
+impl OutsideCall {
+    /// Validates `call`. Returns `None` if it is harmless to repeat.
+    pub(crate) fn of(call: &RunnerCall) -> Result<Option<Self>, ApiError> {
+        if call.function == PYTHON_REACTION {
+            return Ok(Some(Self { timeout: TIMEOUT_MAX, task: Task::PythonReaction }));
+        }
+        let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
+            return Ok(Some(Self { timeout: TIMEOUT_MAX, task: Task::PythonRunner }));
+        };
+
+        let arguments = Arguments::new(runner, bound);
+        let seconds = |name: &str, default: u64| -> Result<Duration, ApiError> {
+            let duration = Duration::from_secs(arguments.number(name)?.unwrap_or(default));
+            if duration.is_zero() || duration > TIMEOUT_MAX {
+                let advice = format!("specify 1 to {} seconds", TIMEOUT_MAX.as_secs());
+                return Err(arguments.wrong(name, &advice));
+            }
+            Ok(duration)
+        };
+
+        Ok(if runner.work == Work::Http {
+            let timeout = seconds("timeout", HTTP_TIMEOUT_SECONDS)?;
+            Some(Self { timeout, task: Task::Http(HttpQuery::new(&arguments)?) })
+        } else if runner.work == Work::Sleep {
+            Some(Self { timeout: seconds("s_time", 10)?, task: Task::Sleep })
+        } else {
+            None
+        })
+    }
+}
+
+impl Runners {
+    /// Waits until this master can run one more call like `outside`. Dropping the permit frees the
+    /// slot.
+    pub(crate) async fn reserve(&self, outside: &OutsideCall) -> Option<OwnedSemaphorePermit> {
+        let slots = match outside.task {
+            Task::Http(_) => &self.0.slots.requests,
+            Task::PythonRunner | Task::PythonReaction => &self.0.slots.pythons,
+            Task::Sleep => return None,
+        };
+        Arc::clone(slots).acquire_owned().await.ok()
+    }
+
+    /// Makes the call `jid` to the outside, once. `grant` limits what Python code can read.
+    pub(crate) async fn call_outside(
+        &self,
+        jid: JobId,
+        call: &RunnerCall,
+        outside: &OutsideCall,
+        grant: &Grant,
+    ) -> Result<Value, String> {
+        if let Some(replacement) = self.0.outside.get() {
+            return replacement.call(jid, call).await;
+        }
+
+        match &outside.task {
+            Task::Http(query) => query.send(jid, outside.timeout).await,
+            Task::Sleep => {
+                tokio::time::sleep(outside.timeout).await;
+                Ok(true.into())
+            }
+            Task::PythonRunner => python::run(self, call, grant, outside.timeout).await,
+            Task::PythonReaction => {
+                let services = self.0.services().map_err(|error| error.message)?;
+                services.pillar.reactions().run_python(call).await
+            }
+        }
+    }
+
+    /// Runs a started call that is harmless to repeat: a read, or an update of the files.
+    pub(crate) async fn call_repeatable(
+        &self,
+        call: &RunnerCall,
+        grant: &Grant,
+    ) -> Result<Value, String> {
+        if Runner::find(&call.function).is_some_and(|runner| runner.work == Work::UpdateFiles) {
+            let followers = self.0.followers().map_err(|error| error.message)?;
+            return files::update(followers, self.0.replica.tables()).await;
+        }
+        self.read_value(call, "the rule", grant.clone()).await
+    }
+}

@@ -1,0 +1,205 @@
+//! Runs the runners that are not built in with stock Salt: Salt's own, and those in the directory
+//! `_runners` of the environment `base`.
+//!
+//! Each call gets a new Python process, so it sees the tree's current modules and nothing from an
+//! earlier call. The process has the master's privileges, which is why it needs
+//! `pillar_host_access`. It can call the reading runners, but cannot open jobs.
+
+use super::{Runners, invalid};
+use saltern_bridge::{Bridge, Peer, Request, Settings};
+use saltern_config::pillar::PillarConfig;
+use saltern_repository::View;
+use saltern_sls::data::{from_json, map_of};
+use saltern_sls::{BASE, Minion, Tree};
+use saltern_wire::Value;
+use saltern_wire::access::Grant;
+use saltern_wire::api::ApiError;
+use saltern_wire::automation::catalog::{REFUSED, RUNNERS};
+use saltern_wire::automation::runner::{Client, RunnerCall};
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::function::Invocation;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+/// The directories of the tree from which a runner's modules are loaded.
+const MODULE_DIRS: [&str; 3] = ["_runners/", "_modules/", "_utils/"];
+
+/// The master, as one Python runner sees it.
+struct Master {
+    runners: Runners,
+    runtime: Handle,
+    function: String,
+    grant: Grant,
+    /// The current revision of `base`, or `None` if there is no such environment.
+    view: Option<View>,
+    modules: Vec<(String, String)>,
+    /// The token that is cancelled when the caller stops waiting.
+    abandoned: CancellationToken,
+}
+
+/// Fails unless `config` lets this master run the Python runner `call`.
+pub(super) fn check_enabled(config: &PillarConfig, call: &RunnerCall) -> Result<(), ApiError> {
+    if config.bridge.enabled && config.host_access {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "'{}' is not available; run `salt-run --help` to list the supported runners, or set \
+         `salt_bridge` and `pillar_host_access` on all masters to run Python runners",
+        call.function
+    )))
+}
+
+/// Runs `call` in a new Python process, which is killed after `timeout` or when this future is
+/// dropped. `grant` limits what the runner can read through other runners.
+///
+/// Fails if Python runners are disabled, Salt has no such runner, or the runner fails.
+pub(super) async fn run(
+    runners: &Runners,
+    call: &RunnerCall,
+    grant: &Grant,
+    timeout: Duration,
+) -> Result<Value, String> {
+    let services = runners.0.services().map_err(|error| error.message)?;
+    check_enabled(&services.config, call).map_err(|error| error.message)?;
+
+    let files = services.files.clone();
+    let base = runners.0.replica.tables().environment(TreeKind::Files, &Environment::base());
+    let commit = base.map(|record| record.current.commit);
+    if let Some(commit) = commit {
+        files.require(TreeKind::Files, commit).await.map_err(|error| error.to_string())?;
+    }
+
+    let abandoned = CancellationToken::new();
+    let _cancel_on_drop = abandoned.clone().drop_guard();
+    let mut master = Master {
+        runners: runners.clone(),
+        runtime: Handle::current(),
+        function: call.function.clone(),
+        grant: grant.clone(),
+        view: None,
+        modules: Vec::new(),
+        abandoned,
+    };
+
+    let config = services.config.clone();
+    let call = call.clone();
+    let work = move || -> Result<Value, String> {
+        let open = |commit| View::open(Arc::clone(files.repository(TreeKind::Files)), commit);
+        master.view = commit.map(open).transpose().map_err(|error| error.to_string())?;
+        master.modules = master.find_modules().map_err(|error| error.to_string())?;
+        master.request(&config, &call, timeout)
+    };
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+impl Master {
+    /// Returns the environment and the path of each file that Salt's loaders need.
+    fn find_modules(&self) -> io::Result<Vec<(String, String)>> {
+        let is_module = |path: &String| {
+            MODULE_DIRS.iter().any(|dir| path.starts_with(dir))
+                && !path.ends_with('/')
+                && !path.contains("__pycache__")
+        };
+        let paths = self.list(BASE)?.into_iter().filter(is_module);
+        Ok(paths.map(|path| (BASE.to_owned(), path)).collect())
+    }
+
+    /// Runs `call` in stock Salt. Blocks until it has ended.
+    fn request(
+        &self,
+        config: &PillarConfig,
+        call: &RunnerCall,
+        timeout: Duration,
+    ) -> Result<Value, String> {
+        let settings = Settings {
+            python: config.bridge.python.clone(),
+            timeout_seconds: timeout.as_secs().min(config.bridge.timeout_seconds),
+            memory_mib: config.bridge.memory_mib,
+        };
+        let mut options = config.bridge.options.clone();
+        options.insert("id".into(), "saltern_master".into());
+        let minion = Minion {
+            grains: map_of::<&str>([]),
+            pillar: map_of::<&str>([]),
+            options: from_json(&options.into(), false),
+        };
+
+        let built_in = RUNNERS.iter().map(|runner| runner.name);
+        let request = Request::Runner {
+            function: &call.function,
+            arguments: &call.arguments,
+            keywords: &call.keywords,
+            of_master: built_in.chain(REFUSED.iter().map(|(name, _)| *name)).collect(),
+        };
+        let mut bridge = Bridge::new(settings, Arc::clone(&self.runners.0.io.clock));
+        bridge.request(&minion, &request, self).map_err(|error| error.to_string())
+    }
+}
+
+impl Peer for Master {
+    fn tree(&self) -> &dyn Tree {
+        self
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        let runner = self.function.as_str();
+        tracing::warn!(runner, severity = level, says = message, "log message from a runner");
+    }
+
+    fn custom_module_files(&self) -> &[(String, String)] {
+        &self.modules
+    }
+
+    fn call(&self, call: &Invocation) -> Result<Value, String> {
+        let (client, function, arguments) = match (call.function.as_str(), &call.arguments[..]) {
+            ("saltutil.runner", [Value::String(name), rest @ ..]) => (Client::Runner, name, rest),
+            ("saltutil.wheel", [Value::String(name), rest @ ..]) => (Client::Wheel, name, rest),
+            ("mine.get", all) => (Client::Runner, &call.function, all),
+            (other, _) => {
+                return Err(format!(
+                    "a Python runner cannot call {other}, which needs a minion; use a `local` \
+                     reaction instead"
+                ));
+            }
+        };
+
+        let call = RunnerCall {
+            client,
+            function: function.clone(),
+            arguments: arguments.to_vec(),
+            keywords: call.keywords.clone(),
+        };
+        self.runtime.block_on(self.runners.read_value(&call, &self.function, self.grant.clone()))
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.abandoned.is_cancelled()
+    }
+}
+
+impl Tree for Master {
+    fn environments(&self) -> Vec<String> {
+        vec![BASE.into()]
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        let view = self.view.as_ref().filter(|_| environment == BASE);
+        view.map_or(Ok(None), |view| view.read(path).map_err(io::Error::other))
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        let Some(view) = self.view.as_ref().filter(|_| environment == BASE) else {
+            return Ok(Vec::new());
+        };
+
+        let listing = view.list_uncached().map_err(io::Error::other)?.into_iter();
+        let mut paths: Vec<String> = listing
+            .map(|(path, entry)| if entry.kind.is_file() { path } else { path + "/" })
+            .collect();
+        paths.sort();
+        Ok(paths)
+    }
+}
