@@ -555,6 +555,7 @@ pub enum SecretCommand {
 
 /// A command that changes the API tokens or web sessions of operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "these commands are rare")]
 pub enum AccessCommand {
     /// Creates an API token, and replies with [`Reply::Token`]. Refused if another token has the
     /// same name or id.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 /// The subcommands of `saltern token`.
 #[derive(Debug, clap::Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses only one command")]
 pub enum TokenCommand {
     /// Create an API token
     ///

@@ -123,21 +123,17 @@ fn parse_reactor(value: &Value) -> Result<Vec<Definition>, DefinitionError> {
                       `- salt/minion/*/start: [salt://start.sls]`";
         DefinitionError::new("key \"reactor\"", remedy)
     };
-    let entries = match value {
-        Value::Null => return Ok(Vec::new()),
-        Value::Array(entries) => entries,
-        _ => return Err(wrong_shape()),
-    };
+    if value.is_null() {
+        return Ok(Vec::new());
+    }
+    let entries = value.as_array().ok_or_else(wrong_shape)?;
 
     let mut rules: Vec<(&String, RuleEntry)> = Vec::new();
     for entry in entries {
         let entry = entry.as_object().filter(|entry| entry.len() == 1);
         let (tag, body) = entry.and_then(|entry| entry.iter().next()).ok_or_else(wrong_shape)?;
         let place = format!("rule {tag:?}");
-        let rule = match body {
-            Value::Object(_) => read(&place, body)?,
-            _ => RuleEntry { files: read(&place, body)?, ..RuleEntry::default() },
-        };
+        let rule = if body.is_object() { read(&place, body)? } else { RuleEntry { files: read(&place, body)?, ..RuleEntry::default() } };
 
         // Salt allows a tag twice. Both entries would get the same name, so they become one rule.
         let earlier = rules.iter_mut().find(|(known, earlier)| {
@@ -430,9 +426,10 @@ struct List(Vec<String>);
 
 impl<'de> Deserialize<'de> for List {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match Value::deserialize(deserializer)? {
-            Value::String(one) => Ok(Self(vec![one])),
-            many => Vec::deserialize(many).map(Self).map_err(D::Error::custom),
+        let value = Value::deserialize(deserializer)?;
+        match value.as_str() {
+            Some(one) => Ok(Self(vec![one.to_owned()])),
+            None => Vec::deserialize(&value).map(Self).map_err(D::Error::custom),
         }
     }
 }
@@ -443,10 +440,8 @@ struct Millis(u64);
 
 impl<'de> Deserialize<'de> for Millis {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = match Value::deserialize(deserializer)? {
-            Value::String(text) => text,
-            other => other.to_string(),
-        };
+        let value = Value::deserialize(deserializer)?;
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         duration::parse(&text).map(|parsed| Self(cast::millis(parsed))).map_err(D::Error::custom)
     }
 }
@@ -466,13 +461,14 @@ struct Senders(Target);
 
 impl<'de> Deserialize<'de> for Senders {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let target = match Value::deserialize(deserializer)? {
-            Value::String(text) if text.contains(['@', ' ']) => {
+        let value = Value::deserialize(deserializer)?;
+        let target = match value.as_str() {
+            Some(text) if text.contains(['@', ' ']) => {
                 Target::new(TargetKind::Compound, text)
             }
-            Value::String(glob) => Target::glob(glob),
-            list => {
-                let ids = Vec::<crate::MinionId>::deserialize(list).map_err(D::Error::custom)?;
+            Some(glob) => Target::glob(glob),
+            None => {
+                let ids = Vec::<crate::MinionId>::deserialize(&value).map_err(D::Error::custom)?;
                 let ids: Vec<&str> = ids.iter().map(crate::MinionId::as_str).collect();
                 Target::new(TargetKind::List, ids.join(","))
             }
