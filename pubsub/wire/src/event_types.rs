@@ -53,6 +53,28 @@ const PUBLIC_KEY: Field = ("pub", "The minion's public key.");
 const FINGERPRINT: Field = ("finger", "The fingerprint of the key.");
 const DECIDER: Field = ("user", "The user or token that accepted or rejected the key, or null.");
 
+const RUNNER_FUNCTION: Field = ("fun", "The function, with the prefix `runner.` or `wheel.`.");
+const RUNNER_JID: Field = ("jid", "The id of the call.");
+const RUNNER_USER: Field = ("user", "The user or token that made the call, or `Reactor`.");
+const RUNNER_ARGUMENTS: Field = (
+    "fun_args",
+    "The positional arguments, followed by a mapping of the keyword arguments if there are any. \
+     The path, headers and body of an HTTP request are masked.",
+);
+
+/// The fields of the event about the start of a runner or wheel call.
+const RUNNER_NEW_FIELDS: &[Field] = &[RUNNER_FUNCTION, RUNNER_JID, RUNNER_USER, RUNNER_ARGUMENTS];
+
+/// The fields of the event about the end of a runner or wheel call.
+const RUNNER_RET_FIELDS: &[Field] = &[
+    RUNNER_FUNCTION,
+    RUNNER_JID,
+    RUNNER_USER,
+    RUNNER_ARGUMENTS,
+    ("return", "The return value, or the error message. A note replaces a value over 30 KiB."),
+    ("success", "Whether the function succeeded. False also if its result is unknown."),
+];
+
 /// The fields of the events about a freeze.
 const FREEZE_FIELDS: &[(&str, &str)] = &[
     ("minions", "The ids of the minions that the change affects."),
@@ -279,6 +301,34 @@ pub const EVENT_TYPES: &[EventType] = &[
             ("new", "The ids of the minions that connected."),
             ("lost", "The ids of the minions that disconnected."),
         ],
+    },
+    EventType {
+        tag: "salt/run/<jid>/new",
+        salt_tag: Some("salt/run/<jid>/new"),
+        source: Source::Log,
+        description: "A runner was called. Runners that only read send no events.",
+        fields: RUNNER_NEW_FIELDS,
+    },
+    EventType {
+        tag: "salt/run/<jid>/ret",
+        salt_tag: Some("salt/run/<jid>/ret"),
+        source: Source::Log,
+        description: "A runner call has ended.",
+        fields: RUNNER_RET_FIELDS,
+    },
+    EventType {
+        tag: "salt/wheel/<jid>/new",
+        salt_tag: Some("salt/wheel/<jid>/new"),
+        source: Source::Log,
+        description: "A wheel function that changes minion keys was called.",
+        fields: RUNNER_NEW_FIELDS,
+    },
+    EventType {
+        tag: "salt/wheel/<jid>/ret",
+        salt_tag: Some("salt/wheel/<jid>/ret"),
+        source: Source::Log,
+        description: "A wheel function has changed minion keys.",
+        fields: RUNNER_RET_FIELDS,
     },
     EventType {
         tag: "salt/mine/<id>",

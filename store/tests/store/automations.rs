@@ -70,6 +70,18 @@ fn sent_events(effects: &[Effect]) -> Vec<SentEvent> {
     effects.iter().filter_map(sent).collect()
 }
 
+/// Adds one row of each kind to the table of automations, without opening a job.
+pub fn add_every_kind_of_row(replica: &mut TestReplica) {
+    replica.run(Command::Automation(push(&shop_with(&json!({})), None))).unwrap();
+    let work = RunnerWork::SendEvent { tag: "done".into(), data: json!({}) };
+    let call = RunnerAction { jid: JobId::mint(replica.now, 9), call: RunnerCall::default(), work };
+
+    let row = replica.tables.automation(&shop()).unwrap();
+    let mut step = step_of(&row, vec![decision(1, vec![Action::Runner(Box::new(call))])]);
+    step.memory.insert("phase".into(), Some("calm".into()));
+    replica.run(Command::Automation(AutomationCommand::Step(step))).unwrap();
+}
+
 /// Returns the actor and the action of the newest audit entry.
 fn last_audit_entry(world: &World) -> (String, String) {
     let entry = world.replica.tables.audit(None, None, 1, &|_| true).unwrap().entries.remove(0);

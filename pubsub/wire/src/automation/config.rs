@@ -133,7 +133,11 @@ fn parse_reactor(value: &Value) -> Result<Vec<Definition>, DefinitionError> {
         let entry = entry.as_object().filter(|entry| entry.len() == 1);
         let (tag, body) = entry.and_then(|entry| entry.iter().next()).ok_or_else(wrong_shape)?;
         let place = format!("rule {tag:?}");
-        let rule = if body.is_object() { read(&place, body)? } else { RuleEntry { files: read(&place, body)?, ..RuleEntry::default() } };
+        let rule = if body.is_object() {
+            read(&place, body)?
+        } else {
+            RuleEntry { files: read(&place, body)?, ..RuleEntry::default() }
+        };
 
         // Salt allows a tag twice. Both entries would get the same name, so they become one rule.
         let earlier = rules.iter_mut().find(|(known, earlier)| {
@@ -463,9 +467,7 @@ impl<'de> Deserialize<'de> for Senders {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = Value::deserialize(deserializer)?;
         let target = match value.as_str() {
-            Some(text) if text.contains(['@', ' ']) => {
-                Target::new(TargetKind::Compound, text)
-            }
+            Some(text) if text.contains(['@', ' ']) => Target::new(TargetKind::Compound, text),
             Some(glob) => Target::glob(glob),
             None => {
                 let ids = Vec::<crate::MinionId>::deserialize(&value).map_err(D::Error::custom)?;
