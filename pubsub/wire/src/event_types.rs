@@ -296,7 +296,9 @@ pub const EVENT_TYPES: &[EventType] = &[
         salt_tag: Some("salt/presence/change"),
         source: Source::Master,
         description: "Minions connected or disconnected. Minions that only moved to another \
-                      master are not listed.",
+                      master are not listed. With `presence_events`, this event comes from the \
+                      log instead, once a minion has stayed changed for 30 seconds, and rules can \
+                      react to it.",
         fields: &[
             ("new", "The ids of the minions that connected."),
             ("lost", "The ids of the minions that disconnected."),
@@ -329,6 +331,26 @@ pub const EVENT_TYPES: &[EventType] = &[
         source: Source::Log,
         description: "A wheel function has changed minion keys.",
         fields: RUNNER_RET_FIELDS,
+    },
+    EventType {
+        tag: "salt/reactor/<name>/due",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A `when` or an `after` of a rule with phases has become due. The rule reacts \
+                      to this event by changing its phase.",
+        fields: &[
+            ("from", "The current phase."),
+            ("to", "The phase that the transition leads to."),
+            ("transition", "The position of the transition in its phase, counted from 0."),
+            ("since", "The time at which the current phase began, in microseconds since 1970."),
+        ],
+    },
+    EventType {
+        tag: "salt/reactor/<name>/phase",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A rule with phases has changed its phase.",
+        fields: &[("from", "The former phase."), ("to", "The new phase.")],
     },
     EventType {
         tag: "salt/mine/<id>",
@@ -492,8 +514,13 @@ pub fn is_documented(event: &Event) -> bool {
         return true;
     }
 
-    let Some(event_type) = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, &event.tag))
-    else {
+    // The name of a rule may contain slashes, but stands for one segment of a tag.
+    let mut tag = event.tag.clone();
+    if let Origin::Automation(rule) = &event.origin {
+        tag = tag.replacen(&format!("salt/reactor/{rule}/"), "salt/reactor/name/", 1);
+    }
+
+    let Some(event_type) = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, &tag)) else {
         return false;
     };
 

@@ -13,6 +13,7 @@
 
 use crate::presence::PresenceChange;
 use saltern_store::Tables;
+use saltern_wire::automation::{AutomationId, PRESENCE};
 use saltern_wire::event::Event;
 use saltern_wire::master::master_name;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Value};
@@ -42,7 +43,9 @@ pub(super) fn presence_events(
         new.chain(lost).collect()
     };
 
-    for chunk in changed.chunks(MINIONS_PER_EVENT_MAX) {
+    // With `presence_events`, the leader writes that event to the log instead.
+    let is_logged = tables.automation(&AutomationId(PRESENCE.into())).is_some();
+    for chunk in changed.chunks(MINIONS_PER_EVENT_MAX).filter(|_| !is_logged) {
         let ids_where = |is_new| {
             chunk.iter().filter(|(_, new)| *new == is_new).map(|(id, _)| *id).collect::<Vec<_>>()
         };
@@ -122,6 +125,20 @@ mod tests {
         assert_eq!((&moved[0]["id"], &moved[0]["from"]), (&json!("web-3"), &json!("master 7")));
         assert!(events.iter().all(|event| event.revision == LogIndex(0)));
         assert!(!tags(&events).contains_key("salt/minion/web-1/start"), "only minions send it");
+    }
+
+    #[test]
+    fn with_presence_events_only_the_log_reports_a_change() {
+        use saltern_store::command::{AutomationCommand, Command};
+
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        let definitions = saltern_wire::automation::parse(&json!({ "presence_events": true }));
+        let push = AutomationCommand::Push { definitions: definitions.unwrap(), based_on: None };
+        consensus.apply(Command::Automation(push), None).applied.unwrap();
+
+        let change = change([(1, None, Some(1))].into_iter());
+        let events = presence_events(&change, consensus.replica().tables(), LogicalTime::ZERO);
+        assert_eq!(tags(&events), BTreeMap::from([("salt/minion/connected", 1)]));
     }
 
     #[test]

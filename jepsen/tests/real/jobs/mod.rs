@@ -6,3 +6,4 @@ mod batch_slot;
 mod delivery;
 mod follow;
 mod offline_minions;
+mod reactor;
