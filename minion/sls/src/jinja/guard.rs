@@ -132,10 +132,7 @@ fn free_texts(json: &Json) -> Vec<&str> {
 /// Returns whether an event's `data` has a list or map where a template could expect a string. The
 /// map under the key `data` does not count, because that is how minions wrap what they send.
 fn has_collections(data: &Json) -> bool {
-    let is_collection = |value: &Json| {
-        value.as_array().is_some_and(|items| !items.is_empty())
-            || value.as_object().is_some_and(|map| !map.is_empty())
-    };
+    let is_collection = |value: &Json| value.is_array() || value.is_object();
     let Some(fields) = data.as_object() else { return is_collection(data) };
 
     fields.iter().any(|(key, value)| match value.as_object() {
@@ -222,7 +219,7 @@ impl EventGuard {
         }
     }
 
-    /// Runs the filter `name` on `subject` by calling `apply`, and records the origin of its result.
+    /// Runs the filter `name` on `subject` by calling `apply`, and records the result's origin.
     pub(super) fn filter(
         &self,
         name: &str,

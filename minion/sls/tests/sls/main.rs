@@ -1,15 +1,17 @@
 //! Tests of the SLS engine on file trees in memory. They check the locations in error messages, and
 //! behaviour that the cases recorded from stock Salt do not cover.
 //!
-//! The comparisons with stock Salt need real execution functions, so they are in the minion's
-//! tests.
+//! The comparisons of states with stock Salt need real execution functions, so they are in the
+//! minion's tests.
 
 mod encodings;
 mod environments;
 mod errors;
 mod fuzz;
 mod hostile;
+mod long;
 mod printed_grains;
+mod reactions;
 mod secrets;
 mod templates;
 

@@ -1,0 +1,203 @@
+//! Tests of how a master finds and renders reaction files, and of runners in templates.
+
+use super::Fixture;
+use crate::ReadingRunners;
+use crate::reactions::PYTHON_REACTION;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use saltern_wire::access::Grant;
+use saltern_wire::automation::reaction::{RenderedFile, Request};
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::event::Event;
+use saltern_wire::files::TreeKind;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::sync::Arc;
+
+/// Runners that return their call and the role of its grant. `test.sleep` never returns.
+struct EchoRunners;
+
+impl ReadingRunners for EchoRunners {
+    fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, String>> {
+        if call.function == "test.sleep" {
+            return std::future::pending().boxed();
+        }
+        let echoed = json!([call.function, call.arguments, call.keywords, grant.role]);
+        std::future::ready(Ok(echoed)).boxed()
+    }
+}
+
+/// Returns a reaction file with one call, whose keyword `value` is the Jinja `expression`.
+fn printing(expression: &str) -> String {
+    format!("a:\n  runner.test.arg:\n    - value: {{{{ ({expression}) | json }}}}\n")
+}
+
+fn event(data: Value) -> Event {
+    serde_json::from_value(json!({"tag": "shop/a", "revision": 1, "time": 0, "data": data})).unwrap()
+}
+
+/// Returns the first call of `file`, which is a runner call.
+#[track_caller]
+fn call_of(file: &RenderedFile) -> &RunnerCall {
+    let Ok(Request::Runner(call)) = &file.calls.as_ref().unwrap()[0].request else {
+        panic!("{file:?}")
+    };
+    call
+}
+
+impl Fixture {
+    /// Renders `files` as an admin, for one event with each of `data`.
+    async fn react(&self, files: &[&str], data: &[Value]) -> Vec<Vec<RenderedFile>> {
+        let files: Vec<String> = files.iter().map(ToString::to_string).collect();
+        let events: Vec<Event> = data.iter().cloned().map(event).collect();
+        let reactions = self.pillars.reactions();
+        reactions.render(&files, &events, &Grant::admin(), &Map::new()).await.unwrap()
+    }
+
+    /// Renders `source` as the only reaction file.
+    async fn react_with(&self, source: &str) -> RenderedFile {
+        self.cluster.push(TreeKind::Reactor, "base", &[("a.sls", source)]).await;
+        self.react(&["a.sls"], &[json!({})]).await.remove(0).remove(0)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_come_from_the_tree_that_their_name_selects() {
+    let fixture = Fixture::start().await;
+    let imports = format!("{{% from 'lib.jinja' import word %}}\n{}", printing("word"));
+    let [dev, id] = ["saltenv", "grains.id"].map(printing);
+    let library = ("lib.jinja", "{% set word = 'imported' %}");
+    fixture.cluster.push(TreeKind::Files, "base", &[library, ("only.sls", "")]).await;
+    fixture.cluster.push(TreeKind::Files, "dev", &[("a.sls", dev.as_str())]).await;
+    let files = [("a.sls", imports.as_str()), ("b.sls", id.as_str()), ("deep/c.sls", "")];
+    fixture.cluster.push(TreeKind::Reactor, "base", &files).await;
+
+    let names = ["/srv/reactor/*.sls", "salt://a.sls?saltenv=dev", "salt://a.sls", "/only.sls"];
+    let files = fixture.react(&names, &[json!({})]).await.remove(0);
+
+    assert_eq!(files[1].file, "/srv/reactor/b.sls");
+    let values: Vec<_> = files[..3].iter().map(|file| &call_of(file).keywords["value"]).collect();
+    assert_eq!(values, ["imported", "saltern_master", "dev"]);
+    assert!(files[3].calls.is_err());
+    assert_eq!(
+        files[4].calls.as_ref().unwrap_err(),
+        "the reaction file /only.sls does not exist: reactor/base has no only.sls; publish it, for \
+         example with `saltern files push --reactor`"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_affects_only_its_own_file_and_event() {
+    let fixture = Fixture::start().await;
+    let many = "{% for n in range(data.count) %}\nn{{ n }}: runner.test.arg\n{% endfor %}";
+    let files = [("a.sls", many), ("b.sls", "b: runner.test.arg")];
+    fixture.cluster.push(TreeKind::Reactor, "base", &files).await;
+
+    let data = [json!({}), json!({"count": 64}), json!({"count": 1})];
+    let results = fixture.react(&["a.sls", "b.sls"], &data).await;
+
+    let counts = |files: &Vec<RenderedFile>| -> Vec<Option<usize>> {
+        files.iter().map(|file| file.calls.as_ref().ok().map(Vec::len)).collect()
+    };
+    let counts: Vec<_> = results.iter().map(counts).collect();
+    assert_eq!(counts, [[None, Some(1)], [Some(64), None], [Some(1), Some(1)]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_repository_is_not_blamed_on_the_file() {
+    let fixture = Fixture::start().await;
+    let source = "a: runner.test.arg";
+    fixture.cluster.push(TreeKind::Reactor, "base", &[("a.sls", source)]).await;
+    let kind = saltern_wire::files::ObjectKind::Blob;
+    let file = saltern_wire::files::ObjectId::of(kind, source.as_bytes()).unwrap();
+    fixture.cluster.repository(TreeKind::Reactor).damage(file);
+
+    let reactions = fixture.pillars.reactions();
+    let events = [event(json!({}))];
+    let result = reactions.render(&["a.sls".into()], &events, &Grant::admin(), &Map::new()).await;
+
+    assert!(result.unwrap_err().0.contains("cannot read its copy of the reaction files; it will"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn templates_call_runners_under_their_grant() {
+    let fixture = Fixture::start().await;
+    fixture.pillars.set_runners(Arc::new(EchoRunners));
+
+    let file = fixture.react_with(&printing("salt.saltutil.runner('a.b', arg=[1], c=2)")).await;
+    assert_eq!(call_of(&file).keywords["value"], json!(["a.b", [1], {"c": 2}, "admin"]));
+
+    fixture.push_app("up: {{ salt.saltutil.wheel('key.list_all')['return'] | json }}").await;
+    assert_eq!(fixture.pillar().await.unwrap()["up"], json!(["key.list_all", [], {}, "viewer"]));
+    fixture.push_app("jobs: {{ salt.saltutil.runner('jobs.list_jobs') | json }}").await;
+    assert!(fixture.pillar().await.is_err());
+
+    for (expression, expected) in [
+        ("salt.saltutil.runner('test.sleep')", "did not answer the template in time; check"),
+        ("salt.saltutil.runner('a.b', arg=1)", "invalid arguments; pass the function's name, and"),
+        ("salt.cmd.run('id')", "not allowed to access the master's host"),
+        ("salt.cp.list_master('dev')", "a reaction file can read only its own environment, not dev"),
+    ] {
+        let message = fixture.react_with(&printing(expression)).await.calls.unwrap_err();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_python_file_becomes_a_call_and_is_not_run_while_rendering() {
+    let fixture = Fixture::start().await;
+    let reactions = fixture.pillars.reactions();
+
+    let file = fixture.react_with("#!py\ndef run():\n    return {}\n").await;
+    let call = call_of(&file);
+    assert_eq!(call.function, PYTHON_REACTION);
+    assert_eq!(json!(call.keywords), json!({"file": "a.sls", "tag": "shop/a", "data": {}}));
+    assert!(reactions.run_python(call).await.unwrap_err().contains("pillar_host_access"));
+
+    let refused = fixture.react_with("#!py\nsalt.client.LocalClient()\n").await.calls.unwrap_err();
+    assert!(refused.contains("LocalClient, which needs a Salt master; write its calls as local"));
+
+    fixture.react_with("").await;
+    let refused = reactions.run_python(call).await.unwrap_err();
+    assert_eq!(refused, "the argument file must name one file that begins with #!py");
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditions_are_evaluated_one_by_one() {
+    let fixture = Fixture::start().await;
+    let expressions = ["load|select('gt', 4)|list|length >= 2", "load|sum > 99", "absent > 1"];
+    let variables = Map::from_iter([("load".to_owned(), json!([5, 6, 1]))]);
+
+    let reactions = fixture.pillars.reactions();
+    let results = reactions.evaluate(&expressions.map(String::from), &variables).await.unwrap();
+
+    assert_eq!(results[..2], [Ok(true), Ok(false)]);
+    assert!(results[2].is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_names_missing_files_and_syntax_errors() {
+    let fixture = Fixture::start().await;
+    let files = [("good.sls", "{{ data.a }}"), ("bad.sls", "\n{% if %}"), ("py.sls", "#!py\n")];
+    fixture.cluster.push(TreeKind::Files, "base", &files).await;
+    let config = json!({
+        "reactor": [{"shop/*": ["salt://*.sls", "salt://gone.sls"]}],
+        "reactor_phases": {"grow": {
+            "values": {"load": {"tag": "a", "key": "b", "fresh": "1m"}},
+            "phases": {"a": [{"when": "load >", "to": "b"}], "b": [{"after": "1m", "to": "a"}]},
+        }},
+    });
+
+    let definitions = saltern_wire::automation::parse(&config).unwrap();
+    let problems = fixture.pillars.reactions().check(&definitions).await;
+
+    assert_eq!(problems.len(), 4, "{problems:?}");
+    for expected in [
+        "shop/*: salt://bad.sls:2: ",
+        "salt://py.sls is a Python program; to run it, set `salt_bridge: true` and",
+        "salt://gone.sls does not exist",
+        "grow: the condition `load >`:1: ",
+    ] {
+        assert!(problems.iter().any(|problem| problem.contains(expected)), "{problems:?}");
+    }
+}

@@ -1,0 +1,5 @@
+restart:
+  local:
+    - service.restart
+    - tgt: 'web-{{ data.data.text }}'
+    - arg: [nginx]

@@ -1,0 +1,302 @@
+//! Tests of reaction files: their two styles, their errors, and the guard against injection.
+
+use super::renderer;
+use saltern_sls::BASE;
+use saltern_sls::reactor::{self, Trigger};
+use saltern_wire::Map;
+use saltern_wire::automation::reaction::{RenderedCall, Request};
+use saltern_wire::testing::fuzz::Limits;
+use serde_json::{Value, json};
+
+/// Reaction files that print `data.data.text` carelessly, in the ways that real trees do.
+const FILES: [(&str, &str); 5] = [
+    ("start.sls", include_str!("../reactions/start.sls")),
+    ("command.sls", include_str!("../reactions/command.sls")),
+    ("keys.sls", include_str!("../reactions/keys.sls")),
+    ("macros.sls", include_str!("../reactions/macros.sls")),
+    ("target.sls", include_str!("../reactions/target.sls")),
+];
+
+/// The tag of every event in these tests.
+pub const TAG: &str = "salt/minion/web-1/start";
+
+/// The text that adds a reaction under stock Salt.
+const INJECTION: &str = "hello\nadded:\n  local.cmd.run:\n    - tgt: web-2\n    - arg: [id]";
+
+thread_local! {
+    /// A renderer for [`FILES`]. The fuzzer reuses it, because creating one is slow.
+    static RENDERER: saltern_sls::Renderer = renderer(&FILES);
+}
+
+/// Returns the data of an event in which `web-1` has sent `text`.
+pub fn event(text: &Value) -> Value {
+    json!({"id": "web-1", "act": "pend", "data": {"text": text}})
+}
+
+/// Renders the file at `path` for an event in which `web-1` has sent `text`.
+pub fn render_file(
+    renderer: &saltern_sls::Renderer,
+    path: &str,
+    text: &Value,
+) -> Result<Vec<RenderedCall>, String> {
+    let trigger = Trigger { tag: TAG, data: &event(text), variables: &Map::new(), seed: 7 };
+    reactor::render(renderer, BASE, path, trigger).map_err(|error| error.to_string())
+}
+
+/// Returns a request in the form that `jepsen/salt/reactions` prints.
+pub fn described(request: &Request) -> Value {
+    match request {
+        Request::Job(job) => json!({
+            "kind": "local",
+            "function": job.function,
+            "arguments": job.arguments,
+            "keywords": job.keywords,
+            "tgt": job.target.expression,
+            "tgt_type": job.target.kind.as_str(),
+        }),
+        Request::Runner(call) => json!({
+            "kind": call.client,
+            "function": call.function,
+            "arguments": call.arguments,
+            "keywords": call.keywords,
+        }),
+    }
+}
+
+fn render(source: &str, text: &Value) -> Result<Vec<RenderedCall>, String> {
+    render_file(&renderer(&[("r.sls", source)]), "r.sls", text)
+}
+
+/// Returns the only call of `source`, and whether it is untrusted.
+#[track_caller]
+fn only_call(source: &str, text: &Value) -> (Value, bool) {
+    let calls = render(source, text).expect("the file renders");
+    assert_eq!(calls.len(), 1, "{calls:?}");
+    (described(calls[0].request.as_ref().expect("the call is valid")), calls[0].untrusted)
+}
+
+/// Returns a reaction file whose one job has the single `argument`.
+fn echo(argument: &str) -> String {
+    format!("a:\n  local.test.arg:\n    - tgt: web-1\n    - arg:\n      - {argument}\n")
+}
+
+/// Returns the error of `source`, or of its first call.
+#[track_caller]
+fn error(source: &str, text: &Value) -> String {
+    render(source, text).and_then(|calls| calls[0].request.clone()).expect_err("there is an error")
+}
+
+#[test]
+fn both_styles_of_arguments_give_the_same_job() {
+    for options in [
+        "arg: [web], kwarg: {test: true}",
+        "arg: [web, test=True]",
+        "arg: [web, {__kwarg__: true, test: true}]",
+    ] {
+        let (job, _) = only_call(&format!("a: {{cmd.state.apply: [{{tgt: x, {options}}}]}}"), &1.into());
+        assert_eq!([&job["arguments"], &job["keywords"]], [&json!(["web"]), &json!({"test": true})]);
+    }
+
+    let (job, _) = only_call("a: {local.state.apply: [tgt: x, args: [mods: web]]}", &1.into());
+    assert_eq!(job["keywords"], json!({"mods": "web"}));
+    for options in ["match: x", "args: [match: x]", "kwarg: {match: x}"] {
+        let (call, _) = only_call(&format!("a: {{wheel.key.accept: [{options}]}}"), &1.into());
+        assert_eq!([&call["kind"], &call["keywords"]], [&json!("wheel"), &json!({"match": "x"})]);
+    }
+}
+
+#[test]
+fn the_options_of_a_job_are_obeyed() {
+    let source = "b: runner.test.arg\n\
+                  a: {local.test.ping: [{tgt: 'a|b', tgt_type: grain, delimiter: '|', order: 1, \
+                  timeout: 5, batch: 10%, subset: 2}]}";
+
+    let calls = render(source, &1.into()).unwrap();
+
+    let Ok(Request::Job(job)) = &calls[0].request else { panic!("{calls:?}") };
+    assert_eq!(job.target.delimiter.as_deref(), Some("|"));
+    assert_eq!((job.ttl_ms, job.subset), (Some(5000), Some(2)));
+    assert_eq!(job.batch.unwrap().size.to_string(), "10%");
+}
+
+#[test]
+fn an_invalid_call_names_its_line_and_stops_no_other() {
+    let calls = render("a: runner.test.arg\nb: caller.test.ping\n", &1.into()).unwrap();
+
+    assert!(calls[0].request.is_ok());
+    assert_eq!(
+        calls[1].request.as_ref().unwrap_err(),
+        "r.sls:2: caller.test.ping is not supported, because masters run no execution functions; \
+         use local.test.ping with a target"
+    );
+}
+
+#[test]
+fn what_cannot_be_obeyed_is_refused() {
+    let job = |options: &str| format!("a: {{local.test.ping: [{{tgt: x, {options}}}]}}");
+    for (source, expected) in [
+        ("- a".into(), "the reaction file does not render to a dictionary; begin each call"),
+        ("include: [a]".into(), "a reaction file cannot use `include`; list all files in the rule"),
+        ("a: 1".into(), "the ID a names no function; put one below it"),
+        ("a: {local.a.b: {tgt: x}}".into(), "local.a.b must be a list of `- key: value` entries"),
+        ("a: reg.list".into(), "reg.list is not a reaction; write local, runner or wheel before"),
+        ("a: local.test.ping".into(), "a local reaction needs a string as tgt, but got null; put"),
+        (job("order: x"), "invalid order \"x\"; use first, last or a number from 0 on"),
+        (job("ret: smtp"), "the option ret; returners are not available, so remove it"),
+        (job("expr_form: list"), "does not support the option expr_form; use tgt_type instead"),
+        (job("mods: a"), "the option mods; put the function's own arguments under `args`"),
+        (job("subset: 0"), "invalid subset 0; use a whole number above 0"),
+        (job("args: {}, arg: []"), "`args` cannot be combined with `arg` or `kwarg`; use one"),
+        (job("args: [1]"), "expected `name: value` but got 1; put positional arguments under arg"),
+        (job("arg: a"), "`arg` must be a list, but is \"a\"; put a dash before each argument"),
+        (job("args: [a: 1, a: 2]"), "the reaction gives a twice; remove one of them"),
+        ("#!mako|yaml\n".into(), "cannot render a reaction file, because it does not keep event"),
+        ("{{ secret('a') }}".into(), "a reaction file cannot read secrets, because its jobs are"),
+        (
+            "{% for n in range(65) %}\na{{ n }}: runner.test.arg\n{% endfor %}".into(),
+            "the reaction to one event exceeds the limit of 64 calls; reach several minions",
+        ),
+        (
+            "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}".into(),
+            "r.sls:1: the template exceeds the limit of 5000000 steps",
+        ),
+    ] {
+        let message = error(&source, &1.into());
+        assert!(message.contains(expected), "{source}: {message}");
+    }
+}
+
+#[test]
+fn free_text_is_one_value_however_it_is_printed() {
+    let sent = json!({"text": INJECTION});
+    for (argument, expected) in [
+        ("{{ data.data.text }}", json!(INJECTION)),
+        ("'{{ data.data.text }}'", json!(INJECTION)),
+        ("a {{ data.data.text | safe }}", json!(format!("a {INJECTION}"))),
+        ("{{ 'a' ~ data.data.text }}", json!(format!("a{INJECTION}"))),
+        ("{{ data.data.text | json }}", json!(INJECTION)),
+        ("{{ data.data.text | yaml_dquote }}", json!(INJECTION)),
+        ("{{ data.data }}", sent.clone()),
+        ("{{ data.data | yaml(false) | indent(8) }}", sent.clone()),
+        ("'{{ data.data | json }}'", json!(format!("{{\"text\": {}}}", json!(INJECTION)))),
+    ] {
+        let (job, untrusted) = only_call(&echo(argument), &INJECTION.into());
+        assert_eq!(job["arguments"], json!([expected]), "{argument}");
+        assert!(untrusted, "{argument}");
+    }
+
+    let (job, _) = only_call(&echo("pillar={{ data.data | json }}"), &INJECTION.into());
+    assert_eq!(job["keywords"], json!({"pillar": sent}));
+
+    let in_json = r#"#!jinja|json
+{"a": {"runner.test.arg": [{"sent": {{ data.data | json }} }]}}"#;
+    assert_eq!(only_call(in_json, &INJECTION.into()).0["keywords"], json!({"sent": sent}));
+}
+
+#[test]
+fn free_text_never_becomes_a_keyword_or_a_function() {
+    let (job, _) = only_call(&echo("{{ data.data.text }}"), &"runas=root".into());
+    assert_eq!(job["keywords"], json!({}));
+
+    let (job, untrusted) = only_call(&echo("{{ data.data.text }}"), &json!({"__kwarg__": true, "a": 1}));
+    assert_eq!(job["keywords"], json!({}));
+    assert!(untrusted);
+
+    let message = error("a: runner.test.{{ data.data.text }}", &"a b".into());
+    assert!(message.contains("contains free text from the event; choose the function with `if`"));
+}
+
+#[test]
+fn only_calls_with_free_text_are_untrusted() {
+    let calls = RENDERER.with(|renderer| render_file(renderer, "start.sls", &INJECTION.into()));
+    let untrusted: Vec<bool> = calls.unwrap().iter().map(|call| call.untrusted).collect();
+    assert_eq!(untrusted, [false, true]);
+
+    let constant = format!("{{% set text = 'a b' %}}\n{}", echo("{{ text }}"));
+    assert!(!only_call(&constant, &INJECTION.into()).1);
+
+    // A list of words is harmless as a value, but inside a target it would be a glob.
+    assert!(!only_call(&echo("{{ data.data.text }}"), &json!([1, 2])).1);
+    assert!(only_call(FILES[4].1, &json!([1, 2])).1);
+    assert!(only_call(FILES[4].1, &"".into()).1);
+}
+
+#[test]
+fn macros_and_blocks_keep_their_structure() {
+    let calls = RENDERER.with(|renderer| render_file(renderer, "macros.sls", &"a: b".into()));
+
+    let arguments = |call: &RenderedCall| described(call.request.as_ref().unwrap())["arguments"].take();
+    let arguments: Vec<Value> = calls.unwrap().iter().map(arguments).collect();
+    assert_eq!(arguments, [json!(["note-a: b"]), json!(["a: b"]), json!(["A: B"])]);
+}
+
+#[test]
+fn a_word_that_decodes_to_free_text_is_guarded() {
+    // This is "x\nb: runner.a.b\n##" in Base64.
+    let encoded = "eApiOiBydW5uZXIuYS5iCiMj".into();
+
+    let (_, untrusted) = only_call(&echo("{{ data.data.text | base64_decode }}"), &encoded);
+
+    assert!(untrusted);
+}
+
+#[test]
+fn free_text_is_neither_parsed_with_syntax_nor_run() {
+    let message = error("{{ ('a: ' ~ data.data.text) | load_yaml }}", &"b\nc: d".into());
+    assert!(message.contains("may not parse a string that it has assembled; use a `load_yaml`"));
+
+    for call in ["slsutil.renderer(string=data.data.text)", "cmd.run('ls ' ~ data.data.text)"] {
+        let message = error(&format!("{{{{ salt.{call} }}}}"), &"{{ 1 }}".into());
+        assert!(message.contains("accepts only words and constants; put a constant"), "{message}");
+    }
+
+    let (job, _) = only_call(&echo("{{ (data.data.text | load_json).a }}"), &r#"{"a": 1}"#.into());
+    assert_eq!(job["arguments"], json!([1]));
+}
+
+/// Sends each input as text, and as data if it is JSON. No input may add a call, change a function
+/// or its keywords, or get anything but a word into a call that counts as trusted.
+#[test]
+fn fuzz_event() {
+    saltern_wire::fuzz!("event", Limits { bytes: 32 << 20, ..Limits::DECODER }, |bytes: &[u8]| {
+        let text = Value::from(String::from_utf8_lossy(bytes).into_owned());
+        for sent in serde_json::from_slice::<Value>(bytes).ok().into_iter().chain([text]) {
+            for (path, _) in FILES {
+                RENDERER.with(|renderer| check_against_plain_word(renderer, path, &sent));
+            }
+        }
+        true
+    });
+}
+
+/// Compares the calls of the file at `path` for `sent` with those for a harmless word.
+fn check_against_plain_word(renderer: &saltern_sls::Renderer, path: &str, sent: &Value) {
+    let intended = render_file(renderer, path, &"plain".into()).expect("the file renders");
+    let has_syntax = sent.as_str().is_some_and(|text| text.contains(['\n', ' ', '*', '\'', ';']));
+    let calls = match render_file(renderer, path, sent) {
+        Ok(calls) => calls,
+        // A filter may refuse a value of another type, but text must not break the file.
+        Err(message) => return assert!(!has_syntax, "{path}: {message}"),
+    };
+
+    assert_eq!(calls.len(), intended.len(), "{path}: {calls:?}");
+    for (call, intended) in calls.iter().zip(&intended) {
+        assert_eq!(call.id, intended.id);
+        let Ok(request) = call.request.as_ref().map(described) else { continue };
+        let intended = described(intended.request.as_ref().expect("the call is valid"));
+
+        let outline = |request: &Value| {
+            let keywords: Vec<_> = request["keywords"].as_object().expect("a map").keys().collect();
+            let count = request["arguments"].as_array().expect("a list").len();
+            json!([request["kind"], request["function"], request["tgt_type"], count, keywords])
+        };
+        assert_eq!(outline(&request), outline(&intended), "{path}");
+
+        // Only `target.sls` lets the sender choose a host, and then just one.
+        let is_one_id = |id: &str| !id.contains(['*', '?', '[', ',', ' ']);
+        let is_chosen = path == "target.sls"
+            && (call.untrusted || request["tgt"].as_str().is_some_and(is_one_id));
+        assert!(is_chosen || request["tgt"] == intended["tgt"], "{path}: {request}");
+        assert!(!has_syntax || call.untrusted || request == intended, "{path}: {request}");
+    }
+}
