@@ -33,7 +33,8 @@ fn printing(expression: &str) -> String {
 }
 
 fn event(data: Value) -> Event {
-    serde_json::from_value(json!({"tag": "shop/a", "revision": 1, "time": 0, "data": data})).unwrap()
+    serde_json::from_value(json!({"tag": "shop/a", "revision": 1, "time": 0, "data": data}))
+        .unwrap()
 }
 
 /// Returns the first call of `file`, which is a runner call.
@@ -136,7 +137,10 @@ async fn templates_call_runners_under_their_grant() {
         ("salt.saltutil.runner('test.sleep')", "did not answer the template in time; check"),
         ("salt.saltutil.runner('a.b', arg=1)", "invalid arguments; pass the function's name, and"),
         ("salt.cmd.run('id')", "not allowed to access the master's host"),
-        ("salt.cp.list_master('dev')", "a reaction file can read only its own environment, not dev"),
+        (
+            "salt.cp.list_master('dev')",
+            "a reaction file can read only its own environment, not dev",
+        ),
     ] {
         let message = fixture.react_with(&printing(expression)).await.calls.unwrap_err();
         assert!(message.contains(expected), "{message}");

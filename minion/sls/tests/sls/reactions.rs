@@ -93,8 +93,12 @@ fn both_styles_of_arguments_give_the_same_job() {
         "arg: [web, test=True]",
         "arg: [web, {__kwarg__: true, test: true}]",
     ] {
-        let (job, _) = only_call(&format!("a: {{cmd.state.apply: [{{tgt: x, {options}}}]}}"), &1.into());
-        assert_eq!([&job["arguments"], &job["keywords"]], [&json!(["web"]), &json!({"test": true})]);
+        let (job, _) =
+            only_call(&format!("a: {{cmd.state.apply: [{{tgt: x, {options}}}]}}"), &1.into());
+        assert_eq!(
+            [&job["arguments"], &job["keywords"]],
+            [&json!(["web"]), &json!({"test": true})]
+        );
     }
 
     let (job, _) = only_call("a: {local.state.apply: [tgt: x, args: [mods: web]]}", &1.into());
@@ -198,7 +202,8 @@ fn free_text_never_becomes_a_keyword_or_a_function() {
     let (job, _) = only_call(&echo("{{ data.data.text }}"), &"runas=root".into());
     assert_eq!(job["keywords"], json!({}));
 
-    let (job, untrusted) = only_call(&echo("{{ data.data.text }}"), &json!({"__kwarg__": true, "a": 1}));
+    let (job, untrusted) =
+        only_call(&echo("{{ data.data.text }}"), &json!({"__kwarg__": true, "a": 1}));
     assert_eq!(job["keywords"], json!({}));
     assert!(untrusted);
 
@@ -225,7 +230,8 @@ fn only_calls_with_free_text_are_untrusted() {
 fn macros_and_blocks_keep_their_structure() {
     let calls = RENDERER.with(|renderer| render_file(renderer, "macros.sls", &"a: b".into()));
 
-    let arguments = |call: &RenderedCall| described(call.request.as_ref().unwrap())["arguments"].take();
+    let arguments =
+        |call: &RenderedCall| described(call.request.as_ref().unwrap())["arguments"].take();
     let arguments: Vec<Value> = calls.unwrap().iter().map(arguments).collect();
     assert_eq!(arguments, [json!(["note-a: b"]), json!(["a: b"]), json!(["A: B"])]);
 }
@@ -258,15 +264,19 @@ fn free_text_is_neither_parsed_with_syntax_nor_run() {
 /// or its keywords, or get anything but a word into a call that counts as trusted.
 #[test]
 fn fuzz_event() {
-    saltern_wire::fuzz!("event", Limits { bytes: 32 << 20, ..Limits::DECODER }, |bytes: &[u8]| {
-        let text = Value::from(String::from_utf8_lossy(bytes).into_owned());
-        for sent in serde_json::from_slice::<Value>(bytes).ok().into_iter().chain([text]) {
-            for (path, _) in FILES {
-                RENDERER.with(|renderer| check_against_plain_word(renderer, path, &sent));
+    saltern_wire::fuzz!(
+        "event",
+        Limits { bytes: 32 << 20, ..Limits::DECODER },
+        |bytes: &[u8]| {
+            let text = Value::from(String::from_utf8_lossy(bytes).into_owned());
+            for sent in serde_json::from_slice::<Value>(bytes).ok().into_iter().chain([text]) {
+                for (path, _) in FILES {
+                    RENDERER.with(|renderer| check_against_plain_word(renderer, path, &sent));
+                }
             }
+            true
         }
-        true
-    });
+    );
 }
 
 /// Compares the calls of the file at `path` for `sent` with those for a harmless word.
