@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The maximum number of webhooks in a cluster. Each one has its own labels in the metrics.
+/// The maximum number of webhooks in a cluster. It bounds the stored delivery ids.
 pub const WEBHOOKS_MAX: usize = 100;
 
 /// The number of delivery ids that the cluster remembers for each webhook. They take about 10 MB.
@@ -41,7 +41,7 @@ pub enum WebhookKind {
 /// A webhook, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Webhook {
-    /// The webhook's name. Senders post to `/v1/hooks/NAME`.
+    /// The webhook's name. Senders post to `/hook/NAME`.
     pub name: String,
     /// The way in which senders are authenticated.
     pub kind: WebhookKind,

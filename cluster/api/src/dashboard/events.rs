@@ -1,32 +1,104 @@
-//! The page that shows events as they happen.
+//! The page that shows events as they happen, and past events.
 //!
-//! The master sends an empty table, and the script adds a row for each event. Without scripts, the
-//! page names the command that does the same in a terminal.
+//! For live events, the master sends an empty table, and the script adds a row for each event.
+//! Without scripts, the page names the command that does the same in a terminal.
 
-use super::components::labelled;
-use super::layout::{Page, Tab, all_events};
+use super::components::{glob_field, labelled, table, timestamp};
+use super::html::Path;
+use super::json;
+use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
+use crate::http::{HttpError, Operator, Query};
 use crate::routes::Api;
+use crate::routes::event_history::{self, HistoryQuery};
+use crate::routes::extract::Fresh;
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
+use saltern_wire::api::event::EventHistory;
+use saltern_wire::event::Cursor;
+use serde::Deserialize;
 use std::sync::Arc;
 
-/// Serves `GET /ui/events`.
-pub async fn show(State(api): State<Arc<Api>>, viewer: Viewer) -> Response {
-    let page = Page {
-        title: "Events",
-        tab: Tab::Events,
-        freshness: None,
-        stream: Some(all_events()),
-        body: body(),
-    };
-    page.respond(&api, &viewer)
+/// The most past events on the page. A link leads to older ones.
+const ROWS_MAX: usize = 50;
+
+/// The query parameters of the page.
+#[derive(Debug, Default, Deserialize)]
+pub struct Parameters {
+    /// A glob over the tags of past events. If it is empty, all tags match.
+    #[serde(default)]
+    tags: String,
+    /// The id of the event before which the past events begin.
+    before: Option<Cursor>,
 }
 
-/// Renders the events page: a filter for tags and an empty table, which the browser's script fills
+/// Serves `GET /ui/events`. Fails if the API rejects the search.
+pub async fn show(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    operator: Extension<Operator>,
+    Query(Parameters { tags, before }): Query<Parameters>,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    let tag = Some(tags.clone()).filter(|glob| !glob.is_empty());
+    let is_search = tag.is_some() || before.is_some();
+    let query = HistoryQuery { tag, before, limit: Some(ROWS_MAX), ..HistoryQuery::default() };
+    let answer =
+        event_history::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
+    let (freshness, history) = Freshness::split(answer);
+
+    // Live events would push the results of a search down the page.
+    let body = html! {
+        @if !is_search {
+            h2 { "Live events" }
+            (live_events())
+        }
+        (past_events(&tags, &history))
+    };
+
+    let stream = (!is_search).then(all_events);
+    let page = Page { title: "Events", tab: Tab::Events, freshness: Some(freshness), stream, body };
+    Ok(page.respond(&api, &viewer))
+}
+
+/// Renders the form that searches past events by the glob `tags`, and one page of its results.
+fn past_events(tags: &str, history: &EventHistory) -> Markup {
+    let rows = html! {
+        @for event in &history.events {
+            @let id = event.cursor();
+            tr {
+                td { a href=(Path::new("/ui/events").segment(id)) { (id.to_string()) } }
+                td { (timestamp(event.time)) }
+                td { (event.tag) }
+                td { (event.origin.to_string()) }
+                td { (json::preview(&event.data)) }
+            }
+        }
+    };
+
+    html! {
+        h2 { "Past events" }
+        form class="row" method="get" action="/ui/events" {
+            (glob_field("tags", "Tag matches", tags, "salt/job/*/ret/*"))
+            button type="submit" { "Search" }
+        }
+        @if history.events.is_empty() {
+            p { "No event on this page matches." }
+        } @else {
+            (table("Past events, newest first", &["Id", "Time", "Tag", "Sender", "Data"], rows))
+        }
+        @if let Some(next) = history.next {
+            @let older = Path::new("/ui/events").query("tags", tags).query("before", next);
+            p { a href=(older) { "Older events" } }
+        }
+    }
+}
+
+/// Renders the live events: a filter for tags and an empty table, which the browser's script fills
 /// from the event stream.
-fn body() -> Markup {
+fn live_events() -> Markup {
     let tag_filter = html! {
         input id="tag" placeholder="salt/job" spellcheck="false" autocapitalize="off";
     };

@@ -189,6 +189,14 @@
     const data = document.createElement("td");
     data.append(textElement("code", JSON.stringify(event.data).slice(0, DATA_CHARS_MAX)));
 
+    // An event from the log has a page that shows how the reactor handled it.
+    if (event.revision > 0 && event.tag !== "salt/gap") {
+      const link = document.createElement("a");
+      link.href = "/ui/events/" + Number(event.revision) + "." + Number(event.position);
+      link.append(...Array.from(tag.childNodes));
+      tag.append(link);
+    }
+
     const row = document.createElement("tr");
     row.append(time, tag, data);
     return row;

@@ -159,7 +159,18 @@ impl Authenticator {
             None => self.admit(caller, headers).await,
         };
 
-        // Failed attempts and authenticated requests count against separate limits.
+        self.limit_rate(caller, admitted)
+    }
+
+    /// Counts a request against the rate limits, and passes on the result `admitted` of its
+    /// authentication. Failed attempts and authenticated requests have separate limits.
+    ///
+    /// Fails with `Busy` if the caller exceeds a limit.
+    pub(crate) fn limit_rate(
+        &self,
+        caller: Option<Caller>,
+        admitted: Result<Operator, HttpError>,
+    ) -> Result<Operator, HttpError> {
         let Some(rates) = &self.rates else { return admitted };
         let operator = admitted.map_err(|error| rates.count_failure(caller, error))?;
         let limit =
@@ -251,13 +262,18 @@ impl Authenticator {
     /// because another master may just have created it. Does nothing if `CATCH_UPS_MAX` requests
     /// are already waiting to catch up.
     async fn catch_up(&self, id: TokenId) {
-        if let Some(replica) = &self.replica
-            && replica.tables().token(id).is_none()
-            && let Ok(_permit) = self.catch_up_permits.try_acquire()
-        {
-            // Ignore errors. The local tables decide in any case.
-            let _ = replica.confirm(CATCH_UP_TIMEOUT).await;
+        if self.replica.as_ref().is_some_and(|replica| replica.tables().token(id).is_none()) {
+            // Ignore the result. The local tables decide in any case.
+            self.try_catch_up().await;
         }
+    }
+
+    /// Catches up with the committed log for a caller that is not authenticated yet. Returns
+    /// `false` if that fails, or if `CATCH_UPS_MAX` requests are already waiting to catch up.
+    pub(crate) async fn try_catch_up(&self) -> bool {
+        let Some(replica) = &self.replica else { return false };
+        let Ok(_permit) = self.catch_up_permits.try_acquire() else { return false };
+        replica.confirm(CATCH_UP_TIMEOUT).await.is_ok()
     }
 
     /// Checks that an authenticated operator still has access, and returns it with its current role
@@ -342,7 +358,7 @@ fn unknown_token(id: TokenId) -> HttpError {
 
 /// Returns the token from an `Authorization: Bearer …` header value, or `None` for any other
 /// scheme.
-fn bearer(authorization: &[u8]) -> Option<&[u8]> {
+pub(crate) fn bearer(authorization: &[u8]) -> Option<&[u8]> {
     let (scheme, value) = authorization.split_at_checked(b"Bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"Bearer ").then_some(value)
 }

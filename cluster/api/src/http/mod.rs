@@ -15,7 +15,7 @@
 //!
 //! Every error response is a [`saltern_wire::api::ApiErrorBody`]. The replicated state is not read
 //! before the caller is authenticated. The unauthenticated paths are the exception, and they reveal
-//! nothing but health.
+//! nothing but health. A webhook under `/hook/` is authenticated by its own secret.
 //!
 //! This module never takes over a socket file on which another process still listens. It does not
 //! support HTTP/2. Each connection carries one request at a time, so the limit on connections also

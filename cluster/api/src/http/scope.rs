@@ -11,11 +11,15 @@ use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiErrorCode, JobEvent, JobSummary, JobView};
 use saltern_wire::cast;
-use saltern_wire::event::Event;
+use saltern_wire::event::{Event, Origin};
 use saltern_wire::{MinionId, Value};
 
 /// The names of the fields in an event's data that contain lists of minions.
 const MINION_LIST_FIELDS: [&str; 3] = ["minions", "new", "lost"];
+
+/// The prefixes of the tags whose data can be about any minion, without naming it in a known field.
+const UNRESTRICTED_TAGS: [&str; 4] =
+    ["saltern/notice/", "salt/reactor/", "salt/run/", "salt/wheel/"];
 
 impl Operator {
     /// Returns whether this operator may read the data of `minion`.
@@ -113,10 +117,24 @@ impl Operator {
     /// Removes from `event` all minions that this operator may not read.
     ///
     /// Returns `None` if the event names minions and none of them is readable. For a restricted
-    /// operator, also returns `None` for a master's notices, because they may concern any minion.
+    /// operator, also returns `None` for a master's notices and for the events that other users,
+    /// webhooks and rules send, because they may concern any minion.
     pub fn filter_event(&self, mut event: Event) -> Option<Event> {
         if self.scope.is_unrestricted() {
             return Some(event);
+        }
+
+        // The cause names another event, which may be about any minion.
+        event.cause = None;
+
+        // The sender chooses the data, so only the origin can decide. The event of a new job has
+        // the job's submitter as its origin, but the cluster lists its minions.
+        match &event.origin {
+            Origin::Minion(minion) => return self.can_read(minion).then_some(event),
+            Origin::Cluster => {}
+            _ if event.tag.starts_with("salt/job/") || event.tag == "salt/presence/change" => {}
+            Origin::User(name) if *name == self.name => return Some(event),
+            Origin::User(_) | Origin::Webhook(_) | Origin::Automation(_) => return None,
         }
 
         // A minion appears either as its id or as an object with an `id` field.
@@ -142,8 +160,8 @@ impl Operator {
             readable += usize::from(is_readable(id));
         }
 
-        let is_notice = event.tag.starts_with("saltern/notice/");
-        (!is_notice && (named == 0 || readable > 0)).then_some(event)
+        let is_hidden = UNRESTRICTED_TAGS.iter().any(|prefix| event.tag.starts_with(prefix));
+        (!is_hidden && (named == 0 || readable > 0)).then_some(event)
     }
 }
 
@@ -173,7 +191,7 @@ mod tests {
                 position: 0,
                 time: LogicalTime::ZERO,
                 data,
-                origin: saltern_wire::event::Origin::Cluster,
+                origin: Origin::Cluster,
                 cause: None,
             };
             operator(targets).filter_event(event).map(|event| event.data)
@@ -205,6 +223,23 @@ mod tests {
             ("saltern/notice/session_rate", json!({ "who": "db-1" }), false),
         ] {
             assert_eq!(read(&web, tag, data.clone()).is_some(), is_visible, "{tag} {data}");
+        }
+    }
+
+    #[test]
+    fn the_origin_of_a_sent_event_decides_who_sees_it_whatever_its_data_claims() {
+        let minion = |id: &str| Origin::Minion(MinionId::new(id).expect("an id"));
+        for (origin, is_visible) in [
+            (minion("web-1"), true),
+            (minion("db-1"), false),
+            (Origin::User("ci".into()), true),
+            (Origin::User("ops".into()), false),
+            (Origin::Webhook("shop".into()), false),
+        ] {
+            let sent = Event::unlogged("shop/order", json!({ "id": "web-1" }), LogicalTime::ZERO);
+            let event = Event { origin: origin.clone(), ..sent };
+
+            assert_eq!(operator(&["web-*"]).filter_event(event).is_some(), is_visible, "{origin}");
         }
     }
 

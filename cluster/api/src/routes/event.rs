@@ -1,9 +1,9 @@
-//! The route that streams cluster events as server-sent events (SSE), and the helper that sends all
-//! streams of this API.
+//! The routes that send an event and that stream events as server-sent events (SSE), and the helper
+//! that sends all streams of this API.
 
-use super::Api;
-use crate::http::{HttpError, Operator, Query};
-use crate::routes::extract::Fresh;
+use super::{Api, ApiResult};
+use crate::http::{HttpError, JsonBody, Operator, Query};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -13,9 +13,12 @@ use futures::{Stream, StreamExt};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, event_id};
-use saltern_wire::LogIndex;
+use saltern_store::command::{Command, CommandError, EventCommand, Reply};
+use saltern_wire::api::event::{EventReceipt, SendEventRequest};
 use saltern_wire::api::{ApiErrorCode, EVENTS_KEEPALIVE_MS};
+use saltern_wire::event::{check_custom_tag, check_event};
 use saltern_wire::event_types::is_documented;
+use saltern_wire::{LogIndex, Value};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -86,6 +89,38 @@ pub async fn events(
     });
 
     Ok(sse_response(&api, slot, operator, sse).into_response())
+}
+
+/// Handles `POST /v1/events`: sends an event in the operator's name, and returns its id.
+///
+/// Fails with `Invalid` if the event is malformed or its tag is reserved, and with `Forbidden` if
+/// the operator may not send the tag. Also fails if the command cannot be committed.
+pub async fn send(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<SendEventRequest>,
+) -> ApiResult<EventReceipt> {
+    let request_id = request_id.bind(&api, &operator, "event.send", &request)?;
+
+    // The state machine checks this too, but an oversized event must not enter the log.
+    let data = Value::Object(request.data);
+    check_custom_tag(&request.tag)
+        .and_then(|()| check_event(&request.tag, &data))
+        .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
+
+    let command = Command::Event(EventCommand::Send { tag: request.tag, data });
+    let reply = api.propose(&operator, command, request_id).await?.applied?;
+    Ok(api.answer(receipt(reply)?))
+}
+
+/// Converts the reply to a command that sends an event. Fails for any other reply, which can only
+/// be the stored reply to another request with the same id.
+pub(super) fn receipt(reply: Reply) -> Result<EventReceipt, HttpError> {
+    let Reply::Sent { event, repeated } = reply else {
+        return Err(CommandError::RequestIdReused.into());
+    };
+    Ok(EventReceipt { id: event, repeated })
 }
 
 /// Returns the log position of the client's last event, or `None` for a new stream. The

@@ -32,6 +32,7 @@ pub mod drill;
 pub mod drill_reports;
 pub mod enrolment;
 pub mod event;
+pub mod event_history;
 pub mod extract;
 pub mod files;
 pub(crate) mod filter;
@@ -40,6 +41,7 @@ pub mod freeze;
 mod git;
 pub mod health;
 pub mod history;
+mod hook;
 pub mod job;
 pub mod job_control;
 pub mod key;
@@ -56,6 +58,7 @@ pub mod snapshot;
 mod table;
 pub mod token;
 mod warnings;
+pub mod webhook;
 
 pub use table::openapi_document;
 
@@ -66,7 +69,7 @@ use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
 use crate::http::{Authenticator, HttpError, Operator, authorise};
 use crate::reports::DrillReports;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{MethodRouter, get};
+use axum::routing::{MethodRouter, get, post};
 use axum::{Json, Router};
 use metrics::Metrics;
 use saltern_consensus::admission::Client;
@@ -171,6 +174,8 @@ pub struct Api {
     pub(crate) history: History,
     /// The metrics of the streams of live output.
     output: output::OutputMetrics,
+    /// The limit on the requests of webhooks, and their counts.
+    hooks: hook::Hooks,
     /// The authenticator that identifies callers.
     authenticator: Authenticator,
     /// The slots for event streams, shared fairly among clients.
@@ -235,6 +240,7 @@ impl Api {
             reports: DrillReports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
             output: output::OutputMetrics::default(),
+            hooks: hook::Hooks::new(),
             streams: FairBudget::new(STREAMS_MAX),
             reads: FairSemaphore::new(READS_MAX, READS_WAITING_MAX),
             probes: Semaphore::new(PROBES_MAX),
@@ -456,6 +462,8 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
     router
         .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), has_deadline))
         .route("/readyz", guard(get(health::readyz), None, has_deadline))
+        .route("/hook/{name}", guard(post(hook::receive), None, has_deadline))
+        .route("/hook/{name}/{*path}", guard(post(hook::receive), None, has_deadline))
         .merge(git::router(&api))
         .merge(pages(&api, deadlines))
         .route("/livez", get(health::livez))

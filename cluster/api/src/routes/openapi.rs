@@ -174,6 +174,7 @@ fn describe_path_parameter(path: &str) -> &'static str {
         Some("jobs") => "The id of the job.",
         Some("minions") => "The id of the minion.",
         Some("tokens") => "The id or the name of the token.",
+        Some("webhooks") => "The name of the webhook.",
         Some(_) | None => "",
     }
 }

@@ -169,7 +169,7 @@ pub async fn delete_secret(
 ///
 /// Fails if the value is invalid, if there is no quorum, or if the keys are unavailable or being
 /// rotated.
-async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
+pub(super) async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
     api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
 

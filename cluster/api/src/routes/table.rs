@@ -2,9 +2,9 @@
 
 use super::openapi::Route;
 use super::{
-    audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event, files,
-    forecast, freeze, history, job, job_control, key, member, mine, minion, moves, output, pillar,
-    snapshot, token,
+    audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
+    event_history, files, forecast, freeze, history, job, job_control, key, member, mine, minion,
+    moves, output, pillar, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -242,6 +242,11 @@ pub(super) fn routes() -> Vec<Route> {
             "The id of the last event that the client received. The stream resumes after that \
              event.",
         ),
+        Route::post("/v1/events", event::send, "Send an event").role(Operator),
+        Route::get("/v1/event-history", event_history::list, "List past events").role(Viewer),
+        Route::get("/v1/webhooks", webhook::list, "List webhooks, without their secrets"),
+        Route::post("/v1/webhooks", webhook::create, "Create or replace a webhook"),
+        Route::delete("/v1/webhooks/{name}", webhook::delete, "Delete a webhook"),
         Route::get("/v1/snapshot", snapshot::save, "Download a backup of the cluster")
             .streams("application/octet-stream"),
     ]

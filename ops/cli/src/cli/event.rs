@@ -2,12 +2,11 @@
 //!
 //! If the stream breaks, it is resumed at the next master, after the last event received. Events
 //! that come from the Raft log have the same order on all masters, so each is printed exactly once.
-//! If a master no longer has the following events, the other masters are tried first. If none has
-//! them, the event `salt/gap` describes what is missing.
+//! If the cluster has already deleted the following events, `salt/gap` describes what is missing.
 //!
 //! Events that are not in the log, such as presence events, may be repeated or missed.
 
-use super::{CliError, EXIT_UNREACHABLE, Session};
+use super::{CliError, EXIT_UNREACHABLE, Session, event_history};
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
 use crate::termination::termination_signal;
@@ -26,12 +25,17 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// This covers about half a minute in which the entire cluster is offline.
 const ATTEMPTS_MAX: u32 = 60;
 
-/// The tag of the event that a master sends if it no longer has the events after the requested one.
-const GAP_TAG: &str = "salt/gap";
-
 /// The subcommands of `saltern event`.
 #[derive(Debug, clap::Subcommand)]
 pub enum EventCommand {
+    /// Send an event, and print its id
+    #[command(after_help = "Example:\n  saltern event send deploy/finished app=shop version=42")]
+    Send(event_history::SendArguments),
+    /// List past events, oldest first
+    ///
+    /// Without --after, this lists the newest events.
+    #[command(after_help = "Example:\n  saltern event list --tag 'salt/job/*/ret/*' -o table")]
+    List(event_history::ListArguments),
     /// Print the cluster's events as they happen, until you press Ctrl-C
     #[command(
         after_help = "Examples:\n  saltern event watch --tag 'salt/job/*/ret/*' -o ndjson\n  \
@@ -50,12 +54,17 @@ pub enum EventCommand {
     },
 }
 
-/// Runs `saltern event watch` until a signal arrives or `--count` events are printed, and returns
-/// the exit code.
+/// Runs a `saltern event` subcommand and returns the exit code. `watch` runs until a signal arrives
+/// or `--count` events are printed.
 ///
 /// Fails if the masters refuse the stream or if the output cannot be written.
 pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, CliError> {
-    let EventCommand::Watch { from, tag, count } = command;
+    let (from, tag, count) = match command {
+        EventCommand::Send(arguments) => return event_history::send(arguments, session).await,
+        EventCommand::List(arguments) => return event_history::list(arguments, session).await,
+        EventCommand::Watch { from, tag, count } => (from, tag, count),
+    };
+
     let mut watch = EventWatcher { tag: Glob::new(&tag), remaining: count, last: None, from };
     let mut interrupt = termination_signal();
     tokio::select! {
@@ -81,7 +90,6 @@ impl EventWatcher {
     /// whenever it breaks. Returns the exit code.
     async fn run(&mut self, session: &mut Session) -> Result<u8, CliError> {
         let mut failures = 0;
-        let mut masters_with_gap = 0;
         let mut was_opened = false;
 
         // Each iteration opens one stream and reads it until it breaks. `self.from` is the id of
@@ -122,17 +130,7 @@ impl EventWatcher {
                         };
 
                         match serde_json::from_str::<Event>(&event.data) {
-                            // This master lacks some events. Try the others before accepting the
-                            // gap.
-                            Ok(decoded)
-                                if decoded.tag == GAP_TAG
-                                    && masters_with_gap + 1 < session.client.server_count() =>
-                            {
-                                masters_with_gap += 1;
-                                break Some("this master no longer has the next events".into());
-                            }
                             Ok(decoded) => {
-                                masters_with_gap = 0;
                                 self.from = event.id.or(self.from.take());
                                 let is_count_reached = self.show(decoded, session)?;
                                 if is_count_reached {

@@ -26,6 +26,7 @@ mod doctor;
 mod drill;
 mod enrolment;
 mod event;
+mod event_history;
 pub(crate) mod files;
 pub(crate) mod follow;
 mod freeze;
@@ -55,6 +56,7 @@ mod token;
 mod top;
 mod waiting;
 mod watch;
+mod webhook;
 
 pub use global::GlobalOptions;
 pub use session::Session;
@@ -220,9 +222,12 @@ enum ApiCommand {
     Config(config::ConfigCommand),
     /// Show a live view of the masters and the slowest jobs
     Top(top::TopArguments),
-    /// Follow the cluster's events
+    /// Follow, list and send events
     #[command(subcommand)]
     Event(event::EventCommand),
+    /// Manage the webhooks that turn HTTP requests into events
+    #[command(subcommand)]
+    Webhook(webhook::WebhookCommand),
     /// Define, inspect, pause and resume reactor rules
     #[command(subcommand)]
     Automation(automation::AutomationCommand),
@@ -405,7 +410,7 @@ impl Command {
             || matches!(
                 command,
                 ApiCommand::Top(_)
-                    | ApiCommand::Event(_)
+                    | ApiCommand::Event(event::EventCommand::Watch { .. })
                     | ApiCommand::Pillar(_)
                     | ApiCommand::Secret(secret::SecretCommand::List)
             );
@@ -461,6 +466,7 @@ impl ApiCommand {
             Self::Reactor(command) => automation::run_reactor(command, session).await,
             Self::Token(command) => token::run(command, session).await,
             Self::Pillar(command) => pillar::run(command, session).await,
+            Self::Webhook(command) => webhook::run(command, session).await,
             Self::Secret(command) => secret::run(command, session).await,
             Self::Audit(arguments) => audit::run(arguments, session).await,
         }

@@ -133,7 +133,7 @@ async fn update_secret(request: SetSecret, session: &mut Session) -> Result<(), 
 /// such as a key, is left unchanged.
 ///
 /// Fails with `Usage` if the input is not UTF-8 or is not a valid secret value.
-fn read_value(name: &str) -> Result<String, CliError> {
+pub(super) fn read_value(name: &str) -> Result<String, CliError> {
     let read = if io::stdin().is_terminal() {
         prompt_secret(&format!("Value of {name}: ")).map(|typed| typed.to_string())
     } else {

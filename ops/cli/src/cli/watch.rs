@@ -45,6 +45,8 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     matches!(
         command,
         ApiCommand::Mine(_)
+            | ApiCommand::Event(super::event::EventCommand::List(_))
+            | ApiCommand::Webhook(super::webhook::WebhookCommand::List)
             | ApiCommand::Audit(_)
             | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes)
             | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)

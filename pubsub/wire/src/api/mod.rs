@@ -20,6 +20,7 @@ pub mod changes;
 pub mod drill;
 pub mod drill_reports;
 mod error;
+pub mod event;
 pub mod files;
 mod history;
 mod join;

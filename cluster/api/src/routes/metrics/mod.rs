@@ -7,6 +7,7 @@
 //! no labels for minion ids, jids, users or paths.
 
 mod backup;
+mod events;
 mod files;
 mod freezes;
 mod moves;
@@ -109,6 +110,7 @@ impl Metrics {
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
         files::register(&mut registry, api);
+        events::register(&mut registry, api);
         freezes::register(&mut registry, api);
         reactor::register(&mut registry, automations, api.consensus.now());
 

@@ -1,0 +1,200 @@
+//! The route that lists past events. It reads the same rows as the event stream and the reactor.
+
+use super::extract::Fresh;
+use super::{Api, ApiResult};
+use crate::http::{HttpError, Operator, Query};
+use axum::Extension;
+use axum::extract::State;
+use saltern_store::Tables;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::event::{EventHistory, HISTORY_EVENTS_MAX};
+use saltern_wire::event::{Cursor, Event};
+use saltern_wire::limits::EVENT_TAG_BYTES_MAX;
+use saltern_wire::target::{Budget, Glob};
+use saltern_wire::{LogicalTime, cast};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of events in a response if the request names no limit.
+const EVENTS_DEFAULT: usize = 100;
+
+/// The number of log entries whose events are read from the tables at a time.
+const ENTRIES_PER_READ: usize = 256;
+
+/// The maximum number of reads for one response. It bounds the size of the response, and the work
+/// for a filter that matches nothing.
+const READS_MAX: usize = 16;
+
+/// The maximum number of steps for matching the tags of one read. No log entry is applied during a
+/// read, so an expensive glob must not make it slow.
+const MATCH_STEPS_MAX: u64 = 5_000_000;
+
+/// The selection of past events.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+pub struct HistoryQuery {
+    /// List only events whose tag matches this glob.
+    pub tag: Option<String>,
+    /// List the events before the one with this id, newest first.
+    pub before: Option<Cursor>,
+    /// List the events after the one with this id, oldest first.
+    pub after: Option<Cursor>,
+    /// List the events of the last so many milliseconds, oldest first.
+    pub since_ms: Option<u64>,
+    /// The maximum number of events, from 1 to 1000. The default is 100.
+    pub limit: Option<usize>,
+}
+
+/// Handles `GET /v1/event-history`: returns one page of the past events that the operator may read.
+///
+/// Fails with `Invalid` if the query is contradictory, or if its limit or its glob is too large.
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Query(query): Query<HistoryQuery>,
+    _: Fresh,
+) -> ApiResult<EventHistory> {
+    query.check()?;
+    let now = api.consensus.now();
+    api.read_unpinned(move |_, tables| read(tables, &operator, &query, now)).await
+}
+
+impl HistoryQuery {
+    fn check(&self) -> Result<(), HttpError> {
+        let starts = [self.before.is_some(), self.after.is_some(), self.since_ms.is_some()];
+        if starts.into_iter().filter(|is_given| *is_given).count() > 1 {
+            return Err(invalid("specify only one of `before`, `after` and `since_ms`".into()));
+        }
+        if let Some(limit) = self.limit.filter(|limit| !(1..=HISTORY_EVENTS_MAX).contains(limit)) {
+            return Err(invalid(format!(
+                "invalid limit of {limit} events; specify 1 to {HISTORY_EVENTS_MAX}"
+            )));
+        }
+        if self.tag.as_ref().is_some_and(|glob| glob.len() > EVENT_TAG_BYTES_MAX) {
+            return Err(expensive_glob());
+        }
+        Ok(())
+    }
+}
+
+/// Reads the page of events that `query` selects at the cluster time `now`.
+fn read(
+    tables: &Tables,
+    operator: &Operator,
+    query: &HistoryQuery,
+    now: LogicalTime,
+) -> Result<EventHistory, HttpError> {
+    let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
+    let glob = Glob::new(query.tag.as_deref().unwrap_or("*"));
+    let after = match query.since_ms {
+        Some(age_ms) => {
+            let age_micros = cast::micros(Duration::from_millis(age_ms));
+            let since = LogicalTime::from_unix_micros(now.unix_micros().saturating_sub(age_micros));
+            Some(tables.event_cursor_at(since)?)
+        }
+        None => query.after,
+    };
+
+    let mut history = EventHistory { events: Vec::new(), next: after.or(query.before), gap: false };
+    for _ in 0..READS_MAX {
+        let budget = RefCell::new(Budget::new(MATCH_STEPS_MAX, 0));
+        let is_over_budget = Cell::new(false);
+        let wanted = |tag: &str| {
+            let matched = glob.matches_within(tag, &mut budget.borrow_mut());
+            is_over_budget.set(is_over_budget.get() || matched.is_err());
+            matched.unwrap_or(false)
+        };
+
+        let events = if let Some(cursor) = after.and(history.next) {
+            let page = tables.events_after(cursor, ENTRIES_PER_READ, &wanted)?;
+            let is_at_end = page.next >= Cursor::after_entry(tables.newest_event());
+            history.gap |= page.gap.is_some();
+            history.next = (!is_at_end).then_some(page.next);
+            page.events
+        } else {
+            let page = tables.events_before(history.next, ENTRIES_PER_READ, &wanted)?;
+            history.next = page.next;
+            page.events
+        };
+        if is_over_budget.get() {
+            return Err(expensive_glob());
+        }
+
+        history.events.extend(events.into_iter().filter_map(|event| operator.filter_event(event)));
+        if history.events.len() > limit {
+            history.events.truncate(limit);
+            history.next = history.events.last().map(Event::cursor);
+        }
+        if history.next.is_none() || history.events.len() == limit {
+            break;
+        }
+    }
+
+    Ok(history)
+}
+
+fn expensive_glob() -> HttpError {
+    invalid("the glob of tags is too long or too expensive to match; use a simpler one".into())
+}
+
+fn invalid(message: String) -> HttpError {
+    HttpError::new(ApiErrorCode::Invalid, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_consensus::replica::memory::MemoryReplica;
+    use saltern_store::command::{Command, EventCommand};
+    use serde_json::json;
+
+    #[test]
+    fn pages_in_either_direction_have_each_matching_event_once() {
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        for number in 0..10 {
+            let tag = format!("shop/{}/{number}", number % 2);
+            consensus.apply(Command::Event(EventCommand::Send { tag, data: json!({}) }), None);
+        }
+
+        for (after, expected) in [(Some(Cursor::default()), "13579"), (None, "97531")] {
+            let tag = Some("shop/1/*".to_owned());
+            let mut query = HistoryQuery { tag, after, limit: Some(2), ..HistoryQuery::default() };
+            let mut seen = String::new();
+            loop {
+                let admin = Operator::local_admin("ops");
+                let page = read(consensus.replica().tables(), &admin, &query, LogicalTime::ZERO);
+                let page = page.expect("readable");
+                seen.extend(page.events.iter().filter_map(|event| event.tag.chars().last()));
+                match (page.next, after) {
+                    (None, _) => break,
+                    (next, Some(_)) => query.after = next,
+                    (next, None) => query.before = next,
+                }
+            }
+            assert_eq!(seen, expected);
+        }
+    }
+
+    #[test]
+    fn a_contradictory_or_excessive_query_is_refused() {
+        let start = Some(Cursor::default());
+        for (query, expected) in [
+            (
+                HistoryQuery { before: start, after: start, ..HistoryQuery::default() },
+                "specify only one of `before`, `after` and `since_ms`",
+            ),
+            (
+                HistoryQuery { limit: Some(0), ..HistoryQuery::default() },
+                "invalid limit of 0 events; specify 1 to 1000",
+            ),
+            (
+                HistoryQuery { tag: Some("*a".repeat(200)), ..HistoryQuery::default() },
+                "the glob of tags is too long or too expensive to match; use a simpler one",
+            ),
+        ] {
+            assert_eq!(query.check().expect_err(expected).0.message, expected);
+        }
+    }
+}

@@ -1,0 +1,388 @@
+//! Receives the requests of webhooks at `POST /hook/NAME[/PATH]`, and turns them into events.
+//!
+//! A request is authenticated by the webhook's own secret, not by an API token. Before that, it
+//! costs one of a few slots, one row and at most one HMAC of a bounded body. Nothing is proposed
+//! for it, and the response does not reveal whether the webhook exists.
+//!
+//! A request succeeds only after a majority of the masters has stored its event.
+
+use super::{Api, ApiResult, event};
+use crate::http::{Caller, HttpError, Operator};
+use axum::Extension;
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
+use hmac::{Hmac, KeyInit, Mac};
+use percent_encoding::percent_decode_str;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use saltern_consensus::admission::Client;
+use saltern_consensus::admission::budget::FairBudget;
+use saltern_consensus::admission::rejections::Reason;
+use saltern_consensus::handle::ProposeRequest;
+use saltern_consensus::pki::secrets::{DataKeys, SecretError};
+use saltern_store::command::Command;
+use saltern_store::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
+use saltern_wire::access::Role;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::event::EventReceipt;
+use saltern_wire::event::check_custom_tag;
+use saltern_wire::io::draw;
+use saltern_wire::value::check_depth;
+use saltern_wire::webhook::{BODY_BYTES_MAX, WebhookKind, check_name};
+use saltern_wire::{Map, RequestId, Value};
+use serde_json::json;
+use sha2::Sha256;
+use std::sync::Arc;
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+/// The maximum number of concurrent requests, of which one client gets at most half. Their bodies
+/// take at most 32 MiB.
+const REQUESTS_MAX: usize = 128;
+
+/// The parts of names that mark a header or a URL parameter as a possible credential.
+const CREDENTIAL_WORDS: [&str; 7] =
+    ["auth", "cookie", "key", "password", "secret", "signature", "token"];
+
+/// The limit on the requests of webhooks, and their counts.
+pub(super) struct Hooks {
+    slots: FairBudget<Client>,
+    /// The number of requests to this master, by their result.
+    pub(super) requests: Family<ResultLabel, Counter>,
+}
+
+/// The metric label for the result of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(super) struct ResultLabel {
+    result: &'static str,
+}
+
+impl Hooks {
+    pub(super) fn new() -> Self {
+        // Start every count at zero, so that the first request is visible as an increase.
+        let requests = Family::<ResultLabel, Counter>::default();
+        for result in ["sent", "repeated", "denied", "invalid", "failed"] {
+            requests.get_or_create(&ResultLabel { result }).inc_by(0);
+        }
+        Self { slots: FairBudget::new(REQUESTS_MAX), requests }
+    }
+}
+
+/// Handles `POST /hook/{name}` and the paths below it: sends an event and returns its id.
+///
+/// Fails with `Denied` if the webhook is unknown or the request is not authentic, and with
+/// `Invalid` if the body or the path is malformed. Also fails if the event cannot be committed.
+pub(super) async fn receive(
+    State(api): State<Arc<Api>>,
+    Extension(client): Extension<Client>,
+    request: Request,
+) -> ApiResult<EventReceipt> {
+    let received = deliver(&api, client, request).await;
+    let result = match &received {
+        Ok(receipt) if receipt.repeated => "repeated",
+        Ok(_) => "sent",
+        Err(error) if error.0.code == ApiErrorCode::Denied => "denied",
+        Err(error) if error.0.code == ApiErrorCode::Invalid => "invalid",
+        Err(_) => "failed",
+    };
+    api.hooks.requests.get_or_create(&ResultLabel { result }).inc();
+    Ok(api.answer(received?))
+}
+
+/// Decrypts the secret of the webhook `stored`.
+///
+/// Fails with `Busy` if this master lacks the current encryption key, and with `Internal` if that
+/// key does not decrypt the secret.
+pub(super) fn open_secret(
+    api: &Api,
+    stored: &StoredWebhook,
+) -> Result<Zeroizing<String>, HttpError> {
+    let keys = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
+        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
+    keys.open(&stored.sealed_secret()).map_err(|_: SecretError| unreadable(&stored.webhook.name))
+}
+
+/// Authenticates `request`, and proposes its event.
+async fn deliver(api: &Api, client: Client, request: Request) -> Result<EventReceipt, HttpError> {
+    let Some(_slot) = api.hooks.slots.take(client.clone(), 1) else {
+        api.rejections().count_and_report(Reason::ApiClient, &client.to_string());
+        return Err(too_many_requests());
+    };
+
+    let (parts, body) = request.into_parts();
+    let path = parts.uri.path().strip_prefix("/hook/").unwrap_or_default();
+    let (name, rest) = path.split_once('/').unwrap_or((path, ""));
+    let (stored, body) = authenticate(api, name, &parts, body).await?;
+
+    // Check what the state machine would refuse, so that such a request takes no log entry.
+    let suffix = percent_decode_str(rest.trim_end_matches('/')).decode_utf8_lossy().into_owned();
+    let tag = format!("{}/{suffix}", stored.webhook.tag_prefix);
+    check_custom_tag(tag.trim_end_matches('/')).map_err(invalid)?;
+    let data = event_data(&parts.headers, parts.uri.query().unwrap_or_default(), &body)?;
+
+    let command = WebhookCommand::Deliver {
+        name: name.to_owned(),
+        version: stored.version,
+        delivery: delivery_id(stored.webhook.kind, &parts.headers).map(DeliveryDigest::of),
+        suffix,
+        data,
+    };
+
+    // The request id keeps this master's own retries from doubling an event without a delivery id.
+    let proposal = ProposeRequest::control(Command::Webhook(command))
+        .with_id(RequestId::from_bytes(draw(&*api.io.entropy)))
+        .within(api.time_left());
+    event::receipt(api.consensus.propose(proposal).await?.applied?)
+}
+
+/// Reads the body, and checks that its sender knows the secret of the webhook `name`. The API's
+/// rate limits apply to both successful and failed attempts.
+async fn authenticate(
+    api: &Api,
+    name: &str,
+    parts: &Parts,
+    body: Body,
+) -> Result<(StoredWebhook, Bytes), HttpError> {
+    let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| body_too_large())?;
+
+    // Another master may just have created or replaced the webhook.
+    let mut stored = find_authentic(api, name, &parts.headers, &body)?;
+    if stored.is_none() && api.authenticator.try_catch_up().await {
+        stored = find_authentic(api, name, &parts.headers, &body)?;
+    }
+
+    let sender = Operator { role: Role::Viewer, ..Operator::local_admin(name) };
+    let admitted = if stored.is_some() { Ok(sender) } else { Err(denied()) };
+    let caller = parts.extensions.get::<Caller>().copied();
+    if let Err(refusal) = api.authenticator.limit_rate(caller, admitted) {
+        // Do not log rate-limited requests, or a client could flood the log.
+        if refusal.0.code == ApiErrorCode::Denied {
+            tracing::warn!(
+                ?caller,
+                webhook = check_name(name).ok().map(|()| name),
+                "webhook request rejected: authentication failed; check the sender's URL and secret"
+            );
+        }
+        return Err(refusal);
+    }
+
+    Ok((stored.ok_or_else(denied)?, body))
+}
+
+/// Returns the webhook `name`, or `None` if it does not exist or the request lacks its secret.
+fn find_authentic(
+    api: &Api,
+    name: &str,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<Option<StoredWebhook>, HttpError> {
+    let Some(stored) = api.consensus.tables().webhook(name)? else { return Ok(None) };
+    let secret = open_secret(api, &stored)?;
+    Ok(is_authentic(stored.webhook.kind, secret.as_bytes(), headers, body).then_some(stored))
+}
+
+/// Returns whether a request proves knowledge of `secret`. The comparisons take constant time.
+fn is_authentic(kind: WebhookKind, secret: &[u8], headers: &HeaderMap, body: &[u8]) -> bool {
+    let value = |name: &str| headers.get(name).map(|value| value.as_bytes());
+    let is_secret = |sent: &[u8]| bool::from(sent.ct_eq(secret));
+    match kind {
+        WebhookKind::Gitlab => value("x-gitlab-token").is_some_and(is_secret),
+        WebhookKind::Bearer => {
+            value("authorization").and_then(crate::http::authorise::bearer).is_some_and(is_secret)
+        }
+        WebhookKind::Github => {
+            let digits =
+                value("x-hub-signature-256").and_then(|sent| sent.strip_prefix(b"sha256="));
+            let Some(Ok(signature)) = digits.map(hex::decode) else { return false };
+            let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(secret) else { return false };
+            mac.update(body);
+            mac.verify_slice(&signature).is_ok()
+        }
+    }
+}
+
+/// Returns the id that the sender repeats when it delivers the same request again, if it sent one.
+fn delivery_id(kind: WebhookKind, headers: &HeaderMap) -> Option<&[u8]> {
+    // GitLab sends `Idempotency-Key` since version 17.4. Its older `X-Gitlab-Event-UUID` is no
+    // substitute, because different events share it if one of them caused the others.
+    let name = match kind {
+        WebhookKind::Github => "x-github-delivery",
+        WebhookKind::Gitlab | WebhookKind::Bearer => "idempotency-key",
+    };
+    headers.get(name).map(|value| value.as_bytes()).filter(|id| !id.is_empty())
+}
+
+/// Builds the event's data, with the fields that salt-api's webhook has.
+///
+/// Fails with `Invalid` if the body claims to be JSON but is not, or if it nests too deeply.
+fn event_data(headers: &HeaderMap, query: &str, body: &[u8]) -> Result<Value, HttpError> {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = content_type.and_then(|text| text.split(';').next()).unwrap_or_default();
+    let media_type = media_type.trim().to_ascii_lowercase();
+    let text = String::from_utf8_lossy(body);
+
+    let is_json = media_type == "application/json" || media_type.ends_with("+json");
+    let (post, unparsed) = if is_json && !body.is_empty() {
+        let parsed = serde_json::from_slice::<Value>(body).map_err(|error| {
+            invalid(format!("the body is not valid JSON: {error}; correct it or its Content-Type"))
+        })?;
+        (parsed, "")
+    } else if media_type == "application/x-www-form-urlencoded" {
+        (Value::Object(parse_form(&text)), "")
+    } else {
+        (json!({}), &*text)
+    };
+
+    // Every viewer can read events, so they must not contain credentials.
+    let mut get = parse_form(query);
+    get.retain(|name, _| !is_credential(name));
+    let mut public_headers = Map::new();
+    for (name, value) in headers.iter().filter(|(name, _)| !is_credential(name.as_str())) {
+        let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
+        public_headers.insert(title_case(name.as_str()), value.into());
+    }
+
+    let data = json!({ "post": post, "get": get, "headers": public_headers, "body": unparsed });
+    check_depth([&data]).map_err(invalid)?;
+    Ok(data)
+}
+
+/// Parses URL-encoded fields. The values of a repeated name become a list.
+fn parse_form(text: &str) -> Map {
+    let decode =
+        |part: &str| percent_decode_str(&part.replace('+', " ")).decode_utf8_lossy().into_owned();
+
+    let mut fields = Map::new();
+    for field in text.split('&').filter(|field| !field.is_empty()) {
+        let (name, value) = field.split_once('=').unwrap_or((field, ""));
+        let value = Value::String(decode(value));
+        let slot = fields.entry(decode(name)).or_insert(Value::Null);
+        if let Value::Array(values) = slot {
+            values.push(value);
+        } else if slot.is_null() {
+            *slot = value;
+        } else {
+            *slot = Value::Array(vec![slot.take(), value]);
+        }
+    }
+    fields
+}
+
+fn is_credential(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let mut words = name.split(['-', '_']);
+    words.any(|word| word == "authorization" || CREDENTIAL_WORDS.contains(&word))
+}
+
+/// Spells the name of a header as salt-api does, such as `X-Github-Event`.
+fn title_case(name: &str) -> String {
+    let mut title = String::with_capacity(name.len());
+    for character in name.chars() {
+        let begins_word = title.is_empty() || title.ends_with('-');
+        title.push(if begins_word { character.to_ascii_uppercase() } else { character });
+    }
+    title
+}
+
+fn denied() -> HttpError {
+    let message = "unknown webhook, or wrong secret or signature; compare the URL and the kind of \
+                   sender with `saltern webhook list`";
+    HttpError::new(ApiErrorCode::Denied, message)
+}
+
+fn unreadable(name: &str) -> HttpError {
+    let message = format!(
+        "cannot decrypt the secret of webhook {name}, which can happen after a restore without the \
+         root key; give it a new secret with `saltern webhook create {name} --replace`"
+    );
+    HttpError::new(ApiErrorCode::Internal, message)
+}
+
+fn too_many_requests() -> HttpError {
+    let message = "too many webhook requests at the same time; send the request again";
+    HttpError::new(ApiErrorCode::Busy, message)
+}
+
+fn body_too_large() -> HttpError {
+    invalid(format!(
+        "the body is incomplete or exceeds a webhook's limit of {BODY_BYTES_MAX} bytes; send less"
+    ))
+}
+
+fn invalid(cause: impl ToString) -> HttpError {
+    HttpError::new(ApiErrorCode::Invalid, cause.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::http::{HeaderName, HeaderValue};
+
+    fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in pairs {
+            headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+        }
+        headers
+    }
+
+    /// The signature is the test vector in GitHub's documentation of webhooks.
+    #[test]
+    fn each_kind_accepts_only_its_own_proof_of_the_secret() {
+        let secret = b"It's a Secret to Everybody";
+        let signature = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
+        let proofs = [
+            (WebhookKind::Github, headers(&[("x-hub-signature-256", signature)])),
+            (WebhookKind::Gitlab, headers(&[("x-gitlab-token", "It's a Secret to Everybody")])),
+            (
+                WebhookKind::Bearer,
+                headers(&[("authorization", "Bearer It's a Secret to Everybody")]),
+            ),
+        ];
+
+        for (kind, own) in &proofs {
+            for (other, proof) in &proofs {
+                assert_eq!(is_authentic(*kind, secret, proof, b"Hello, World!"), kind == other);
+            }
+            assert!(!is_authentic(*kind, b"another secret", own, b"Hello, World!"), "{kind}");
+        }
+        assert!(!is_authentic(WebhookKind::Github, secret, &proofs[0].1, b"Hello, World?"));
+    }
+
+    #[test]
+    fn an_event_has_the_request_without_its_credentials() {
+        let sent = headers(&[
+            ("content-type", "application/x-www-form-urlencoded"),
+            ("authorization", "Bearer s3cret"),
+            ("x-gitlab-token", "s3cret"),
+        ]);
+
+        let data = event_data(&sent, "ref=main&api_key=s3cret", b"a=1&a=2+3&b=%2F");
+
+        let expected = json!({
+            "post": { "a": ["1", "2 3"], "b": "/" },
+            "get": { "ref": "main" },
+            "headers": { "Content-Type": "application/x-www-form-urlencoded" },
+            "body": "",
+        });
+        assert_eq!(data, Ok(expected));
+    }
+
+    #[test]
+    fn refusals_name_their_remedy() {
+        let json = headers(&[("content-type", "application/json; charset=utf-8")]);
+        let malformed = event_data(&json, "", b"{").expect_err("not JSON");
+
+        for (error, expected) in [
+            (malformed, "; correct it or its Content-Type"),
+            (unreadable("ci"), "which can happen after a restore without the root key; give it"),
+            (too_many_requests(), "too many webhook requests at the same time; send the request"),
+            (body_too_large(), "the body is incomplete or exceeds a webhook's limit of 262144"),
+        ] {
+            assert!(error.0.message.contains(expected), "{error:?}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The commands `saltern event send` and `saltern event list`.
+
+use super::{CliError, Session};
+use crate::output::style::{self, KEY};
+use crate::output::table::Table;
+use crate::output::{Printable, document};
+use saltern_client::query;
+use saltern_wire::api::event::{EventHistory, EventReceipt, HISTORY_EVENTS_MAX, SendEventRequest};
+use saltern_wire::event::{Cursor, Event, STAMP_FIELD};
+use saltern_wire::function::Invocation;
+use saltern_wire::{Map, Value};
+
+/// The arguments of `saltern event send`.
+#[derive(Debug, clap::Args)]
+pub struct SendArguments {
+    /// The event's tag, such as deploy/finished
+    tag: String,
+    /// The event's data, as KEY=VALUE pairs or as one mapping in JSON or YAML
+    #[arg(value_name = "DATA")]
+    data: Vec<String>,
+}
+
+/// The arguments of `saltern event list`.
+#[derive(Debug, clap::Args)]
+pub struct ListArguments {
+    /// List only events whose tag matches this glob
+    #[arg(long, value_name = "GLOB", default_value = "*")]
+    tag: String,
+    /// List the newest events before the event with this id
+    #[arg(long, value_name = "ID", conflicts_with = "after")]
+    before: Option<Cursor>,
+    /// List the oldest events after the event with this id
+    #[arg(long, value_name = "ID")]
+    after: Option<Cursor>,
+    /// The maximum number of events to list
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+/// The receipt for a sent event, to print.
+struct Sent(EventReceipt);
+
+/// The events to print, oldest first.
+struct Events(Vec<Event>);
+
+/// Sends an event, prints its id and returns the exit code 0.
+///
+/// Fails if the data is malformed, the request fails, or output cannot be written.
+pub(super) async fn send(arguments: SendArguments, session: &mut Session) -> Result<u8, CliError> {
+    let request = SendEventRequest { data: parse_data(&arguments.data)?, tag: arguments.tag };
+    let response = session.client.post("/v1/events", &request).await?;
+    let receipt = session.unwrap_response(response)?;
+    session.screen.show(&Sent(receipt))?;
+    Ok(0)
+}
+
+/// Prints past events, oldest first, and returns the exit code 0.
+///
+/// Fails if a request fails or output cannot be written.
+pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Result<u8, CliError> {
+    let ListArguments { tag, before, after, limit } = arguments;
+    let direction = if after.is_some() { "after" } else { "before" };
+    let mut cursor = after.or(before);
+    let mut events = Vec::new();
+    while events.len() < limit as usize {
+        let missing = (limit as usize - events.len()).min(HISTORY_EVENTS_MAX).to_string();
+        let start = cursor.map(|cursor| cursor.to_string());
+        let mut parameters = vec![("tag", tag.as_str()), ("limit", missing.as_str())];
+        parameters.extend(start.as_deref().map(|start| (direction, start)));
+
+        let response = session.client.get("/v1/event-history", &query(&parameters)).await?;
+        let page: EventHistory = session.unwrap_response(response)?;
+        if page.gap {
+            session.screen.warn(
+                "some of the requested events have already been deleted; to keep events for \
+                 longer, raise the settings keep_events_seconds and keep_events_bytes",
+            )?;
+        }
+
+        events.extend(page.events);
+        cursor = page.next;
+        if cursor.is_none() {
+            break;
+        }
+    }
+
+    events.sort_by_key(Event::cursor);
+    session.screen.show_list(&Events(events), "No stored event matches.")?;
+    Ok(0)
+}
+
+/// Parses an event's data from `KEY=VALUE` pairs and mappings, which are read like the arguments of
+/// a job.
+fn parse_data(words: &[String]) -> Result<Map, CliError> {
+    let call = Invocation::from_words("test.arg", words)
+        .map_err(|error| CliError::Usage(error.to_string()))?;
+
+    let mut data = Map::new();
+    for argument in call.arguments {
+        let Value::Object(fields) = argument else {
+            return Err(CliError::Usage(format!(
+                "invalid event data {argument}; write KEY=VALUE pairs, or one mapping in JSON"
+            )));
+        };
+        data.extend(fields);
+    }
+    data.extend(call.keywords);
+    Ok(data)
+}
+
+impl Printable for Sent {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn nested(&self) -> String {
+        format!("Sent event {}.\n", self.0.id)
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["ID"]);
+        table.row([self.0.id.to_string()]);
+        table
+    }
+}
+
+impl Printable for Events {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        let line = |event: &Event| {
+            let mut data = event.data.clone();
+            if let Value::Object(fields) = &mut data {
+                fields.shift_remove(STAMP_FIELD);
+            }
+
+            let tag = style::paint(KEY, &style::sanitize(&event.tag));
+            let data = data.to_string();
+            format!("{}  {}  {tag}  {}\n", event.cursor(), event.time, style::sanitize(&data))
+        };
+        self.0.iter().map(line).collect()
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["ID", "TIME", "TAG", "SENDER", "CAUSE"]);
+        for event in &self.0 {
+            let cause = event.cause.as_ref();
+            let cause = cause.map(|cause| format!("rule {} on {}", cause.rule, cause.event));
+            table.row([
+                event.cursor().to_string(),
+                event.time.to_string(),
+                event.tag.clone(),
+                event.origin.to_string(),
+                cause.unwrap_or_default(),
+            ]);
+        }
+        table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn data_is_pairs_or_a_mapping() {
+        let data = parse_data(&[r#"{"a": [1]}"#.to_owned(), "b=2".to_owned()]).expect("valid");
+        assert_eq!(Value::Object(data), json!({ "a": [1], "b": 2 }));
+
+        let message = parse_data(&["word".to_owned()]).expect_err("no mapping").to_string();
+        assert!(message.contains("; write KEY=VALUE pairs, or one mapping in JSON"), "{message}");
+    }
+}

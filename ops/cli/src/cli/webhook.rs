@@ -1,0 +1,176 @@
+//! `saltern webhook create|list|delete`: manages the webhooks that turn HTTP requests into events.
+//!
+//! A generated secret is printed once. No master ever returns a secret.
+
+use super::{CliError, Session};
+use crate::output::table::Table;
+use crate::output::{Printable, document, nested};
+use saltern_client::segment;
+use saltern_wire::Value;
+use saltern_wire::api::event::CreateWebhookRequest;
+use saltern_wire::webhook::{Webhook, WebhookKind};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::json;
+
+/// The subcommands of `saltern webhook`.
+#[derive(Debug, clap::Subcommand)]
+pub enum WebhookCommand {
+    /// Create a webhook, and print its secret
+    ///
+    /// Each authenticated POST request to /hook/NAME on any master then becomes an event. The
+    /// secret is printed only this once.
+    #[command(after_help = "Example:\n  saltern webhook create shop --kind github --tag-prefix \
+                            github/shop")]
+    Create {
+        /// The name of the webhook, which is part of its URL
+        name: String,
+        /// How the sender proves that it knows the secret: github, gitlab or bearer
+        #[arg(long, value_name = "KIND")]
+        kind: WebhookKind,
+        /// The tag of the webhook's events. The default is salt/netapi/hook/NAME
+        #[arg(long, value_name = "TAG")]
+        tag_prefix: Option<String>,
+        /// Read the secret from standard input instead of generating one
+        #[arg(long)]
+        secret_stdin: bool,
+        /// Replace the secret, the kind and the tag prefix of an existing webhook
+        #[arg(long)]
+        replace: bool,
+    },
+    /// List webhooks, without their secrets
+    #[command(after_help = "Example:\n  saltern webhook list -o table")]
+    List,
+    /// Delete a webhook
+    #[command(after_help = "Example:\n  saltern webhook delete shop")]
+    Delete {
+        /// The name of the webhook
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
+}
+
+/// A webhook that was just created.
+#[derive(Serialize, JsonSchema)]
+pub struct NewWebhook {
+    /// The webhook.
+    webhook: Webhook,
+    /// The generated secret. It is absent if the secret came from standard input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret: Option<String>,
+}
+
+/// The webhooks to print.
+struct Webhooks(Vec<Webhook>);
+
+/// Runs a `saltern webhook` subcommand and returns the exit code 0.
+///
+/// Fails if the secret cannot be read, the operator declines a deletion, a request fails, or output
+/// cannot be written.
+pub async fn run(command: WebhookCommand, session: &mut Session) -> Result<u8, CliError> {
+    match command {
+        WebhookCommand::Create { name, kind, tag_prefix, secret_stdin, replace } => {
+            let secret = if secret_stdin {
+                super::secret::read_value(&name)?
+            } else {
+                let bytes = session.client.random_bytes::<32>();
+                bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+            };
+
+            let request = CreateWebhookRequest { name, kind, secret, tag_prefix, replace };
+            let response = session.client.post("/v1/webhooks", &request).await?;
+            let webhook = session.unwrap_response(response)?;
+            let secret = Some(request.secret).filter(|_| !secret_stdin);
+            session.screen.show(&NewWebhook { webhook, secret })?;
+        }
+        WebhookCommand::List => {
+            let response = session.client.get("/v1/webhooks", "").await?;
+            let webhooks = session.unwrap_response(response)?;
+            let if_empty = "There are no webhooks. Create one with `saltern webhook create`.";
+            session.screen.show_list(&Webhooks(webhooks), if_empty)?;
+        }
+        WebhookCommand::Delete { name, yes } => {
+            if !yes {
+                session.confirm(&format!("This permanently deletes the webhook {name}."))?;
+            }
+            let path = format!("/v1/webhooks/{}", segment(&name));
+            let response = session.client.delete(&path).await?;
+            let name: String = session.unwrap_response(response)?;
+            session.screen.note(&format!("Deleted webhook {name}."))?;
+        }
+    }
+
+    Ok(0)
+}
+
+impl Printable for NewWebhook {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        let mut fields = describe(&self.webhook);
+        if let Some(secret) = &self.secret {
+            fields["secret"] = json!(secret);
+        }
+        nested::entry(&self.webhook.name, &fields, nested::ORDERED)
+    }
+
+    fn table(&self) -> Table {
+        let Webhook { name, kind, tag_prefix, .. } = &self.webhook;
+        let secret = self.secret.clone().unwrap_or_default();
+        let mut table = Table::new(&["PATH", "KIND", "TAG PREFIX", "SECRET"]);
+        table.row([format!("/hook/{name}"), kind.to_string(), tag_prefix.clone(), secret]);
+        table
+    }
+}
+
+impl Printable for Webhooks {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        let entry = |webhook: &Webhook| {
+            let mut fields = describe(webhook);
+            fields["created"] = json!(format!("{} by {}", webhook.created, webhook.created_by));
+            fields["events"] = json!(webhook.events);
+            fields["last event"] = json!(last_event(webhook));
+            nested::entry(&webhook.name, &fields, nested::ORDERED)
+        };
+        self.0.iter().map(entry).collect()
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["NAME", "KIND", "TAG PREFIX", "EVENTS", "LAST EVENT"]);
+        for webhook in &self.0 {
+            table.row([
+                webhook.name.clone(),
+                webhook.kind.to_string(),
+                webhook.tag_prefix.clone(),
+                webhook.events.to_string(),
+                last_event(webhook),
+            ]);
+        }
+        table
+    }
+}
+
+/// Returns the fields that the sender of `webhook` and the author of a rule need.
+fn describe(webhook: &Webhook) -> Value {
+    let Webhook { name, kind, tag_prefix, .. } = webhook;
+    json!({ "path": format!("/hook/{name}"), "kind": kind, "tag prefix": tag_prefix })
+}
+
+fn last_event(webhook: &Webhook) -> String {
+    match webhook.last_event.zip(webhook.last_delivery) {
+        Some((id, time)) => format!("{id} at {time}"),
+        None => "none".into(),
+    }
+}
