@@ -38,6 +38,7 @@ async fn an_operator_can_define_try_explain_pause_and_retry_rules() -> anyhow::R
     let (event, jid) = scenario.jobs_and_events_explain_each_other()?;
     scenario.events_wait_for_a_paused_rule()?;
     scenario.a_failure_is_reported_and_can_be_retried()?;
+    scenario.a_template_that_kills_its_worker_fails_only_its_event()?;
     scenario.tokens_need_permission(&event, &jid)?;
     scenario.the_web_ui_leads_from_a_job_to_its_rule(&jid)
 }
@@ -143,6 +144,23 @@ impl ReactorScenario {
 
         // Nothing is left to retry.
         self.run(&format!("! {retry}")).map(drop)
+    }
+
+    fn a_template_that_kills_its_worker_fails_only_its_event(&self) -> anyhow::Result<()> {
+        let bomb = "{% if tag.endswith('bomb') %}{{ 'x'.ljust(2 ** 40) }}{% endif %}\n";
+        self.push_reaction(&format!("{bomb}{REACTION}"))?;
+
+        // The pause puts all three events into one batch.
+        self.run("saltern automation pause 'shop/*'")?;
+        for name in ["before", "bomb", "after"] {
+            self.send(&format!("shop/minion-1/{name}"))?;
+        }
+        self.run("saltern automation resume 'shop/*'")?;
+
+        self.shell.retry("grep -x shop/minion-1/before $LAB/ran && grep /after $LAB/ran")?;
+        let expected = ["shop.sls: the template exceeds the limit of 10 s or 512 MiB"];
+        self.check("saltern reactor history 'shop/*'", 0, &expected)?;
+        self.check("grep bomb ran", 1, &[]).map(drop)
     }
 
     fn tokens_need_permission(&self, event: &str, jid: &str) -> anyhow::Result<()> {

@@ -514,3 +514,46 @@ fn restart_minions_in_shadow_mode(
 
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reaction_in_python_runs_once_on_the_master() -> anyhow::Result<()> {
+    let sandbox = MinionSandbox::new("", PYTHON_TREE);
+    let dir = tempfile::tempdir()?;
+    let master_extra = bridge_settings() + "pillar_host_access: true\n";
+    let plan = FleetPlan {
+        masters: 1,
+        minions: 1,
+        dir: dir.path().into(),
+        master_extra,
+        ..FleetPlan::default()
+    };
+    let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
+
+    // The program notes each tag, and returns a call for one of them.
+    let ran = sandbox.path().join("ran");
+    let program = [
+        "#!py",
+        "def run():",
+        &format!("    with open('{}', 'a') as file: print(tag, file=file)", ran.display()),
+        "    return {'a': 'runner.test.arg'} if tag == 'shop/calls' else {}",
+    ]
+    .join("\n");
+    std::fs::create_dir(sandbox.path().join("reactor"))?;
+    std::fs::write(sandbox.path().join("reactor/a.sls"), program)?;
+    std::fs::write(sandbox.path().join("rules.yaml"), "reactor: ['shop/*': [a.sls]]")?;
+
+    let script = format!(
+        "export SALTERN_SERVER=unix://{}; saltern files push --reactor reactor && \
+         saltern automation push rules.yaml --yes && \
+         saltern event send shop/plain && saltern event send shop/calls && \
+         for _ in $(seq 240); do \
+           saltern reactor history 'shop/*' | grep 'has run' && grep -q plain ran && break; \
+           sleep 1; \
+         done; echo \"ran $(sort ran | xargs).\"",
+        cluster.fleet.masters[0].socket().display()
+    );
+    let expected =
+        ["the calls that it returned were not carried out", "ran shop/calls shop/plain."];
+    sandbox.assert_shell(&script, 0, &expected);
+    Ok(())
+}
