@@ -50,7 +50,7 @@ enum Record {
         id: u64,
         /// The time at which the event was queued, on this host's wall clock.
         queued_unix_us: u64,
-        event: MinionEvent,
+        event: Box<MinionEvent>,
     },
     /// The number of the event `id`.
     Number { id: u64, number: u64 },
@@ -227,7 +227,7 @@ impl EventOutbox {
                 waiting.append_number_to(&mut records);
             }
             let age = waiting.earlier_age + self.clock.monotonic().saturating_sub(waiting.since);
-            events.push(NumberedEvent { number, age_ms: cast::millis(age), event });
+            events.push(NumberedEvent { number, age_ms: cast::millis(age), event: *event });
         }
 
         if !events.is_empty() && (self.needs_rewrite || !records.is_empty()) {
@@ -261,8 +261,11 @@ impl EventOutbox {
         if self.committed_bytes > bytes_kept
             && let Err(error) = self.rewrite()
         {
-            tracing::warn!(%error, "cannot remove delivered events from the event outbox, but none \
-                                    is lost or repeated; check that the data directory is writable");
+            tracing::warn!(
+                %error,
+                "cannot remove delivered events from the event outbox, but none is lost or \
+                 repeated; check that the data directory is writable"
+            );
         }
     }
 
@@ -285,7 +288,7 @@ impl EventOutbox {
         WaitingEvent {
             id,
             number: None,
-            body: encode(&Record::Event { id, queued_unix_us, event }),
+            body: encode(&Record::Event { id, queued_unix_us, event: Box::new(event) }),
             since: self.clock.monotonic(),
             earlier_age: Duration::ZERO,
         }

@@ -1,7 +1,7 @@
 //! The journal: the file that records which jobs the minion has accepted, so that no job starts
 //! twice.
 //!
-//! Records are appended and then synced with `fdatasync`. The module `record_file` has their format.
+//! Records are appended and then synced with `fdatasync`. `record_file` defines their format.
 //!
 //! **Invariants.** [`Journal::append`] returns only when the bytes are on disk, and a job starts
 //! only after that. So if a crash tears the last record, that record was never acknowledged, and it

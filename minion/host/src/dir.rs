@@ -12,6 +12,7 @@
 //!   grains       the grains set by `grains.setval`
 //!   platform     the cached output of systemd's programs, from which `salt-call` derives grains
 //!   journal      every job that the minion accepted (see `journal`)
+//!   events       the events that are not committed yet (see `event_outbox`)
 //!   outbox/JID   every job outcome that is not committed yet (see `outbox`)
 //!   jobs/JID.{lock,started}   the marker files of a supervised job (see `supervisor`)
 //!   jobs/JID.{reboot,sealed}  a state run that continues after a reboot

@@ -15,8 +15,8 @@ macro_rules! pages {
 }
 
 static EXECUTION_PAGES: &[&str] = pages! { "functions":
-    aliases alternatives archive cmd config cp cron data defaults disk dnsutil environ event file git
-    grains group hashutil hosts http ini log match mine mount network pillar pip pkg ps random
+    aliases alternatives archive cmd config cp cron data defaults disk dnsutil environ event file
+    git grains group hashutil hosts http ini log match mine mount network pillar pip pkg ps random
     saltutil service shadow slsutil ssh state status sys sysctl system test timezone user
 };
 

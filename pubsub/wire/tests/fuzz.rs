@@ -11,6 +11,7 @@ use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
+use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, MoveReason, SessionRole,
     ToMaster, ToMinion,
@@ -267,11 +268,14 @@ fn fuzz_to_master() {
     let value = Some(serde_json::json!(["10.0.0.1"]));
     let report = MineReport { function: "network.ip_addrs".into(), value, stamp };
     let target = Target::new(TargetKind::Grain, "os:Debian");
+    let event = MinionEvent::new("a/b", serde_json::json!({"n": 1}));
+    let event = NumberedEvent { number: 3, age_ms: 4, event };
     for (name, call) in [
         ("accept", Call::Accept(vec![jid()])),
         ("return", Call::Return(parts)),
         ("facts", Call::Facts(map())),
         ("mine_report", Call::MineReport(vec![report])),
+        ("events", Call::Events(vec![event])),
         ("mine_get", Call::MineGet { target, function: "x.y".into() }),
     ] {
         let message = ToMaster::Call { sequence: 2, deadline_ms: 1000, call };
