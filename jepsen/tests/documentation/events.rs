@@ -19,9 +19,9 @@ The masters publish an event when something happens in the cluster. You can foll
 [`GET /v1/events`](api.md#get-v1events). This example waits for a new minion to submit its key:
 
 ```console
-$ saltern event watch --tag salt/key --count 1 -o json
+$ saltern event watch --tag salt/auth --count 1 -o json
 {
-    "tag": "salt/key",
+    "tag": "salt/auth",
     "revision": 7,
     "position": 0,
     "time": 1798281368311276,
@@ -29,21 +29,28 @@ $ saltern event watch --tag salt/key --count 1 -o json
         "id": "web-1",
         "act": "pend",
         "result": true,
+        "pub": "5b0c7e3f9a1d48c6b2e7f0a4d93c1856e7a2b4f09d6c3e815a7f2d0b94c6e138",
         "finger": "d7838687d19e93fd7581a3f37964dd0b1e8bf7af39ee31886afe254fa06a10db",
         "user": null,
-        "_stamp": 1798281368311276
+        "_stamp": "2026-12-26T10:36:08.311276+00:00"
+    },
+    "origin": {
+        "minion": "web-1"
     }
 }
 ```
 
 `tag` is the type of the event, and `data` holds the fields that this page lists. `time` is in
-microseconds since 1970. Most events repeat it in `data` as `_stamp`.
+microseconds since 1970. `data` repeats it as text in `_stamp`. `origin` names the minion, user,
+webhook or rule that sent the event, and `cause` names the reaction that led to it. The cluster sets
+both, so a sender cannot forge them.
 
 An event has one of two sources:
 
 - **The Raft log.** Every master sends these events in the same order. `revision` is the log index,
   and `position` counts the events of that log entry. Together they are the id of the event, such as
-  `7.0`. Pass an id to `--from` to resume after that event, on any master.
+  `7.0`. Pass an id to `--from` to resume after that event, on any master. The cluster
+  [keeps these events](../how-to/events.md#keep-events-for-longer) for a day.
 - **The master** that you are connected to. These events are not stored, so you miss those that
   happen while you are disconnected.
 

@@ -18,6 +18,7 @@ mod crashes;
 mod deployments;
 mod entry;
 mod environments;
+mod events;
 mod fixtures;
 mod grains;
 mod ids;

@@ -2,6 +2,7 @@
 
 pub mod api;
 mod demo;
+mod events;
 mod reactor;
 mod salt_differences;
 mod salt_workflows;
