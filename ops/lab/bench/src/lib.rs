@@ -8,11 +8,13 @@
 //!   idle   ── `ops/bench idle`: masters with nothing to do
 //!   fleet  ── `ops/bench fleet`: three masters and thousands of minions
 //!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
+//!   automation ── `ops/bench automation`: the reactor
 //! ```
 //!
 //! Every figure is measured in the current run and printed with the machine's load average. The
 //! benchmarks are not tests: a slow machine produces large numbers, not failures.
 
+pub mod automation;
 pub mod figure;
 pub mod fleet;
 pub mod gaps;
@@ -63,6 +65,8 @@ pub enum Benchmark {
     Runs(runs::Arguments),
     /// Downloads over a long and lossy link, and over a slow one; needs root
     Links(links::Arguments),
+    /// The reactor: latency, a burst of events, a killed leader, and a fleet that starts at once
+    Automation(automation::Arguments),
 }
 
 /// The output format of measurements.
@@ -89,6 +93,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(Benchmark::Files(arguments)) => return runs::files(arguments).await,
         Some(Benchmark::Runs(arguments)) => return runs::runs(arguments).await,
         Some(Benchmark::Links(arguments)) => return links::run(arguments).await,
+        Some(Benchmark::Automation(arguments)) => return automation::run(arguments).await,
         None => {}
     }
 

@@ -24,7 +24,7 @@ mod gaps;
 mod goals;
 mod salt;
 mod small;
-mod testbed;
+pub(crate) mod testbed;
 mod work;
 
 use super::Output;

@@ -1,0 +1,352 @@
+//! `ops/bench automation`: measures the reactor on three masters.
+//!
+//! Every rule opens one `test.echo` job for each event. A reaction counts as opened when the job's
+//! `new` event arrives on the event stream of a follower. With `--peers`, stock Salt gets the same
+//! reaction file, and is timed on its master's event bus.
+
+use super::figure::{Figure, Goal, LimitKind};
+use super::fleet::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
+use super::{Output, fleet, peer};
+use anyhow::{Context, bail, ensure};
+use saltern_client::sse::Events;
+use saltern_lab::fleet::FleetPlan;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::swarm::Swarm;
+use saltern_lab::measure::{longest_gap, percentile};
+use saltern_lab::probe::leader_of;
+use saltern_pubsub::clock::SystemClock;
+use saltern_states::masters::{Masters, SocketMasters};
+use saltern_wire::Value;
+use saltern_wire::event::Event;
+use saltern_wire::io::Clock;
+use saltern_wire::minion_event::MinionEvent;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The reaction file. It echoes the event's tag on the minion that the tag's third part names.
+const REACTION: &str = "echo:
+  local.test.echo:
+    - tgt: {{ tag.split('/')[2] }}
+    - arg: [{{ tag }}]
+";
+
+/// The id of the one real minion process.
+const MINION: &str = "minion-1";
+
+/// The number of simulated minions over which the jobs of a burst are spread.
+const BURST_MINIONS: usize = 100;
+
+/// The number of clients that send the events of a burst concurrently.
+const BURST_SENDERS: usize = 50;
+
+/// The number of events that a minion sends while the leader is killed.
+const FAILOVER_EVENTS: usize = 100;
+
+/// The number of reactions after which the leader is killed.
+const KILL_AFTER: usize = 10;
+
+/// The pause between two events of a minion.
+const EVENT_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time without a new reaction after which the missing ones count as lost.
+const LOST_AFTER: Duration = Duration::from_secs(30);
+
+/// The time for which the benchmark waits for a doubled reaction after the last expected one.
+const DOUBLES_WITHIN: Duration = Duration::from_secs(3);
+
+/// The command-line arguments of `ops/bench automation`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Arguments {
+    /// Number of simulated minions that start together [default: 6000, with --quick 300]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(3..=20_000))]
+    minions: Option<u64>,
+    /// Use fewer minions and fewer events
+    #[arg(long)]
+    quick: bool,
+    /// Measure stock Salt too, which jepsen/salt/setup installs
+    #[arg(long)]
+    peers: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// Runs `ops/bench automation`, and prints each measurement as soon as it is known.
+///
+/// Fails if a cluster cannot be started, a request fails, or a reaction does not happen in time.
+pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
+    let tree = dir.path().join("tree");
+    std::fs::create_dir(&tree)?;
+    std::fs::write(tree.join("echo.sls"), REACTION)?;
+
+    let mut ours = BTreeMap::new();
+    let mut print = |figure: Figure| {
+        figure.print(arguments.output);
+        ours.insert(figure.name, figure.value);
+    };
+
+    // Measure a small cluster. The leader's death comes last, because it leaves two masters.
+    let plan = FleetPlan {
+        masters: MASTERS,
+        minions: 1,
+        dir: dir.path().join("small"),
+        // All minions connect from one address.
+        master_extra: format!("connections_per_address_max: {}\n", 100 + BURST_MINIONS * 4),
+        ..FleetPlan::default()
+    };
+    let mut cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
+    push_rule(&cluster, &tree, "bench/*").await?;
+    latency(&cluster, arguments).await?.into_iter().for_each(&mut print);
+    print(burst(&cluster, arguments, dir.path().join("swarm")).await?);
+    leader_killed(&mut cluster).await?.into_iter().for_each(&mut print);
+    drop(cluster);
+
+    print(fleet_starts(arguments, &dir.path().join("fleet"), &tree).await?);
+
+    if arguments.peers {
+        compare_with_salt(arguments, dir.path(), &ours)?;
+    }
+    Ok(())
+}
+
+/// Pushes the directory `tree`, and a rule that renders its reaction file for events that match
+/// `tag`.
+async fn push_rule(cluster: &Cluster, tree: &Path, tag: &str) -> anyhow::Result<()> {
+    let pushed = Command::new(&cluster.fleet.binaries().cli)
+        .args(["files", "push"])
+        .arg(tree)
+        .env("SALTERN_SERVER", format!("unix://{}", cluster.fleet.masters[0].socket().display()))
+        .output()?;
+    ensure!(pushed.status.success(), "{}", String::from_utf8_lossy(&pushed.stderr));
+
+    let rules = json!({"config": {"reactor": [{tag: ["salt://echo.sls"]}]}});
+    cluster.client(0).post::<_, Value>("/v1/automations", &rules).await?;
+    Ok(())
+}
+
+/// Makes the minion with the data directory `data_dir` send an event with `tag`, and waits until
+/// the minion has synced it.
+async fn send_from_minion(data_dir: PathBuf, tag: String) -> anyhow::Result<()> {
+    let send = move || SocketMasters::new(&data_dir).send_event(MinionEvent::new(tag, json!({})));
+    tokio::task::spawn_blocking(send).await?.map_err(anyhow::Error::msg)
+}
+
+/// The event stream of a follower, reduced to the jobs that the reactor opens.
+struct Observer {
+    events: Events,
+}
+
+impl Observer {
+    /// Opens the stream of a master other than the leader.
+    async fn open(cluster: &Cluster) -> anyhow::Result<Self> {
+        let follower = (leader_of(cluster).await? + 1) % MASTERS;
+        Ok(Self { events: cluster.client(follower).events("/v1/events", "", None).await? })
+    }
+
+    /// Waits for the next event of a job that a rule caused, whose tag has `kind` (`new` or `ret`)
+    /// after the job's id. Returns the tag of the event to which the rule reacted, or `None` if no
+    /// such event arrives `within` the limit.
+    async fn next(&mut self, kind: &str, within: Duration) -> anyhow::Result<Option<String>> {
+        let wait = async {
+            loop {
+                let event: Event = serde_json::from_str(&self.events.next().await?.data)?;
+                ensure!(event.tag != "salt/gap", "the event stream has dropped events");
+                let rest = event.tag.strip_prefix("salt/job/");
+                if rest.and_then(|rest| rest.split('/').nth(1)) == Some(kind)
+                    && let Some(cause) = event.cause
+                {
+                    return anyhow::Ok(cause.tag);
+                }
+            }
+        };
+        tokio::time::timeout(within, wait).await.ok().transpose()
+    }
+
+    /// Waits until the reactions to `count` different events have reached `kind` (`new` or `ret`).
+    async fn wait_for(&mut self, kind: &str, count: usize) -> anyhow::Result<()> {
+        let mut seen = BTreeSet::new();
+        while seen.len() < count {
+            let tag = self.next(kind, FLEET_TIMEOUT).await?;
+            let tag = tag.with_context(|| format!("only {} of {count} reactions", seen.len()))?;
+            ensure!(seen.insert(tag.clone()), "the event {tag} caused two reactions");
+        }
+        Ok(())
+    }
+}
+
+/// Measures the median time from a minion's event to the opening of its job, and to its return.
+async fn latency(cluster: &Cluster, arguments: &Arguments) -> anyhow::Result<[Figure; 2]> {
+    let clock = SystemClock::new();
+    let mut observer = Observer::open(cluster).await?;
+    let mut opened_ms = Vec::new();
+    let mut returned_ms = Vec::new();
+    for round in 0..if arguments.quick { 21 } else { 101 } {
+        let began = clock.monotonic();
+        let elapsed_ms = || clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3;
+        let tag = format!("bench/latency{round}/{MINION}");
+        send_from_minion(cluster.fleet.minions[0].data(), tag).await?;
+
+        observer.wait_for("new", 1).await?;
+        opened_ms.push(elapsed_ms());
+        observer.wait_for("ret", 1).await?;
+        returned_ms.push(elapsed_ms());
+        tokio::time::sleep(EVENT_INTERVAL).await;
+    }
+
+    let opened = Figure::new("event_to_job_ms", percentile(opened_ms, 50), "ms");
+    let returned = Figure::new("event_to_return_ms", percentile(returned_ms, 50), "ms");
+    Ok([with_goal(opened, LimitKind::AtMost, 20.0), with_goal(returned, LimitKind::AtMost, 40.0)])
+}
+
+/// Measures how many jobs the reactor opens per second while clients send events as fast as they
+/// can. The time runs from the first event to the last job, so it includes sending.
+async fn burst(cluster: &Cluster, arguments: &Arguments, dir: PathBuf) -> anyhow::Result<Figure> {
+    let events = if arguments.quick { 1_000 } else { 10_000 };
+    let swarm = Swarm::attach(cluster, dir, BURST_MINIONS, "").await?;
+    let clock = SystemClock::new();
+    let mut observer = Observer::open(cluster).await?;
+
+    let began = clock.monotonic();
+    let mut senders = JoinSet::new();
+    for sender in 0..BURST_SENDERS {
+        let mut client = cluster.client(sender % MASTERS);
+        senders.spawn(async move {
+            for number in (sender..events).step_by(BURST_SENDERS) {
+                let tag = format!("bench/burst{number}/web-{}", number % BURST_MINIONS + 1);
+                client.post::<_, Value>("/v1/events", &json!({"tag": tag, "data": {}})).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+
+    let send_all = async {
+        while let Some(sent) = senders.join_next().await {
+            sent??;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(send_all, observer.wait_for("new", events))?;
+    let seconds = clock.monotonic().saturating_sub(began).as_secs_f64();
+
+    swarm.quit().await?;
+    let figure = Figure::new("reactions_per_s", events as f64 / seconds, "jobs/s");
+    Ok(with_goal(figure, LimitKind::AtLeast, 1_000.0))
+}
+
+/// Kills the leader while a minion sends events. Counts the reactions that are lost and doubled,
+/// and measures the longest pause between two reactions.
+async fn leader_killed(cluster: &mut Cluster) -> anyhow::Result<[Figure; 3]> {
+    let clock = SystemClock::new();
+    let leader = leader_of(cluster).await?;
+    let mut observer = Observer::open(cluster).await?;
+
+    let data_dir = cluster.fleet.minions[0].data();
+    let send_all = async {
+        for number in 0..FAILOVER_EVENTS {
+            send_from_minion(data_dir.clone(), format!("bench/kill{number}/{MINION}")).await?;
+            tokio::time::sleep(EVENT_INTERVAL).await;
+        }
+        anyhow::Ok(())
+    };
+
+    let mut tags = BTreeSet::new();
+    let mut opened_at = Vec::new();
+    let observe = async {
+        loop {
+            let within = if tags.len() < FAILOVER_EVENTS { LOST_AFTER } else { DOUBLES_WITHIN };
+            let Some(tag) = observer.next("new", within).await? else { return anyhow::Ok(()) };
+            tags.insert(tag);
+            opened_at.push(clock.monotonic());
+            if opened_at.len() == KILL_AFTER {
+                let process = cluster.fleet.masters[leader].process.take();
+                process.context("the leader is not running")?.kill();
+            }
+        }
+    };
+    tokio::try_join!(send_all, observe)?;
+
+    let lost = FAILOVER_EVENTS.saturating_sub(tags.len());
+    let doubled = opened_at.len() - tags.len();
+    let pause = longest_gap(&opened_at).unwrap_or_default();
+    Ok([
+        with_goal(Figure::new("killed_lost", lost as f64, "events"), LimitKind::AtMost, 0.0),
+        with_goal(Figure::new("killed_doubled", doubled as f64, "events"), LimitKind::AtMost, 0.0),
+        with_goal(Figure::seconds("killed_pause_s", pause), LimitKind::AtMost, 2.0),
+    ])
+}
+
+/// Measures the time from the start of a whole fleet until every minion has returned the job that
+/// its start event caused.
+async fn fleet_starts(arguments: &Arguments, dir: &Path, tree: &Path) -> anyhow::Result<Figure> {
+    let fleet_arguments = fleet::Arguments {
+        output: arguments.output,
+        minions: arguments.minions,
+        workers: None,
+        only: Vec::new(),
+        quick: arguments.quick,
+        rounds: None,
+        peers: false,
+        dir: None,
+        extra: String::new(),
+        minion_extra: String::new(),
+    };
+    let mut testbed = Testbed::lay(&fleet_arguments, dir).await?;
+
+    // The rule is pushed after the start events of the first boot, which must not count.
+    testbed.settle().await?;
+    testbed.swarm.send_command("stop all").await?;
+    push_rule(&testbed.cluster, tree, "salt/minion/*/start").await?;
+    let mut observer = Observer::open(&testbed.cluster).await?;
+
+    let began = testbed.clock.monotonic();
+    let start = async { anyhow::Ok(testbed.swarm.send_command("start").await?) };
+    tokio::try_join!(start, observer.wait_for("ret", testbed.minions))?;
+    let elapsed = testbed.clock.monotonic().saturating_sub(began);
+
+    let figure = Figure::seconds("start_reactions_s", elapsed).with_minions(testbed.minions);
+    testbed.swarm.quit().await?;
+    Ok(with_goal(figure, LimitKind::AtMost, 30.0))
+}
+
+/// Runs the reaction file in `dir/tree` on stock Salt, and prints each measurement with the factor
+/// by which Saltern's result in `ours` is better.
+fn compare_with_salt(
+    arguments: &Arguments,
+    dir: &Path,
+    ours: &BTreeMap<String, f64>,
+) -> anyhow::Result<()> {
+    eprintln!("… stock Salt: one master, one minion");
+    let output = peer::script("salt").arg(dir).args(["1", "reactor"]).stderr(Stdio::inherit()).output();
+    let output = output.context("ops/lab/bench/peers/salt: run this in the top directory")?;
+
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let [name, value, _minions] = line.split(' ').collect::<Vec<_>>()[..] else {
+            bail!("{line:?} is not of the form NAME VALUE MINIONS")
+        };
+        let value: f64 = value.parse()?;
+        let our_value = *ours.get(name).with_context(|| format!("{name} was not measured"))?;
+
+        let (unit, ratio) = match name {
+            "reactions_per_s" => ("jobs/s", Some(our_value / value)),
+            "event_to_job_ms" | "event_to_return_ms" => ("ms", Some(value / our_value)),
+            _ => ("events", None),
+        };
+        let aim = ratio
+            .filter(|_| name == "event_to_job_ms")
+            .map(|ratio| Goal::new(LimitKind::AtLeast, 5.0, ratio));
+        Figure { peer: Some("salt"), ratio, aim, ..Figure::new(name, value, unit) }
+            .print(arguments.output);
+    }
+
+    ensure!(output.status.success(), "ops/lab/bench/peers/salt exited with {}", output.status);
+    Ok(())
+}
+
+fn with_goal(figure: Figure, side: LimitKind, limit: f64) -> Figure {
+    Figure { aim: Some(Goal::new(side, limit, figure.value)), ..figure }
+}
