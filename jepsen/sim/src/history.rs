@@ -5,14 +5,21 @@
 
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};
 
+use saltern_history::reactions::Reaction;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// One line of a simulation's history.
 pub type Operation = saltern_history::Operation<Op>;
 
 /// The history of a simulation.
 pub type History = saltern_history::History<Op>;
+
+/// Returns the simulated time since the start of the run. Call it only from a machine's software.
+pub fn simulated_now() -> Duration {
+    turmoil::sim_elapsed().unwrap_or_default()
+}
 
 /// The kind and the data of an operation in a simulation's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +90,37 @@ pub enum Op {
         /// The job id.
         #[serde(rename = "k")]
         jid: String,
+    },
+    /// A minion or an operator sent an event. The first line has an unknown outcome, and a second
+    /// one follows if the event is acknowledged.
+    SendEvent {
+        /// The unique name of the event.
+        #[serde(rename = "k")]
+        event: String,
+        /// The reactions that the event must cause.
+        #[serde(rename = "v")]
+        expected: BTreeSet<Reaction>,
+    },
+    /// A minion started the job of a reaction, or the outside server got its call.
+    React {
+        /// The rule, the event and the host.
+        #[serde(rename = "v")]
+        reaction: Reaction,
+    },
+    /// At the end of the run, a master reported a reaction as interrupted, expired or unknown.
+    ReactionCutShort {
+        /// The rule, the event and the host.
+        #[serde(rename = "v")]
+        reaction: Reaction,
+        /// The state of the job or call.
+        #[serde(rename = "r")]
+        state: String,
+    },
+    /// A master installed a snapshot from the leader.
+    InstallSnapshot {
+        /// The master's name.
+        #[serde(rename = "k")]
+        master: String,
     },
     /// A fault was injected or healed.
     Fault {
@@ -156,7 +194,6 @@ pub struct ObservedJob {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn lines_have_the_common_format_and_round_trip() {

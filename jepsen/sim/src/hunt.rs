@@ -38,7 +38,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 
 /// The search settings for each deliberately planted bug that the simulation should catch: the bug,
 /// the kind of faults, and the number of faults per run.
-pub const HUNTS: [Hunt; 17] = [
+pub const HUNTS: [Hunt; 22] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -56,6 +56,11 @@ pub const HUNTS: [Hunt; 17] = [
     hunt(Planted::OldCopyVotes, Nemesis::Rollback, 4),
     hunt(Planted::AnnounceBeforeMajority, Nemesis::Files, 4),
     hunt(Planted::StartBeforeSlotConfirmed, Nemesis::Batches, 12),
+    hunt(Planted::StepVersionNotChecked, Nemesis::Reactor, 12),
+    hunt(Planted::CursorInOwnEntry, Nemesis::Reactor, 8),
+    hunt(Planted::EventsFromMemory, Nemesis::Reactor, 8),
+    hunt(Planted::EventNumberNotChecked, Nemesis::Reactor, 8),
+    hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 12),
 ];
 
 /// The result of trying to detect one deliberately planted bug. Its `Display` is a row of the table

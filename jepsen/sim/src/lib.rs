@@ -4,7 +4,7 @@
 //! ```text
 //!   shape, plan (pure) ──▶ world ── steps turmoil, injects and heals faults
 //!                            ├── machine ── real masters and minions, on net and sim_io
-//!                            ├── operator, miner, membership_client ── send requests
+//!                            ├── operator, miner, reactor, membership_client ── send requests
 //!                            ├── watch ── checks invariants after each step ──▶ violations
 //!                            └── history ── lines ──▶ check (pure) ──▶ violations
 //! ```
@@ -40,6 +40,7 @@ pub mod parallel;
 pub mod plan;
 pub mod process;
 pub mod pusher;
+pub mod reactor;
 pub mod reads;
 pub mod requests;
 pub mod seeds;
@@ -47,6 +48,7 @@ pub mod sim_io;
 pub mod socket;
 pub mod state_runs;
 pub mod thief;
+pub mod volume;
 pub mod watch;
 pub mod world;
 

@@ -7,6 +7,7 @@
 
 use crate::check::Violation;
 use crate::history::to_bytes;
+use crate::volume::Volume;
 use crate::world::{Options, REACHED, Run, RunError, run};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
@@ -35,6 +36,8 @@ pub struct SimOutcome {
     pub digest: [u8; 32],
     /// The simulated duration of the run.
     pub simulated: Duration,
+    /// The faults and reactions of the run, or zeros if it ended with an error.
+    pub volume: Volume,
 }
 
 impl fmt::Display for SimOutcome {
@@ -134,6 +137,7 @@ pub fn summarize_run(options: Options, result: &Result<Run, RunError>) -> SimOut
             operations: run.history.len(),
             digest: *blake3::hash(&to_bytes(&run.history)).as_bytes(),
             simulated: run.simulated,
+            volume: Volume::of(&run.history),
         },
         Err(error) => {
             let simulated = match error {
@@ -147,6 +151,7 @@ pub fn summarize_run(options: Options, result: &Result<Run, RunError>) -> SimOut
             SimOutcome {
                 options,
                 violations,
+                volume: Volume::default(),
                 is_vacuous: false,
                 operations: 0,
                 digest: [0; 32],

@@ -10,6 +10,7 @@
 //! simulation did not cause that.
 
 use crate::parallel::SimOutcome;
+use crate::volume::Volume;
 use crate::world::Options;
 use serde::{Deserialize, Serialize};
 use std::io::{Error, Result};
@@ -30,6 +31,8 @@ struct Summary {
     operations: usize,
     digest: [u8; 32],
     simulated: Duration,
+    #[serde(default)]
+    volume: Volume,
 }
 
 /// Serializes a run's summary as the line of JSON that [`run_in_child_process`] reads from its
@@ -42,8 +45,9 @@ pub fn to_json_line(outcome: &SimOutcome) -> String {
         operations,
         digest,
         simulated,
+        volume,
     } = outcome.clone();
-    serde_json::json!(Summary { broken, is_empty, operations, digest, simulated }).to_string()
+    serde_json::json!(Summary { broken, is_empty, operations, digest, simulated, volume }).to_string()
 }
 
 /// Runs one simulation in a child process of `program`, the simulation's executable, and returns
@@ -65,7 +69,7 @@ fn parse_child_output(options: Options, output: &Output) -> Result<SimOutcome> {
     let stderr = String::from_utf8_lossy(&output.stderr);
     eprint!("{stderr}");
     if let Ok(summary) = serde_json::from_slice(&output.stdout) {
-        let Summary { broken, is_empty, operations, digest, simulated } = summary;
+        let Summary { broken, is_empty, operations, digest, simulated, volume } = summary;
         return Ok(SimOutcome {
             options,
             violations: broken,
@@ -73,6 +77,7 @@ fn parse_child_output(options: Options, output: &Output) -> Result<SimOutcome> {
             operations,
             digest,
             simulated,
+            volume,
         });
     }
 
@@ -93,6 +98,7 @@ fn parse_child_output(options: Options, output: &Output) -> Result<SimOutcome> {
         operations: 0,
         digest: [0; 32],
         simulated: Duration::ZERO,
+        volume: Volume::default(),
     })
 }
 

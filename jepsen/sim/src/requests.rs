@@ -6,16 +6,18 @@
 //!            ◀─ response ──            (dies when the machine crashes, so no response comes)
 //! ```
 
+use crate::reactor::rules;
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_members::bootstrap::grant::{create_token, issue, validate_join, validate_rejoin};
 use saltern_members::bootstrap::token;
 use saltern_node::Node;
-use saltern_store::command::{Command, KeyCommand};
+use saltern_store::command::{AutomationCommand, Command, EventCommand, KeyCommand};
 use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{
     ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
 };
+use saltern_wire::automation::AutomationId;
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId};
 use std::cell::RefCell;
@@ -81,6 +83,29 @@ pub enum OperatorRequest {
     Publish {
         /// The number that is written into every file of the tree.
         number: u64,
+    },
+    /// Pushes the reaction files.
+    PushReactions,
+    /// Pushes the reactor's rules.
+    PushRules {
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
+    /// Pauses or resumes a rule.
+    SetPaused {
+        /// The name of the rule.
+        rule: AutomationId,
+        /// Whether to pause the rule.
+        paused: bool,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
+    /// Sends an event without data.
+    SendEvent {
+        /// The event's tag.
+        tag: String,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
     },
     /// Submits a job.
     Submit {
@@ -223,6 +248,21 @@ async fn handle_request(
             let accept = false;
             decide_key(&node.consensus, minion, request, accept).await
         }
+        OperatorRequest::PushReactions => {
+            Ok(OperatorResponse::Written(rules::push_files(&node.files).await?, None))
+        }
+        OperatorRequest::PushRules { request } => {
+            let push = AutomationCommand::Push { definitions: rules::definitions()?, based_on: None };
+            commit(&node.consensus, Command::Automation(push), request).await
+        }
+        OperatorRequest::SetPaused { rule, paused, request } => {
+            let change = AutomationCommand::SetPaused { id: rule, paused };
+            commit(&node.consensus, Command::Automation(change), request).await
+        }
+        OperatorRequest::SendEvent { tag, request } => {
+            let send = EventCommand::Send { tag, data: serde_json::json!({}) };
+            commit(&node.consensus, Command::Event(send), request).await
+        }
         OperatorRequest::Submit { submit, user, request } => {
             let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
             Ok(OperatorResponse::Written(revision, Some(submitted.jid)))
@@ -276,7 +316,18 @@ async fn decide_key(
     let by = "operator".to_owned();
     let command =
         if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
-    let write = ProposeRequest::control(Command::Key(command)).with_id(request);
+    commit(consensus, Command::Key(command), request).await
+}
+
+/// Proposes `command` under the id `request`, and waits for the commit.
+///
+/// Fails with `Conflict` if the state machine refuses the command, or if the proposal fails.
+async fn commit(
+    consensus: &Consensus,
+    command: Command,
+    request: RequestId,
+) -> Result<OperatorResponse, ApiError> {
+    let write = ProposeRequest::control(command).with_id(request);
     let committed = consensus.propose(write).await.map_err(propose_error_to_api)?;
     match committed.applied {
         Ok(_) => Ok(OperatorResponse::Written(committed.revision, None)),

@@ -73,6 +73,7 @@ mod tests {
             operations: 1,
             digest: [0; 32],
             simulated: Duration::ZERO,
+            volume: crate::volume::Volume::default(),
         }
     }
 

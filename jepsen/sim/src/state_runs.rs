@@ -68,6 +68,21 @@ pub fn write_numbered_tree(
 /// committed.
 pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let tree = if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar };
+    let write =
+        move |repository: &dyn Repository| write_numbered_tree(repository, tree, &number.to_string());
+    push_tree(files, tree, number.to_string(), write).await
+}
+
+/// Makes the commit that `write` creates the current revision of `tree` in the base environment.
+/// Returns the Raft log index at which the push was committed.
+///
+/// Fails with `Busy` if `write` fails, and also fails if the new revision cannot be committed.
+pub async fn push_tree(
+    files: &Files,
+    tree: TreeKind,
+    subject: String,
+    write: impl FnOnce(&dyn Repository) -> Result<ObjectId, RepositoryError> + Send + 'static,
+) -> Result<LogIndex, ApiError> {
     let environment = Environment::base();
     let previous = files
         .consensus()
@@ -78,11 +93,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     // Keep garbage collection from deleting the new objects before they are committed.
     let _writing = files.block_collection(tree).await;
 
-    let commit = files
-        .with_repository(tree, move |repository| {
-            write_numbered_tree(&**repository, tree, &number.to_string())
-        })
-        .await;
+    let commit = files.with_repository(tree, move |repository| write(&**repository)).await;
     let commit = commit.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
     let sources = vec![Source {
         kind: SourceKind::Directory,
@@ -101,7 +112,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         previous,
         commit,
         sources,
-        subject: number.to_string(),
+        subject,
         forced: false,
         hidden: Vec::new(),
         restores: None,

@@ -9,6 +9,7 @@
 //!   no other return contradicts it.
 //! - P8: log order follows real time. A write that was acknowledged before another one began
 //!   precedes it in the log.
+//! - P14: every event triggers each of its rules exactly once.
 //! - P17: no batched job runs on more minions at once than its batch size allows.
 //! - At the end, every master has the same rows.
 //!
@@ -19,6 +20,7 @@
 
 use crate::history::{NEVER, ObservedJob, Op, Operation};
 use saltern_history::overlap::{self, Execution, Overlap};
+use saltern_history::reactions::Breach;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -66,6 +68,8 @@ pub enum Violation {
     },
     /// A batched job ran on too many minions at one time.
     Overlap(Overlap),
+    /// A reaction was lost or doubled, or no event caused it.
+    Reaction(Breach),
     /// Two masters disagree.
     Differs {
         /// A description of the data that differs.
@@ -175,6 +179,7 @@ impl fmt::Display for Violation {
                 write!(f, "{minion} started {jid}, which no master holds")
             }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
+            Self::Reaction(breach) => write!(f, "{breach}"),
             Self::Differs { what, masters } => {
                 write!(f, "the masters disagree about {what}: {masters}")
             }
@@ -266,7 +271,11 @@ impl<'a> HistoryIndex<'a> {
                 | Op::Phase { .. }
                 | Op::Rejoin { .. }
                 | Op::Mine { .. } => {}
-                Op::Push { .. } => {}
+                Op::Push { .. }
+                | Op::SendEvent { .. }
+                | Op::React { .. }
+                | Op::ReactionCutShort { .. }
+                | Op::InstallSnapshot { .. } => {}
                 Op::Submit { request, minions, jid } => {
                     index.submits.push((operation, request, minions, jid.as_ref()));
                 }
@@ -319,6 +328,7 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
     check_order(history, &mut violations);
     check_starts(&index, &mut violations);
     check_batches(&index, &mut violations);
+    check_reactions(history, &mut violations);
     check_outcomes(&index, &mut violations);
     check_keys(&index, &mut violations);
     check_agreement(&index, &mut violations);
@@ -466,6 +476,13 @@ fn check_batches(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>)
             violations.insert(Violation::Overlap(overlap));
         }
     }
+}
+
+/// Checks that no reaction was lost or doubled, according to the hosts that ran them.
+fn check_reactions(history: &[Operation], violations: &mut BTreeSet<Violation>) {
+    let ledger = crate::reactor::ledger_of(history);
+    violations.extend(ledger.breaches().into_iter().map(Violation::Reaction));
+    violations.extend(ledger.lack_of_evidence().map(Violation::Empty));
 }
 
 /// Checks, on every master, that each job is done and that each targeted minion ended in a state

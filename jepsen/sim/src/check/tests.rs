@@ -390,3 +390,27 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
 
     assert_violation("ran on minion-1, minion-2 at one time", |history| run_as_batch(history, 41));
 }
+
+#[test]
+fn a_lost_and_a_doubled_reaction_are_detected() {
+    let reaction = |rule| saltern_history::reactions::Reaction::new(rule, "e1", "minion-1");
+    let started = |rule| Op::React { reaction: reaction(rule) };
+    let judge = |ops: Vec<Op>| {
+        let expected = BTreeSet::from([reaction("a"), reaction("b")]);
+        let added = History::default();
+        for op in [Op::SendEvent { event: "e1".into(), expected }].into_iter().chain(ops) {
+            added.note("minion-1", op, 0, Duration::from_nanos(30));
+        }
+        check(&[valid_history(), added.operations()].concat())
+    };
+
+    assert_eq!(judge(vec![started("a"), started("b")]), []);
+    assert_eq!(judge(vec![started("a")]), [Violation::Reaction(Breach::Lost(reaction("b")))]);
+    assert_eq!(
+        judge(vec![started("a"), started("b"), started("b")]),
+        [Violation::Reaction(Breach::Doubled(reaction("b"), 2))]
+    );
+
+    let expired = Op::ReactionCutShort { reaction: reaction("b"), state: "expired".into() };
+    assert_eq!(judge(vec![started("a"), expired]), []);
+}

@@ -8,6 +8,7 @@
 use crate::parallel::{SimOutcome, run_on_new_thread, summarize_run};
 use crate::plan::FAULTS_DEFAULT;
 use crate::plan::shape::ClusterShape;
+use crate::volume::Volume;
 use crate::{Nemesis, Options, history, process, seeds};
 use anyhow::Context;
 use clap::Args;
@@ -27,7 +28,8 @@ pub(super) struct RunArgs {
     #[arg(long, default_value_t = FAULTS_DEFAULT)]
     steps: usize,
     /// Kind of faults and of cluster: full, classic, wide, power, elections, votes, leaders,
-    /// minions, clocks, snapshots, rot, wipe, files, runs, batches, rollback or revocations
+    /// minions, clocks, snapshots, rot, wipe, files, runs, batches, reactor, rollback or
+    /// revocations
     #[arg(long, default_value_t = Nemesis::Full)]
     nemesis: Nemesis,
     /// Name of a bug to plant before the run
@@ -66,12 +68,15 @@ impl RunArgs {
         }
 
         let mut failed_seeds = 0;
+        let mut volume = Volume::default();
         for seed in self.seed..self.seed + self.count {
             let outcome = self.run_seed(options_for(seed))?;
             self.report(&outcome)?;
             failed_seeds += usize::from(!outcome.violations.is_empty());
+            volume += outcome.volume;
         }
 
+        println!("in total: {volume}");
         println!("{} seeds, {failed_seeds} of them broke something", self.count);
         Ok(exit_code(failed_seeds == 0))
     }

@@ -1,8 +1,9 @@
 //! Records in the history when a simulated minion starts a job and when the job stops running.
 
-use crate::history::{History, Op};
+use crate::history::{History, Op, simulated_now};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use saltern_history::reactions::Reaction;
 use saltern_wire::JobId;
 use saltern_wire::job::Outcome;
 use std::collections::BTreeSet;
@@ -42,6 +43,11 @@ impl Executions {
         })
     }
 
+    /// Records that the minion starts the job of `reaction` now.
+    pub(super) fn record_reaction(&self, reaction: Reaction) {
+        self.history.note(&self.minion, Op::React { reaction }, 0, simulated_now());
+    }
+
     /// Records the end of every running job, because the minion's process has died.
     pub(super) fn end_all(&self, now: Duration) {
         let running = std::mem::take(&mut *self.running.lock());
@@ -53,8 +59,4 @@ impl Executions {
     fn record_end(&self, jid: JobId, at: Duration) {
         self.history.note(&self.minion, Op::End { jid: jid.to_string() }, 0, at);
     }
-}
-
-fn simulated_now() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
 }

@@ -14,6 +14,7 @@ use crate::machine::membership_client::GrantedIdentity;
 use crate::net::SimTransport;
 use crate::plan::Host;
 use crate::plan::shape::ClusterShape;
+use crate::reactor::{self, OutsideServer, rules};
 use crate::requests::{OperatorRequest, RequestQueue, serve};
 use crate::sim_io::{SimClock, SimDisk, SimEntropy, WallClock};
 use crate::socket::Connections;
@@ -30,7 +31,7 @@ use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
 use saltern_members::bootstrap::{self, BootstrapError};
 use saltern_minion::executor::JobSpec;
-use saltern_minion::modules::{Context, Invocation};
+use saltern_minion::modules::{self, Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
 use saltern_node::{Dependencies, Node, NodeConfig, NodeError};
 use saltern_repository::{MemoryRepository, Repository};
@@ -74,6 +75,8 @@ pub struct SimContext {
     pub shape: Rc<ClusterShape>,
     /// The history of the run.
     pub history: History,
+    /// Whether the run is in a phase in which clients submit jobs and send events.
+    pub clients_are_active: Rc<Cell<bool>>,
 }
 
 /// A handle with which the simulation kills the process of one machine, valid for one boot.
@@ -416,6 +419,13 @@ impl Master {
             }
         };
 
+        if self.sim_context.shape.reactor {
+            let history = self.sim_context.history.clone();
+            node.runners.replace_outside(Arc::new(OutsideServer { history: history.clone() }));
+            let recorder = reactor::record_snapshots(history, self.host, node.consensus.clone());
+            tokio::task::spawn_local(recorder);
+        }
+
         // Make the running master available to the operators and the checkers.
         bootstrap::remove_pending_proposal(&self.disk, &self.config.data_dir)?;
         let requests = Rc::new(RequestQueue::default());
@@ -484,7 +494,7 @@ pub struct Minion {
     /// The number of times that the agent has been started, including failed attempts.
     pub boots: Cell<u64>,
     /// The agent. `None` unless the minion is running.
-    pub agent: RefCell<Option<AgentHandle>>,
+    pub agent: RefCell<Option<Rc<AgentHandle>>>,
     /// The kill switch of the current boot.
     pub switch: RefCell<Rc<KillSwitch>>,
     /// The machine's wall clock.
@@ -595,7 +605,12 @@ impl Minion {
         };
 
         relay.get_or_init(|| agent.relay());
-        *self.agent.borrow_mut() = Some(agent);
+        let agent = Rc::new(agent);
+        *self.agent.borrow_mut() = Some(Rc::clone(&agent));
+
+        if self.sim_context.shape.reactor {
+            reactor::send_from_minion(&self.sim_context, self.host, self.boots.get(), &agent).await;
+        }
         std::future::pending().await
     }
 }
@@ -628,12 +643,16 @@ impl Executor for RecordingExecutor {
         context: Context,
         ended: UnboundedSender<JobId>,
     ) -> std::io::Result<()> {
-        // A job that names revisions needs the real state engine.
-        let run: BoxFuture<'static, Outcome> = match self.relay.get() {
-            Some(relay) if work.revisions.is_some() => {
-                Box::pin(crate::lockstep::run(work.clone(), context, relay.clone()))
-            }
-            Some(_) | None => self.inner.call(context, work.invocation()),
+        let run: BoxFuture<'static, Outcome> = if let Some(reaction) = rules::reaction_of_job(&work)
+        {
+            self.executions.record_reaction(reaction);
+            let outcome = modules::outcome(&work.function, Ok(Value::Bool(true).into()), 0);
+            Box::pin(std::future::ready(outcome))
+        } else if let Some(relay) = self.relay.get().filter(|_| work.revisions.is_some()) {
+            // A job that names revisions needs the real state engine.
+            Box::pin(crate::lockstep::run(work.clone(), context, relay.clone()))
+        } else {
+            self.inner.call(context, work.invocation())
         };
 
         let recorded = self.executions.record(work.jid, run);

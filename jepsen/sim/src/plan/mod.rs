@@ -19,6 +19,7 @@ mod choreography;
 mod classic;
 mod files;
 mod full;
+mod reactor;
 pub mod shape;
 mod wide;
 
@@ -113,11 +114,13 @@ pub enum Nemesis {
     /// Minions are cut off in one direction for so long that their permission to run a batched job
     /// times out, while leaders and minion processes are killed.
     Batches,
+    /// Leaders fail, links break and masters need snapshots, while rules react to events.
+    Reactor,
 }
 
 impl Nemesis {
     /// Every nemesis, with its name on the command line.
-    pub const ALL: [(Self, &'static str); 17] = [
+    pub const ALL: [(Self, &'static str); 18] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -135,6 +138,7 @@ impl Nemesis {
         (Self::Files, "files"),
         (Self::Runs, "runs"),
         (Self::Batches, "batches"),
+        (Self::Reactor, "reactor"),
     ];
 }
 
@@ -189,6 +193,9 @@ pub enum NemesisAction {
     /// Cuts the current leader off from the other masters, but not from its minions, for this many
     /// milliseconds.
     CutLeader(u16),
+    /// Holds back all messages between the current leader and the other masters for this many
+    /// milliseconds, and then delivers them.
+    StallLeader(u16),
     /// Cuts off the leader, and then cuts the power of the master that votes for a successor. See
     /// `crate::world::vote_trap`.
     VoteTrap,
@@ -251,6 +258,7 @@ impl fmt::Display for NemesisAction {
             Self::KillLeader(ms) => write!(f, "kill-leader {ms} ms"),
             Self::KillVoter(host, ms) => write!(f, "kill-voter {host} {ms} ms"),
             Self::CutLeader(ms) => write!(f, "cut-leader {ms} ms"),
+            Self::StallLeader(ms) => write!(f, "stall-leader {ms} ms"),
             Self::VoteTrap => write!(f, "trigger"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),
@@ -328,6 +336,7 @@ impl FaultPlan {
             Nemesis::Rollback => builder.rollbacks(faults),
             Nemesis::Files | Nemesis::Runs => builder.files(faults),
             Nemesis::Batches => builder.batches(faults),
+            Nemesis::Reactor => builder.reactor(faults),
         }
 
         let mut steps = builder.steps;

@@ -70,6 +70,8 @@ pub struct ClusterShape {
     pub pushes: bool,
     /// Whether jobs with side effects run `state.apply`.
     pub applies_states: bool,
+    /// Whether minions and an operator send events, to which rules react.
+    pub reactor: bool,
 }
 
 impl ClusterShape {
@@ -94,6 +96,7 @@ impl ClusterShape {
             duplicates_requests: false,
             pushes: false,
             applies_states: false,
+            reactor: false,
         }
     }
 
@@ -131,6 +134,13 @@ impl ClusterShape {
                 ..small
             },
             Nemesis::Batches => Self { operators: 1, batches: true, short_slots: true, ..small },
+            Nemesis::Reactor => Self {
+                operators: 1,
+                snapshot_entries: 40,
+                log_keep_entries: 5,
+                reactor: true,
+                ..small
+            },
             Nemesis::Revocations => Self { has_rejected_minion: true, ..small },
             Nemesis::Power
             | Nemesis::Elections
@@ -185,6 +195,7 @@ impl ClusterShape {
             duplicates_requests: false,
             pushes: false,
             applies_states: false,
+            reactor: false,
         }
     }
 
@@ -254,6 +265,7 @@ impl fmt::Display for ClusterShape {
             (self.duplicates_requests, "asked twice"),
             (self.pushes, "pushes"),
             (self.applies_states, "states"),
+            (self.reactor, "reactor"),
         ] {
             if is_enabled {
                 write!(f, ", {feature}")?;

@@ -70,6 +70,7 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             NemesisAction::KillLeader(_)
             | NemesisAction::KillVoter(..)
             | NemesisAction::CutLeader(_)
+            | NemesisAction::StallLeader(_)
             | NemesisAction::VoteTrap
             | NemesisAction::CopyDisk(_)
             | NemesisAction::LoseFiles(_)
@@ -128,6 +129,7 @@ fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
             Nemesis::Snapshots,
             Nemesis::Rot,
             Nemesis::Rollback,
+            Nemesis::Reactor,
         ] {
             check_plan(&plan(nemesis, seed, 12));
         }

@@ -64,7 +64,8 @@ impl Simulation {
             NemesisAction::KillVoter(host, ms) => {
                 self.kill_on_vote = Some((host, self.now() + Duration::from_millis(u64::from(ms))));
             }
-            NemesisAction::CutLeader(ms) => self.cut_leader(u64::from(ms)),
+            NemesisAction::CutLeader(ms) => self.isolate_leader(ms, NemesisAction::Cut),
+            NemesisAction::StallLeader(ms) => self.isolate_leader(ms, NemesisAction::Stall),
             // Begin a sequence of faults that cuts a master's power right after its vote.
             NemesisAction::VoteTrap => self.start_vote_trap(),
             // Rot corrupts stored data, and a wipe erases the disk.
@@ -312,17 +313,17 @@ impl Simulation {
         Ok(())
     }
 
-    /// Cuts the leader off from the other masters for `ms` milliseconds. Links that already have a
-    /// fault are left alone.
-    fn cut_leader(&mut self, ms: u64) {
+    /// Applies `fault` to the links between the leader and the other masters for `ms` milliseconds.
+    /// Links that already have a fault are left alone.
+    fn isolate_leader(&mut self, ms: u16, fault: fn(Host, Host) -> NemesisAction) {
         let Some(leader) = self.leader() else { return };
         let others: Vec<Host> = self.shape.masters().filter(|other| *other != leader).collect();
         for other in others {
             let a = leader.min(other);
             let b = leader.max(other);
             if !self.link_faults.contains_key(&(a, b)) {
-                self.cut(a, b, NemesisAction::Cut(a, b));
-                self.schedule(ms, NemesisAction::Heal(a, b));
+                self.cut(a, b, fault(a, b));
+                self.schedule(u64::from(ms), NemesisAction::Heal(a, b));
             }
         }
     }

@@ -13,6 +13,7 @@
 mod error;
 pub(crate) mod faults;
 mod files;
+mod reactor;
 mod state_runs;
 pub(crate) mod vote_trap;
 
@@ -27,6 +28,7 @@ use crate::operator::{Operator, OperatorWorkload};
 use crate::plan::shape::ClusterShape;
 use crate::plan::{FAULTS_DEFAULT, FaultPlan, Host, Nemesis, NemesisAction};
 use crate::pusher::Pusher;
+use crate::reactor::client::ReactorClient;
 use crate::reads::record_final_state;
 use crate::requests::{OperatorRequest, OperatorResponse};
 use crate::watch::InvariantChecker;
@@ -152,6 +154,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
 
     // Form the cluster, and run load without faults.
     simulation.form_cluster()?;
+    simulation.define_rules()?;
     simulation.begin_phase("quiet");
     simulation.run_for(QUIET)?;
 
@@ -181,6 +184,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     simulation.begin_phase("settling");
     simulation.wait_for_all_masters()?;
     simulation.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
+    simulation.settle_reactions()?;
     simulation.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
     simulation.settle_files()?;
     simulation.run_until(AGREEMENT_MAX, Simulation::masters_agree)?;
@@ -209,6 +213,7 @@ pub(super) struct Simulation {
     operators: Vec<Operator>,
     miner: Option<Miner>,
     pusher: Option<Pusher>,
+    reactor: Option<ReactorClient>,
     /// The client for the operators' membership changes and leadership transfers.
     pub(super) admin_client: MembershipClient,
     /// The client that obtains new ids for masters that lost their data or were removed.
@@ -217,8 +222,8 @@ pub(super) struct Simulation {
     /// The minion that no master may serve. It is set once the rejection of its key must be in
     /// effect.
     rejected: Option<Host>,
-    /// Whether operators submit new jobs.
-    submitting: bool,
+    /// Whether clients submit new jobs and send new events. The minions share this flag.
+    submitting: Rc<Cell<bool>>,
     /// The current fault of each broken link, keyed by the ordered pair of its hosts.
     pub(super) link_faults: BTreeMap<(Host, Host), NemesisAction>,
     /// The machines that are down.
@@ -268,7 +273,13 @@ impl Simulation {
         let setup_error = |cause: String| RunError::Setup { seed, cause };
         let history = History::default();
         let shape = Rc::new(shape);
-        let common = SimContext { seed, shape: Rc::clone(&shape), history: history.clone() };
+        let submitting = Rc::new(Cell::new(false));
+        let common = SimContext {
+            seed,
+            shape: Rc::clone(&shape),
+            history: history.clone(),
+            clients_are_active: Rc::clone(&submitting),
+        };
         let mut sim = network(seed, &shape);
         let skew = |host: &Host| plan.wall_skew_micros.get(host).copied().unwrap_or(0);
 
@@ -332,6 +343,8 @@ impl Simulation {
         let miner =
             shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
         let pusher = shape.pushes.then(|| Pusher::new(stream(110), history.clone()));
+        let reactor =
+            shape.reactor.then(|| ReactorClient::new(stream(120), shape.minions, history.clone()));
 
         let names = shape.masters().map(Host::name).collect();
         history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
@@ -346,11 +359,12 @@ impl Simulation {
             operators,
             miner,
             pusher,
+            reactor,
             admin_client: MembershipClient::new(stream(101)),
             rejoin_client: MembershipClient::new(stream(102)),
             invariants: InvariantChecker::default(),
             rejected,
-            submitting: false,
+            submitting,
             link_faults: BTreeMap::new(),
             down: BTreeSet::new(),
             awaiting_id: BTreeSet::new(),
@@ -387,7 +401,7 @@ impl Simulation {
     /// Starts the named phase of the simulation and records it in the history. Jobs are submitted
     /// only in "quiet", "faults" and "healed", and messages are lost at random only in "faults".
     fn begin_phase(&mut self, phase: &str) {
-        self.submitting = matches!(phase, "quiet" | "faults" | "healed");
+        self.submitting.set(matches!(phase, "quiet" | "faults" | "healed"));
         let losses = if phase == "faults" { self.shape.losses_per_10_000 } else { 0 };
         self.sim.set_fail_rate(f64::from(losses) / 10_000.0);
         self.history.note("simulation", Op::Phase { phase: phase.into() }, 0, self.now());
@@ -405,17 +419,21 @@ impl Simulation {
         stepped.map_err(|error| RunError::Software { seed, at: now, cause: error.to_string() })?;
 
         // Let the simulated clients act.
+        let submitting = self.submitting.get();
         for operator in &mut self.operators {
-            operator.poll(now, &self.masters, self.submitting);
+            operator.poll(now, &self.masters, submitting);
         }
 
         if let Some(miner) = &mut self.miner
-            && let Some((minion, mined)) = miner.poll(now, &self.masters, self.submitting)
+            && let Some((minion, mined)) = miner.poll(now, &self.masters, submitting)
         {
             self.invariants.record_mine_value(minion, mined);
         }
         if let Some(pusher) = &mut self.pusher {
-            pusher.poll(now, &self.masters, self.submitting);
+            pusher.poll(now, &self.masters, submitting);
+        }
+        if let Some(reactor) = &mut self.reactor {
+            reactor.poll(now, &self.masters, submitting);
         }
 
         self.publish_trees();
@@ -449,6 +467,7 @@ impl Simulation {
     fn clients_are_idle(&self) -> bool {
         self.operators.iter().all(Operator::is_idle)
             && self.miner.as_ref().is_none_or(Miner::is_idle)
+            && self.reactor.as_ref().is_none_or(ReactorClient::is_idle)
     }
 
     /// Advances the simulation by `time`.

@@ -17,7 +17,7 @@ impl Simulation {
         let [before, number] = [self.now().saturating_sub(self.shape.step()), self.now()]
             .map(|at| at.as_millis() / PUSH_EVERY_MS);
         if self.shape.applies_states
-            && self.submitting
+            && self.submitting.get()
             && number > before
             && let Some((requests, _)) = self
                 .masters

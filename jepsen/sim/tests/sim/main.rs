@@ -2,6 +2,8 @@
 //! take five times as long without optimisation.
 
 mod files;
+mod long;
 mod planted;
+mod reactor;
 mod runs;
 mod seeds;

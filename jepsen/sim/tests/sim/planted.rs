@@ -1,4 +1,4 @@
-//! Checks that the simulation catches nine of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches fourteen of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -14,6 +14,9 @@ const SEEDS_MAX: u64 = 8;
 /// our checkers or Raft's own assertion detects the loss first.
 const COMMITTED_IS_LOST: &[&str] =
     &["applied different entries", "with a log that ends at", "self.committed()"];
+
+/// The message that indicates a doubled reaction.
+const REACTION_IS_DOUBLED: &[&str] = &[" started 2 times"];
 
 /// Switches on the deliberate `bug`, and asserts that the simulation catches it with a violation
 /// that contains one of the `expected` texts.
@@ -75,4 +78,29 @@ fn a_revision_that_is_announced_before_a_majority_holds_it_is_caught() {
 #[test]
 fn a_minion_that_starts_before_its_slot_is_confirmed_is_caught() {
     assert_caught(Planted::StartBeforeSlotConfirmed, &["P17"]);
+}
+
+#[test]
+fn a_step_from_an_outdated_row_is_caught() {
+    assert_caught(Planted::StepVersionNotChecked, REACTION_IS_DOUBLED);
+}
+
+#[test]
+fn a_cursor_that_moves_in_its_own_entry_is_caught() {
+    assert_caught(Planted::CursorInOwnEntry, REACTION_IS_DOUBLED);
+}
+
+#[test]
+fn a_rule_that_reads_events_from_memory_is_caught() {
+    assert_caught(Planted::EventsFromMemory, &[" was lost"]);
+}
+
+#[test]
+fn a_minion_event_that_is_accepted_twice_is_caught() {
+    assert_caught(Planted::EventNumberNotChecked, REACTION_IS_DOUBLED);
+}
+
+#[test]
+fn an_outside_call_before_its_claim_is_caught() {
+    assert_caught(Planted::CallBeforeClaim, &["on server started"]);
 }

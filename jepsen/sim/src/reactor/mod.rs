@@ -1,0 +1,138 @@
+//! The reactor's workload (promise P14). Minions and an operator send events, and each event asks
+//! for three reactions.
+//!
+//! ```text
+//!                          ┌─ rule direct ────────────────────────────────────▶ job on MINION
+//!   sim/sent/EVENT/MINION ─┼─ rule relay ─▶ sim/relayed/… ─ rule chained ─────▶ job on MINION
+//!                          └─ rule outside ─▶ http.query ─────────────────────▶ OutsideServer
+//! ```
+//!
+//! The minions and the server record each start in the history, which survives crashes.
+//! [`saltern_history::reactions`] compares those records with the events that were sent.
+
+pub mod client;
+pub mod rules;
+
+use crate::history::{History, NEVER, Op, Operation, nanos, simulated_now};
+use crate::machine::SimContext;
+use crate::plan::Host;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use saltern_automation::runners::Outside;
+use saltern_consensus::handle::Consensus;
+use saltern_history::reactions::Ledger;
+use saltern_minion::AgentHandle;
+use saltern_store::effect::Effect;
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::minion_event::MinionEvent;
+use saltern_wire::{JobId, Value};
+use std::ops::Range;
+use std::time::Duration;
+use tokio::sync::broadcast::error::RecvError;
+
+/// The pause between two events of one sender, in milliseconds.
+const SEND_PAUSE_MS: Range<u64> = 100..1_200;
+
+/// The duration of an outside call. It is long enough for faults to hit calls in progress.
+const OUTSIDE_CALL: Duration = Duration::from_millis(50);
+
+/// The first ChaCha stream of the minions' senders. Each boot of each minion has its own stream.
+const STREAM: u64 = 1 << 32;
+
+/// Collects the events and reactions of a history.
+pub fn ledger_of(history: &[Operation]) -> Ledger {
+    let mut ledger = Ledger::default();
+    for operation in history {
+        if let Op::SendEvent { expected, .. } = &operation.op {
+            ledger.add_event(operation, expected);
+        } else if let Op::React { reaction } = &operation.op {
+            ledger.add_starts(reaction, 1);
+        } else if let Op::ReactionCutShort { reaction, .. } = &operation.op {
+            ledger.excuse(reaction);
+        }
+    }
+    ledger
+}
+
+/// Records that `sender` is about to send `event`, which asks for reactions on `minion`. The outcome
+/// stays unknown unless [`record_acknowledgement`] follows, so the sender may crash at any time.
+fn record_attempt(history: &History, sender: &str, event: &str, minion: Host, now: Duration) {
+    history.push(Operation {
+        process: sender.into(),
+        op: Op::SendEvent { event: event.into(), expected: rules::expected(event, minion) },
+        ok: false,
+        revision: 0,
+        begun_ns: nanos(now),
+        ended_ns: NEVER,
+    });
+}
+
+/// Records that `sender` was told that `event` is stored.
+fn record_acknowledgement(
+    history: &History,
+    sender: &str,
+    event: &str,
+    minion: Host,
+    now: Duration,
+) {
+    let op = Op::SendEvent { event: event.into(), expected: rules::expected(event, minion) };
+    history.note(sender, op, 0, now);
+}
+
+/// Sends events from the minion `host` through its `agent`, whenever the run's clients are active.
+/// Runs until the minion's boot number `boot` ends.
+pub async fn send_from_minion(context: &SimContext, host: Host, boot: u64, agent: &AgentHandle) {
+    let mut rng = ChaCha8Rng::seed_from_u64(context.seed);
+    rng.set_stream(STREAM * host.number() + boot);
+
+    let sender = host.name();
+    for number in 1_u64.. {
+        tokio::time::sleep(Duration::from_millis(rng.random_range(SEND_PAUSE_MS))).await;
+        if !context.clients_are_active.get() {
+            continue;
+        }
+
+        let event = format!("{sender}-boot{boot}-{number}");
+        let minion = Host::Minion(rng.random_range(1..=context.shape.minions));
+        record_attempt(&context.history, &sender, &event, minion, simulated_now());
+
+        let sent = MinionEvent::new(rules::tag(&event, minion), serde_json::json!({}));
+        if agent.send_event(sent).await.is_ok() {
+            record_acknowledgement(&context.history, &sender, &event, minion, simulated_now());
+        }
+    }
+}
+
+/// A stand-in for the server that `http.query` calls. It records every call.
+pub struct OutsideServer {
+    /// The history in which the calls are recorded.
+    pub history: History,
+}
+
+#[async_trait::async_trait]
+impl Outside for OutsideServer {
+    async fn call(&self, _jid: JobId, call: &RunnerCall) -> Result<Value, String> {
+        let reaction = rules::reaction_of_call(call)
+            .ok_or_else(|| format!("no rule of the simulation calls {call:?}"))?;
+        self.history.note(rules::SERVER, Op::React { reaction }, 0, simulated_now());
+
+        tokio::time::sleep(OUTSIDE_CALL).await;
+        Ok(Value::Bool(true))
+    }
+}
+
+/// Records each snapshot that the master `host` installs, until the master stops.
+pub async fn record_snapshots(history: History, host: Host, consensus: Consensus) {
+    let mut entries = consensus.subscribe();
+    loop {
+        let entry = match entries.recv().await {
+            Ok(entry) => entry,
+            Err(RecvError::Lagged(_)) => continue,
+            Err(RecvError::Closed) => return,
+        };
+        if entry.effects.iter().any(|effect| matches!(effect, Effect::SnapshotInstalled)) {
+            let op = Op::InstallSnapshot { master: host.name() };
+            history.note(host.name(), op, entry.index, simulated_now());
+        }
+    }
+}

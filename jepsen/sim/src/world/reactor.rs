@@ -1,0 +1,63 @@
+//! Defines the reactor's rules at the start of a run, and lets them catch up at its end.
+
+use super::{LIVENESS_MAX, QUIET, RunError, Simulation};
+use crate::history::Op;
+use crate::reactor::client::ReactorClient;
+use crate::reactor::{ledger_of, rules};
+
+impl Simulation {
+    /// Pushes the reaction files and the rules. Does nothing in a simulation without the reactor.
+    ///
+    /// Fails if the cluster does not accept them in time.
+    pub(super) fn define_rules(&mut self) -> Result<(), RunError> {
+        self.reactor.iter_mut().for_each(ReactorClient::define_rules);
+        self.require("the push of the reactor's rules", |simulation| {
+            simulation.reactor.iter().all(ReactorClient::is_idle)
+        })
+    }
+
+    /// Waits until every reaction that is due has run, and then records those that were cut short.
+    /// After a timeout, the checker reports the missing ones. Does nothing in a simulation without
+    /// the reactor.
+    ///
+    /// Fails if a machine's software fails, or if the first master's tables cannot be read.
+    pub(super) fn settle_reactions(&mut self) -> Result<(), RunError> {
+        if self.reactor.is_none() {
+            return Ok(());
+        }
+
+        // A doubled reaction may follow the last missing one, so nothing may be missing twice in a
+        // row.
+        let end = self.now() + LIVENESS_MAX;
+        let mut complete_rounds = 0;
+        while complete_rounds < 2 && self.now() < end {
+            self.run_for(QUIET)?;
+            let mut ledger = ledger_of(&self.history.operations());
+            for op in self.reactions_cut_short()? {
+                if let Op::ReactionCutShort { reaction, .. } = op {
+                    ledger.excuse(&reaction);
+                }
+            }
+
+            let is_complete = ledger.missing().next().is_none() && self.all_jobs_done();
+            complete_rounds = if is_complete { complete_rounds + 1 } else { 0 };
+        }
+
+        for op in self.reactions_cut_short()? {
+            self.history.note(self.masters[0].host.name(), op, 0, self.now());
+        }
+        Ok(())
+    }
+
+    /// Returns the reactions that the first master reports as interrupted, expired or unknown. One
+    /// master is enough, because another check compares the masters.
+    fn reactions_cut_short(&self) -> Result<Vec<Op>, RunError> {
+        let master = &self.masters[0];
+        let Some((_, consensus)) = master.running.borrow().clone() else { return Ok(Vec::new()) };
+        rules::cut_short(consensus.tables()).map_err(|error| RunError::Read {
+            seed: self.seed,
+            master: master.host.name(),
+            cause: error.to_string(),
+        })
+    }
+}
