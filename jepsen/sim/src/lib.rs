@@ -4,7 +4,7 @@
 //! ```text
 //!   shape, plan (pure) ──▶ world ── steps turmoil, injects and heals faults
 //!                            ├── machine ── real masters and minions, on net and sim_io
-//!                            ├── operator, miner, reactor, membership_client ── send requests
+//!                            ├── operator, miner, reactor_client, … ── send requests
 //!                            ├── watch ── checks invariants after each step ──▶ violations
 //!                            └── history ── lines ──▶ check (pure) ──▶ violations
 //! ```
@@ -41,6 +41,7 @@ pub mod plan;
 pub mod process;
 pub mod pusher;
 pub mod reactor;
+pub mod reactor_client;
 pub mod reads;
 pub mod requests;
 pub mod seeds;

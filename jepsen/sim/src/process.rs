@@ -47,7 +47,8 @@ pub fn to_json_line(outcome: &SimOutcome) -> String {
         simulated,
         volume,
     } = outcome.clone();
-    serde_json::json!(Summary { broken, is_empty, operations, digest, simulated, volume }).to_string()
+    serde_json::json!(Summary { broken, is_empty, operations, digest, simulated, volume })
+        .to_string()
 }
 
 /// Runs one simulation in a child process of `program`, the simulation's executable, and returns
@@ -132,8 +133,16 @@ mod tests {
         let violations = vec!["it's broken".into()];
         let digest = [7; 32];
         let simulated = Duration::from_millis(1_234);
-        let original =
-            SimOutcome { options, violations, is_vacuous: false, operations: 5, digest, simulated };
+        let volume = Volume { reactions: 3, ..Volume::default() };
+        let original = SimOutcome {
+            options,
+            violations,
+            is_vacuous: false,
+            operations: 5,
+            digest,
+            simulated,
+            volume,
+        };
         let received =
             outcome_of_script(&format!("cat <<'END'\n{}\nEND\nexit 1", to_json_line(&original)))
                 .expect("an outcome");

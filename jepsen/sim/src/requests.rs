@@ -252,7 +252,8 @@ async fn handle_request(
             Ok(OperatorResponse::Written(rules::push_files(&node.files).await?, None))
         }
         OperatorRequest::PushRules { request } => {
-            let push = AutomationCommand::Push { definitions: rules::definitions()?, based_on: None };
+            let push =
+                AutomationCommand::Push { definitions: rules::definitions()?, based_on: None };
             commit(&node.consensus, Command::Automation(push), request).await
         }
         OperatorRequest::SetPaused { rule, paused, request } => {

@@ -68,8 +68,9 @@ pub fn write_numbered_tree(
 /// committed.
 pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let tree = if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar };
-    let write =
-        move |repository: &dyn Repository| write_numbered_tree(repository, tree, &number.to_string());
+    let write = move |repository: &dyn Repository| {
+        write_numbered_tree(repository, tree, &number.to_string())
+    };
     push_tree(files, tree, number.to_string(), write).await
 }
 

@@ -20,7 +20,7 @@
 
 use crate::history::{NEVER, ObservedJob, Op, Operation};
 use saltern_history::overlap::{self, Execution, Overlap};
-use saltern_history::reactions::Breach;
+use saltern_history::reactions::{Breach, Ledger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -478,9 +478,24 @@ fn check_batches(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>)
     }
 }
 
+/// Collects the events and reactions of a history.
+pub fn ledger_of(history: &[Operation]) -> Ledger {
+    let mut ledger = Ledger::default();
+    for operation in history {
+        if let Op::SendEvent { expected, .. } = &operation.op {
+            ledger.add_event(operation, expected);
+        } else if let Op::React { reaction } = &operation.op {
+            ledger.add_starts(reaction, 1);
+        } else if let Op::ReactionCutShort { reaction, .. } = &operation.op {
+            ledger.excuse(reaction);
+        }
+    }
+    ledger
+}
+
 /// Checks that no reaction was lost or doubled, according to the hosts that ran them.
 fn check_reactions(history: &[Operation], violations: &mut BTreeSet<Violation>) {
-    let ledger = crate::reactor::ledger_of(history);
+    let ledger = ledger_of(history);
     violations.extend(ledger.breaches().into_iter().map(Violation::Reaction));
     violations.extend(ledger.lack_of_evidence().map(Violation::Empty));
 }

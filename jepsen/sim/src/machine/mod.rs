@@ -5,6 +5,7 @@
 //! in [`Master`] or [`Minion`]. All other state belongs to one boot and is dropped with it.
 //! [`Master::crash`] is called after the machine's runtime is gone, and discards unsynced writes.
 
+mod events;
 mod executions;
 pub(crate) mod membership_client;
 
@@ -609,7 +610,7 @@ impl Minion {
         *self.agent.borrow_mut() = Some(Rc::clone(&agent));
 
         if self.sim_context.shape.reactor {
-            reactor::send_from_minion(&self.sim_context, self.host, self.boots.get(), &agent).await;
+            events::send_events(&self.sim_context, self.host, self.boots.get(), &agent).await;
         }
         std::future::pending().await
     }

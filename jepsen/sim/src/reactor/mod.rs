@@ -10,53 +10,28 @@
 //! The minions and the server record each start in the history, which survives crashes.
 //! [`saltern_history::reactions`] compares those records with the events that were sent.
 
-pub mod client;
 pub mod rules;
 
 use crate::history::{History, NEVER, Op, Operation, nanos, simulated_now};
-use crate::machine::SimContext;
 use crate::plan::Host;
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
 use saltern_automation::runners::Outside;
 use saltern_consensus::handle::Consensus;
-use saltern_history::reactions::Ledger;
-use saltern_minion::AgentHandle;
-use saltern_store::effect::Effect;
+use saltern_store::command::Effect;
 use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::{JobId, Value};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 
 /// The pause between two events of one sender, in milliseconds.
-const SEND_PAUSE_MS: Range<u64> = 100..1_200;
+pub const SEND_PAUSE_MS: Range<u64> = 100..1_200;
 
 /// The duration of an outside call. It is long enough for faults to hit calls in progress.
 const OUTSIDE_CALL: Duration = Duration::from_millis(50);
 
-/// The first ChaCha stream of the minions' senders. Each boot of each minion has its own stream.
-const STREAM: u64 = 1 << 32;
-
-/// Collects the events and reactions of a history.
-pub fn ledger_of(history: &[Operation]) -> Ledger {
-    let mut ledger = Ledger::default();
-    for operation in history {
-        if let Op::SendEvent { expected, .. } = &operation.op {
-            ledger.add_event(operation, expected);
-        } else if let Op::React { reaction } = &operation.op {
-            ledger.add_starts(reaction, 1);
-        } else if let Op::ReactionCutShort { reaction, .. } = &operation.op {
-            ledger.excuse(reaction);
-        }
-    }
-    ledger
-}
-
-/// Records that `sender` is about to send `event`, which asks for reactions on `minion`. The outcome
-/// stays unknown unless [`record_acknowledgement`] follows, so the sender may crash at any time.
-fn record_attempt(history: &History, sender: &str, event: &str, minion: Host, now: Duration) {
+/// Records that `sender` is about to send `event`, which asks for reactions on `minion`. The
+/// outcome stays unknown until [`record_acknowledgement`], so the sender may crash at any time.
+pub fn record_attempt(history: &History, sender: &str, event: &str, minion: Host, now: Duration) {
     history.push(Operation {
         process: sender.into(),
         op: Op::SendEvent { event: event.into(), expected: rules::expected(event, minion) },
@@ -68,7 +43,7 @@ fn record_attempt(history: &History, sender: &str, event: &str, minion: Host, no
 }
 
 /// Records that `sender` was told that `event` is stored.
-fn record_acknowledgement(
+pub fn record_acknowledgement(
     history: &History,
     sender: &str,
     event: &str,
@@ -77,30 +52,6 @@ fn record_acknowledgement(
 ) {
     let op = Op::SendEvent { event: event.into(), expected: rules::expected(event, minion) };
     history.note(sender, op, 0, now);
-}
-
-/// Sends events from the minion `host` through its `agent`, whenever the run's clients are active.
-/// Runs until the minion's boot number `boot` ends.
-pub async fn send_from_minion(context: &SimContext, host: Host, boot: u64, agent: &AgentHandle) {
-    let mut rng = ChaCha8Rng::seed_from_u64(context.seed);
-    rng.set_stream(STREAM * host.number() + boot);
-
-    let sender = host.name();
-    for number in 1_u64.. {
-        tokio::time::sleep(Duration::from_millis(rng.random_range(SEND_PAUSE_MS))).await;
-        if !context.clients_are_active.get() {
-            continue;
-        }
-
-        let event = format!("{sender}-boot{boot}-{number}");
-        let minion = Host::Minion(rng.random_range(1..=context.shape.minions));
-        record_attempt(&context.history, &sender, &event, minion, simulated_now());
-
-        let sent = MinionEvent::new(rules::tag(&event, minion), serde_json::json!({}));
-        if agent.send_event(sent).await.is_ok() {
-            record_acknowledgement(&context.history, &sender, &event, minion, simulated_now());
-        }
-    }
 }
 
 /// A stand-in for the server that `http.query` calls. It records every call.

@@ -1,5 +1,5 @@
-//! The simulation's reactor rules and reaction files, and the way back from a job or an outside call
-//! to the reaction that it belongs to.
+//! The simulation's reactor rules and reaction files, and the way back from a job or an outside
+//! call to the reaction that it belongs to.
 
 use crate::history::Op;
 use crate::plan::Host;
@@ -8,13 +8,13 @@ use saltern_history::reactions::Reaction;
 use saltern_minion::executor::JobSpec;
 use saltern_repository::layer;
 use saltern_store::{StoreError, Tables};
+use saltern_wire::LogIndex;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::automation::{self, AutomationId, Definition};
 use saltern_wire::files::TreeKind;
 use saltern_wire::job::Progress;
-use saltern_wire::LogIndex;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -72,9 +72,13 @@ pub fn reaction_of_call(call: &RunnerCall) -> Option<Reaction> {
 /// Returns the text of the reaction file of `rule`.
 fn reaction_file(rule: &str) -> String {
     let call = match rule {
-        "relay" => "runner.event.send: [args: [tag: 'sim/relayed/{{ event }}/{{ minion }}']]".into(),
+        "relay" => {
+            "runner.event.send: [args: [tag: 'sim/relayed/{{ event }}/{{ minion }}']]".into()
+        }
         CALL_RULE => format!("runner.http.query: [args: [url: '{URL_PREFIX}{{{{ event }}}}']]"),
-        _ => format!("local.{FUNCTION}: [tgt: '{{{{ minion }}}}', arg: ['{rule} {{{{ event }}}}']]"),
+        _ => {
+            format!("local.{FUNCTION}: [tgt: '{{{{ minion }}}}', arg: ['{rule} {{{{ event }}}}']]")
+        }
     };
     format!(
         "{{% set event = tag.split('/')[2] %}}{{% set minion = tag.split('/')[3] %}}\n\

@@ -28,7 +28,7 @@ use crate::operator::{Operator, OperatorWorkload};
 use crate::plan::shape::ClusterShape;
 use crate::plan::{FAULTS_DEFAULT, FaultPlan, Host, Nemesis, NemesisAction};
 use crate::pusher::Pusher;
-use crate::reactor::client::ReactorClient;
+use crate::reactor_client::ReactorClient;
 use crate::reads::record_final_state;
 use crate::requests::{OperatorRequest, OperatorResponse};
 use crate::watch::InvariantChecker;

@@ -1,9 +1,10 @@
 //! Defines the reactor's rules at the start of a run, and lets them catch up at its end.
 
 use super::{LIVENESS_MAX, QUIET, RunError, Simulation};
+use crate::check::ledger_of;
 use crate::history::Op;
-use crate::reactor::client::ReactorClient;
-use crate::reactor::{ledger_of, rules};
+use crate::reactor::rules;
+use crate::reactor_client::ReactorClient;
 
 impl Simulation {
     /// Pushes the reaction files and the rules. Does nothing in a simulation without the reactor.

@@ -1,4 +1,4 @@
-//! Checks that the simulation catches fourteen of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 14 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.

@@ -321,7 +321,8 @@ fn compare_with_salt(
     ours: &BTreeMap<String, f64>,
 ) -> anyhow::Result<()> {
     eprintln!("… stock Salt: one master, one minion");
-    let output = peer::script("salt").arg(dir).args(["1", "reactor"]).stderr(Stdio::inherit()).output();
+    let output =
+        peer::script("salt").arg(dir).args(["1", "reactor"]).stderr(Stdio::inherit()).output();
     let output = output.context("ops/lab/bench/peers/salt: run this in the top directory")?;
 
     for line in String::from_utf8_lossy(&output.stdout).lines() {

@@ -4,10 +4,10 @@
 //! A paused rule falls behind, so the leader that resumes it has to read events from before its own
 //! restart or snapshot. Each request is retried under one id until it succeeds.
 
-use super::{SEND_PAUSE_MS, record_acknowledgement, record_attempt, rules};
 use crate::history::History;
 use crate::machine::Master;
 use crate::plan::Host;
+use crate::reactor::{SEND_PAUSE_MS, record_acknowledgement, record_attempt, rules};
 use crate::requests::{OperatorRequest, OperatorResponse, RequestQueue, Ticket};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -84,7 +84,8 @@ impl ReactorClient {
     /// Advances the operator to the time `now`. Unless `is_active` is true, it only finishes its
     /// requests and resumes the paused rule.
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], is_active: bool) {
-        let response = self.attempt.as_ref().and_then(|(queue, ticket)| queue.take_response(*ticket));
+        let response =
+            self.attempt.as_ref().and_then(|(queue, ticket)| queue.take_response(*ticket));
         if let Some(response) = response {
             self.handle_response(&response, now);
         }
@@ -99,7 +100,8 @@ impl ReactorClient {
 
         // Send the first task to a random master. If that is down, the next step tries another.
         let Some(task) = self.tasks.front() else { return };
-        let running = masters.choose(&mut self.rng).and_then(|master| master.running.borrow().clone());
+        let running =
+            masters.choose(&mut self.rng).and_then(|master| master.running.borrow().clone());
         if let Some((queue, _)) = running {
             let ticket = queue.send(task.request.clone());
             self.attempt = Some((queue, ticket));

@@ -1,0 +1,38 @@
+//! The task with which a simulated minion sends events to the reactor.
+
+use super::SimContext;
+use crate::history::simulated_now;
+use crate::plan::Host;
+use crate::reactor::{SEND_PAUSE_MS, record_acknowledgement, record_attempt, rules};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use saltern_minion::AgentHandle;
+use saltern_wire::minion_event::MinionEvent;
+use std::time::Duration;
+
+/// The first ChaCha stream of the minions' senders. Each boot of each minion has its own stream.
+const STREAM: u64 = 1 << 32;
+
+/// Sends events from the minion `host` through its `agent`, whenever the run's clients are active.
+/// Runs until the minion's boot number `boot` ends.
+pub(super) async fn send_events(context: &SimContext, host: Host, boot: u64, agent: &AgentHandle) {
+    let mut rng = ChaCha8Rng::seed_from_u64(context.seed);
+    rng.set_stream(STREAM * host.number() + boot);
+
+    let sender = host.name();
+    for number in 1_u64.. {
+        tokio::time::sleep(Duration::from_millis(rng.random_range(SEND_PAUSE_MS))).await;
+        if !context.clients_are_active.get() {
+            continue;
+        }
+
+        let event = format!("{sender}-boot{boot}-{number}");
+        let minion = Host::Minion(rng.random_range(1..=context.shape.minions));
+        record_attempt(&context.history, &sender, &event, minion, simulated_now());
+
+        let sent = MinionEvent::new(rules::tag(&event, minion), serde_json::json!({}));
+        if agent.send_event(sent).await.is_ok() {
+            record_acknowledgement(&context.history, &sender, &event, minion, simulated_now());
+        }
+    }
+}
