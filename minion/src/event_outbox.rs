@@ -16,6 +16,7 @@ use crate::outbox::OutboxError;
 use crate::record_file;
 use saltern_wire::cast;
 use saltern_wire::codec::{Encoded, decode, encode};
+use saltern_wire::fault_point;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::limits::EVENT_BYTES_MAX;
 use saltern_wire::minion_event::{CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent};
@@ -183,6 +184,7 @@ impl EventOutbox {
             self.waiting.pop_back();
             return Err(error.into());
         }
+        fault_point!("event.save.after");
         self.waiting_bytes += bytes;
         Ok(())
     }
@@ -252,6 +254,7 @@ impl EventOutbox {
     pub fn remove_through(&mut self, number: u64) {
         let is_done = |event: &mut WaitingEvent| event.number.is_some_and(|own| own <= number);
         while let Some(event) = self.waiting.pop_front_if(is_done) {
+            fault_point!("event.remove.before");
             self.waiting_bytes -= event.body.len();
             self.committed_bytes += event.body.len();
         }

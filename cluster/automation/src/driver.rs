@@ -21,6 +21,7 @@ use saltern_store::AppliedEntry;
 use saltern_store::command::{AutomationCommand, Command, Effect};
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
+use saltern_wire::fault_point;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -283,7 +284,10 @@ async fn commit(context: &Context, row: &Automation, step: Step) -> Result<(), B
         return propose(context, Step { cursor, ..crate::kinds::step_from(&row) }).await;
     }
 
+    fault_point!("step.propose.before");
     let result = propose(context, step).await;
+    fault_point!("step.propose.after");
+
     let is_unchanged = || {
         let current = context.tables().automation(&row.definition.id);
         current.is_some_and(|current| current.version == row.version)

@@ -112,11 +112,11 @@ pub fn all() -> Vec<Mix> {
         },
         Mix {
             name: "crashes",
-            about: "masters, minions and supervisors die at every fault point of the code, \
+            about: "masters, minions and supervisors die at every fault point of jobs and writes, \
                     and at random",
             workloads: &[Registers, Reads, Starts, Mine, Keys],
             nemeses: || {
-                let mut nemeses: Vec<_> = Crash::for_all_points(4 * SNAPSHOT_ENTRIES_LOW).collect();
+                let mut nemeses: Vec<_> = Crash::for_job_points(4 * SNAPSHOT_ENTRIES_LOW).collect();
                 nemeses.push(Box::new(KillMinion::new(/* with_jobs */ false)));
                 nemeses.push(Box::new(KillMinion::new(/* with_jobs */ true)));
                 nemeses.push(Box::new(Kill::new(
@@ -319,7 +319,7 @@ pub fn all() -> Vec<Mix> {
                     under reactions that are counted on disk",
             workloads: &[Registers, Reactor],
             nemeses: || {
-                vec![
+                let mut nemeses: Vec<Box<dyn Nemesis>> = vec![
                     Box::new(Kill::new(&[VictimGroup::Leader], 150..800)),
                     Box::new(Pause::new(&[VictimGroup::Leader], 800..3_000)),
                     Box::new(Partition::new(
@@ -329,7 +329,9 @@ pub fn all() -> Vec<Mix> {
                     Box::new(LaggingFollower::new(5 * SNAPSHOT_ENTRIES_LOW)),
                     Box::new(Kill::new(&[VictimGroup::All, VictimGroup::Leader], 150..800)),
                     Box::new(KillMinion::new(/* with_jobs */ false)),
-                ]
+                ];
+                nemeses.extend(Crash::for_reactor_points());
+                nemeses
             },
             snapshot_entries: SNAPSHOT_ENTRIES_LOW,
             ..DEFAULT_MIX

@@ -64,13 +64,30 @@ pub struct Crash {
     victim: Option<Member>,
 }
 
+/// Returns whether a process passes `point` only if events are sent or rules react.
+fn needs_reactor(point: &Point) -> bool {
+    point.name.starts_with("step.") || point.name.starts_with("event.")
+}
+
 impl Crash {
-    /// Returns one nemesis for each fault point (a named place in the code where a test can inject
-    /// a failure). `purged_after` is the number of log entries that a master must miss before it
-    /// needs a snapshot.
-    pub fn for_all_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
+    /// Returns one nemesis for each fault point that jobs and writes pass. `purged_after` is the
+    /// number of log entries that a master must miss before it needs a snapshot.
+    pub fn for_job_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
         // No workload runs states. The minion's own tests kill a run at each of those points.
-        POINTS.iter().filter(|point| point.program != Program::StateRun).map(move |point| {
+        let is_wanted = |point: &Point| point.program != Program::StateRun && !needs_reactor(point);
+        Self::for_points(is_wanted, purged_after)
+    }
+
+    /// Returns one nemesis for each fault point that only events and reactions pass.
+    pub fn for_reactor_points() -> impl Iterator<Item = Box<dyn Nemesis>> {
+        Self::for_points(needs_reactor, /* purged_after */ 0)
+    }
+
+    fn for_points(
+        is_wanted: fn(&Point) -> bool,
+        purged_after: u64,
+    ) -> impl Iterator<Item = Box<dyn Nemesis>> {
+        POINTS.iter().filter(move |point| is_wanted(point)).map(move |point| {
             Box::new(Self { point, purged_after, victim: None }) as Box<dyn Nemesis>
         })
     }
@@ -111,6 +128,13 @@ impl Crash {
         }
         if trigger == Trigger::AtElection {
             return Member::Master(testbed.choose_follower().await);
+        }
+
+        // Only the leader proposes steps.
+        if self.point.name.starts_with("step.")
+            && let Ok(leader) = testbed.wait_for_leader().await
+        {
+            return Member::Master(leader);
         }
 
         // Prefer a master that has passed the point before. For example, only masters with minions

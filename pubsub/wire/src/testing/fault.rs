@@ -61,7 +61,7 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
 }
 
 /// All fault points: the named places at which a test can make a program die, sleep or fail.
-pub const POINTS: [Point; 36] = {
+pub const POINTS: [Point; 40] = {
     use Program::{Master, Minion, StateRun, Supervisor};
 
     [
@@ -84,6 +84,8 @@ pub const POINTS: [Point; 36] = {
         point("return.commit.before", Master, false),
         point("return.commit.after", Master, false),
         point("return.acknowledge.after", Master, false),
+        point("step.propose.before", Master, false),
+        point("step.propose.after", Master, false),
         point("journal.append.before", Minion, true),
         point("journal.append.after", Minion, false),
         point("job.start.before", Minion, false),
@@ -92,6 +94,8 @@ pub const POINTS: [Point; 36] = {
         point("outbox.send.before", Minion, false),
         point("outbox.remove.before", Minion, false),
         point("outbox.remove.after", Minion, false),
+        point("event.save.after", Minion, false),
+        point("event.remove.before", Minion, false),
         point("job.run.before", Supervisor, false),
         point("job.run.after", Supervisor, false),
         point("outbox.rename.before", Supervisor, true),
