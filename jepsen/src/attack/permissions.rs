@@ -238,6 +238,7 @@ impl PermissionAttack<'_> {
             let path =
                 route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
+            let path = path.replace("{*path}", VICTIM);
             let body = if route.starts_with("/ui") { &form } else { &submit };
             for (method, query, body) in [
                 ("GET", "", ""),
@@ -271,8 +272,13 @@ impl PermissionAttack<'_> {
                 let is_allowed = method == "GET" && !ADMIN_ONLY_ROUTES.contains(&route);
                 let leaks_victim_id =
                     status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
+
+                // A webhook has its own secret, so an API token does not even authenticate there.
+                let refusal = if route.starts_with("/hook/") { 401 } else { 403 };
                 self.record(
-                    (is_allowed || status == 403) && !leaks_secret(&response) && !leaks_victim_id,
+                    (is_allowed || status == refusal)
+                        && !leaks_secret(&response)
+                        && !leaks_victim_id,
                     format!("operator: {line}: {status}"),
                 );
 

@@ -3,7 +3,7 @@
 //! For live events, the master sends an empty table, and the script adds a row for each event.
 //! Without scripts, the page names the command that does the same in a terminal.
 
-use super::components::{glob_field, labelled, table, timestamp};
+use super::components::{event_link, glob_field, labelled, table, timestamp};
 use super::html::Path;
 use super::json;
 use super::layout::{Freshness, Page, Tab, all_events};
@@ -67,9 +67,8 @@ pub async fn show(
 fn past_events(tags: &str, history: &EventHistory) -> Markup {
     let rows = html! {
         @for event in &history.events {
-            @let id = event.cursor();
             tr {
-                td { a href=(Path::new("/ui/events").segment(id)) { (id.to_string()) } }
+                td { (event_link(event.cursor())) }
                 td { (timestamp(event.time)) }
                 td { (event.tag) }
                 td { (event.origin.to_string()) }

@@ -5,8 +5,9 @@ use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
-use axum::extract::State;
+use axum::extract::{FromRequestParts, State};
 use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::response::sse::{Event as SentEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
@@ -14,6 +15,7 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, event_id};
 use saltern_store::command::{Command, CommandError, EventCommand, Reply};
+use saltern_wire::access::Role;
 use saltern_wire::api::event::{EventReceipt, SendEventRequest};
 use saltern_wire::api::{ApiErrorCode, EVENTS_KEEPALIVE_MS};
 use saltern_wire::event::{check_custom_tag, check_event};
@@ -37,6 +39,31 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Begin {
     /// The id of the event after which the stream starts. The header `last-event-id` overrides it.
     from: Option<String>,
+}
+
+/// An extractor for a caller that may send at least some events. Other callers are rejected before
+/// their request body is read. The state machine checks the tag.
+pub struct MaySendEvents(Operator);
+
+impl FromRequestParts<Arc<Api>> for MaySendEvents {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
+        let message =
+            "this token is not allowed to send events; ask an admin for a token with --event";
+        let forbidden = || HttpError::new(ApiErrorCode::Forbidden, message);
+        let operator = parts.extensions.get::<Operator>().cloned().ok_or_else(forbidden)?;
+
+        let grant = api.pusher(&operator).grant;
+        if grant.role == Role::Admin || !grant.events.is_empty() {
+            return Ok(Self(operator));
+        }
+
+        let action = "event.send".into();
+        let path = parts.uri.path().to_owned();
+        api.consensus.audit_denied_request(operator.actor(), action, path, message.into()).await;
+        Err(forbidden())
+    }
 }
 
 /// Handles `GET /v1/events`: streams the events that the operator may read.
@@ -97,7 +124,7 @@ pub async fn events(
 /// the operator may not send the tag. Also fails if the command cannot be committed.
 pub async fn send(
     State(api): State<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
+    MaySendEvents(operator): MaySendEvents,
     request_id: ClientRequestId,
     JsonBody(request): JsonBody<SendEventRequest>,
 ) -> ApiResult<EventReceipt> {

@@ -3,6 +3,7 @@
 //! types.
 
 use super::Api;
+use super::event::MaySendEvents;
 use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
 use super::freeze::MayFreeze;
@@ -253,6 +254,8 @@ impl Describe for axum::body::Body {
 impl Describe for MayFreeze {}
 
 impl Describe for MayPush {}
+
+impl Describe for MaySendEvents {}
 
 impl Describe for ClientRequestId {
     fn describe(operation: &mut Operation<'_>) {

@@ -76,6 +76,13 @@ fn check_sending(shell: &Shell) -> anyhow::Result<String> {
     let with_token = "saltern --token-file $LAB/deploy event send";
     shell.run(&format!("chmod 600 $LAB/deploy; {with_token} deploy/second"))?;
     shell.check_output(&format!("! {with_token} other"), 0, &["send the event other"])?;
+
+    let create = "saltern token create ping --role operator --function test.ping --target '*'";
+    shell.run(&format!("{create} > $LAB/ping"))?;
+    let refusal = "this token is not allowed to send events; ask an admin for a token with --event";
+    let without_permission = "chmod 600 $LAB/ping; ! saltern --token-file $LAB/ping event send a";
+    shell.check_output(without_permission, 0, &[refusal])?;
+
     shell.check_output("! saltern event send salt/key", 0, &["is reserved"])?;
     shell.check_output("saltern audit -o json", 0, &["event.send", "deploy/second"])?;
 

@@ -36,6 +36,12 @@ pub enum EventCommand {
     /// Without --after, this lists the newest events.
     #[command(after_help = "Example:\n  saltern event list --tag 'salt/job/*/ret/*' -o table")]
     List(event_history::ListArguments),
+    /// Show which reactor rules ran for an event, and why the others did not
+    #[command(after_help = "Example:\n  saltern event why 4711.0")]
+    Why {
+        /// The id of the event, as `saltern event list` shows it
+        id: saltern_wire::event::Cursor,
+    },
     /// Print the cluster's events as they happen, until you press Ctrl-C
     #[command(
         after_help = "Examples:\n  saltern event watch --tag 'salt/job/*/ret/*' -o ndjson\n  \
@@ -62,6 +68,7 @@ pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, Cli
     let (from, tag, count) = match command {
         EventCommand::Send(arguments) => return event_history::send(arguments, session).await,
         EventCommand::List(arguments) => return event_history::list(arguments, session).await,
+        EventCommand::Why { id } => return super::automation::explain_event(id, session).await,
         EventCommand::Watch { from, tag, count } => (from, tag, count),
     };
 

@@ -45,7 +45,9 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     matches!(
         command,
         ApiCommand::Mine(_)
-            | ApiCommand::Event(super::event::EventCommand::List(_))
+            | ApiCommand::Event(
+                super::event::EventCommand::List(_) | super::event::EventCommand::Why { .. }
+            )
             | ApiCommand::Webhook(super::webhook::WebhookCommand::List)
             | ApiCommand::Audit(_)
             | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes)
