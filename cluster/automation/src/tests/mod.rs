@@ -221,16 +221,20 @@ impl World {
         self.replica.tables().automation(&id(name)).unwrap()
     }
 
-    /// Returns the open jobs, oldest first. No minion ever answers them.
+    /// Returns all jobs that were opened, oldest first. No minion ever answers them.
     fn opened(&self) -> Vec<Job> {
         let tables = self.replica.tables();
-        let mut jids = tables.open_jobs();
-        jids.sort();
-        let signed = jids.iter().map(|jid| tables.signed_job(jid).unwrap().unwrap());
-        signed.map(|job| job.decode_unverified().unwrap()).collect()
+        let is_new_job = |tag: &str| tag.starts_with("salt/job/") && tag.ends_with("/new");
+        let page = tables.events_after(Cursor::default(), 10_000, &is_new_job).unwrap();
+
+        let job_of = |event: &Event| {
+            let jid = serde_json::from_value(event.data["jid"].clone()).unwrap();
+            tables.signed_job(&jid).unwrap().unwrap().decode_unverified().unwrap()
+        };
+        page.events.iter().map(job_of).collect()
     }
 
-    /// Returns the event that caused each open job.
+    /// Returns the event that caused each job.
     fn causes(&self) -> Vec<Cursor> {
         self.opened().into_iter().map(|job| job.cause.unwrap().event).collect()
     }

@@ -112,6 +112,20 @@ async fn a_paused_rule_continues_at_its_cursor_with_its_edited_definition() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn events_that_were_deleted_unread_are_reported_as_one_gap() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    world.send("shop/lost");
+    world.send("shop/lost");
+    pass(2 * 86_400).await;
+    world.replica.apply(Command::Tick, None).applied.unwrap();
+    let kept = world.send("shop/kept");
+
+    let _driver = world.start();
+    pass(5).await;
+    assert_eq!((world.causes(), world.skipped(SkipReason::Gap)), (vec![kept], 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn once_within_holds_for_each_sender_across_leaders() {
     let world = World::new(&shop("shop/*", json!({ "files": "job.sls", "once_within": "5m" })));
     world.send_as("ann", "shop/order", json!({ "ignore": true }));
@@ -128,9 +142,7 @@ async fn once_within_holds_for_each_sender_across_leaders() {
     expected.push(world.send("shop/order"));
     pass(1).await;
 
-    assert_eq!(world.causes().last(), expected.last());
-    let records = expected.iter().map(|event| world.record(*event));
-    assert!(records.into_iter().all(|record| record.actions.len() == 1));
+    assert_eq!(world.causes(), expected);
     assert_eq!(world.skipped(SkipReason::OnceWithin), 2);
     assert_eq!(world.replica.tables().automation_memory(&id("shop")).unwrap().len(), 1);
 }
@@ -285,7 +297,8 @@ async fn a_reaction_always_fits_into_one_log_entry() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reaction_to_a_key_event_accepts_no_other_key() {
-    let world = World::new(&shop("salt/auth", json!({ "files": "a", "allow": { "keys": ["*"] } })));
+    let world =
+        World::new(&shop("salt/auth", json!({ "files": "a.sls", "allow": { "keys": ["*"] } })));
     let submit = |name: &str, seed| {
         let public_key = Identity::from_seed([seed; 32]).public_key();
         let minion = minion(name);

@@ -16,7 +16,7 @@ mod plan;
 mod reaction;
 mod resolve;
 
-pub use reaction::{PreparedJob, REACTOR_USER};
+pub use reaction::PreparedJob;
 
 use crate::target::explain_unmatched;
 use parking_lot::Mutex;

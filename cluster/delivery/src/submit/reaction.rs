@@ -6,13 +6,11 @@ use super::{Jobs, Submitter, check, invocation};
 use saltern_wire::RequestId;
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, SubmitJobRequest};
+use saltern_wire::automation::REACTOR_USER;
 use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Cause;
 use saltern_wire::job::Job;
-
-/// The user of every job that a rule opens, as in Salt.
-pub const REACTOR_USER: &str = "Reactor";
 
 /// A signed job that has not been proposed.
 #[derive(Debug, Clone)]
