@@ -96,7 +96,7 @@ pub const EVENT_TYPES: &[EventType] = &[
             FUNCTION,
             ("arg", ARGUMENTS),
             ("kwarg", "The keyword arguments."),
-            ("tgt", "The target expression."),
+            ("tgt", "The target expression, or the list of ids of a list target."),
             ("tgt_type", "The type of the target, such as `glob`."),
             ("minions", "The ids of the targeted minions."),
             ("missing", "An empty list, for compatibility with Salt."),

@@ -336,8 +336,8 @@ impl<'a> Reader<'a> {
         let minions = live.index.sorted_names(&job.targets);
         event.data = json!({
             "jid": jid,
-            "tgt_type": job.target.kind,
-            "tgt": job.target.expression,
+            "tgt_type": job.target.kind.as_str(),
+            "tgt": job.target.to_salt_value(),
             "user": job.user,
             "fun": job.function,
             "arg": salt_arguments(job),

@@ -367,7 +367,7 @@ impl Jobs {
             function: call.function,
             arguments: call.arguments,
             keywords: call.keywords,
-            target: submit.target,
+            target: tables.nodegroups().recorded(submit.target),
             targets,
             unmatched,
             user: user.to_owned(),

@@ -15,6 +15,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// The maximum length of an expanded group in a job, in bytes. Every minion of the job receives it.
+const RECORDED_BYTES_MAX: usize = 1024;
+
 /// A glob that matches no minion, because no id contains an `@`.
 pub(super) const NO_MINION: &str = "@";
 
@@ -91,6 +94,23 @@ impl NodeGroups {
                 .map_err(|error| NodeGroupsError::Group(truncate_for_message(name), error))?;
         }
         Ok(())
+    }
+
+    /// Returns `target` as a job records it. As in Salt, a node group becomes the compound target
+    /// that it stands for at this moment.
+    ///
+    /// A group keeps its name if its expansion is too long, or has a space within a word.
+    pub fn recorded(&self, target: Target) -> Target {
+        if target.kind != TargetKind::NodeGroup {
+            return target;
+        }
+
+        let Ok(words) = self.expand(&target.expression, &mut Budget::small()) else { return target };
+        let expression = words.join(" ");
+        if expression.len() > RECORDED_BYTES_MAX || expression.split_whitespace().count() != words.len() {
+            return target;
+        }
+        Target { kind: TargetKind::Compound, expression, ..target }
     }
 
     /// Returns the words of the compound target that the group `name` stands for. None of them
