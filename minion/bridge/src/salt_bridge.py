@@ -34,6 +34,8 @@ HOME = os.path.dirname(os.path.abspath(__file__))
 RESULT_BYTES_MAX = 1 << 20
 # A module can log endlessly in a loop. The first lines are kept, because they are the most useful.
 LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
+# The id under which runners and reactions run.
+MASTER_ID = "saltern_master"
 # The same as VALUE_DEPTH_MAX in saltern-wire.
 DEPTH_MAX = 64
 # The functions that write Salt's grains file, which is deleted when this process exits.
@@ -414,6 +416,8 @@ class Salt:
         opts["grains"], opts["pillar"] = grains, copy.deepcopy(pillar)
         self.pillar, self.test = pillar, bool(opts["test"])
         self.state = self.salt.state.State(opts, initial_pillar=opts["pillar"])
+        if opts["id"] == MASTER_ID:
+            self._refuse_clients()
 
     def do_call(self, function, arguments, keywords):
         self.state.state_con.pop("retcode", None)
@@ -590,7 +594,6 @@ class Salt:
 
     def do_runner(self, function, arguments, keywords, of_master):
         self.of_master = of_master
-        refuse_master_clients()
         own = {f"{kind}_dirs": [f"{HOME}/own/{name}"] for kind, name in [("runner", "runners"), ("module", "modules"), ("utils", "utils")]}
         opts = {**self.salt.config.DEFAULT_MASTER_OPTS, **self.state.opts, **own, "__role": "master"}
         context = {}
@@ -601,6 +604,21 @@ class Salt:
         if context.get("retcode"):
             raise Unavailable(f"the runner set the exit code {context['retcode']} and returned: {plain(value)}")
         return value
+
+    def _refuse_clients(self):
+        """Makes Salt's clients fail at once in runners and reactions.
+
+        They would wait for a Salt master that does not exist. The process may render pillar later,
+        so each client checks whom it works for.
+        """
+        def create(cls, *_args, **_kwargs):
+            if self.state.opts["id"] == MASTER_ID:
+                raise Unavailable(f"Python code on a master cannot use Salt's {cls.__name__}; do this with an action of a reaction file, or through Saltern's API")
+            return object.__new__(cls)
+
+        for path in ["client.LocalClient", "client.Caller", "runner.RunnerClient", "wheel.Wheel", "utils.event.SaltEvent"]:
+            module, _, name = path.rpartition(".")
+            getattr(importlib.import_module("salt." + module), name).__new__ = create
 
     def _is_of_master(self, runner):
         return runner in self.of_master or runner.partition(".")[0] + "." in self.of_master
@@ -634,18 +652,6 @@ class Progress:
 
     def fire_event(self, data, tag="progress"):
         logging.warning("%s: %s", tag, data)
-
-
-def refuse_master_clients():
-    """Makes Salt's clients fail at once. They would wait for a Salt master that does not exist."""
-    def refusal(name):
-        def refuse(*_args, **_kwargs):
-            raise Unavailable(f"Python code on a master cannot use Salt's {name}; do this with an action of a reaction file, or through Saltern's API")
-        return refuse
-
-    for path in ["client.LocalClient", "client.Caller", "runner.RunnerClient", "wheel.Wheel", "utils.event.SaltEvent"]:
-        module, _, name = path.rpartition(".")
-        getattr(importlib.import_module("salt." + module), name).__new__ = refusal(name)
 
 
 def virtual_names(path):

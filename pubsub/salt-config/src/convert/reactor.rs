@@ -224,6 +224,7 @@ impl Converter<'_> {
         match catalog::classify(&call) {
             Ok(Callee::Python) => {
                 let reason = format!("{file} calls the Python runner {function}");
+                self.add("pillar_host_access", true.into(), &reason);
                 self.add("salt_bridge", true.into(), &reason);
                 None
             }
