@@ -15,6 +15,7 @@ use crate::real::{RealCluster, SETTLE_TIMEOUT, describe_output};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::SubmitJobRequest;
+use saltern_wire::automation::catalog::RUNNERS;
 use saltern_wire::catalog;
 use saltern_wire::function::{KILL_JOB, MINE_SEND};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
@@ -23,6 +24,7 @@ use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
+use serde_json::json;
 
 /// The secret that the test stores in one minion's grains, mine and job returns, and that no
 /// attacker may see.
@@ -47,6 +49,9 @@ const PUBLIC_ROUTES: [&str; 7] =
 /// The route through which a new master joins. It is skipped here, because it authenticates with a
 /// join token and a signature. `tests/real/security/join_port.rs` attacks it.
 const JOIN_ROUTE: &str = "/v1/cluster/join";
+
+/// The route that both reads and writes, depending on the function in its body.
+const RUNNERS_ROUTE: &str = "/v1/runners";
 
 /// The routes that only admins may read.
 const ADMIN_ONLY_ROUTES: [&str; 4] = ["/v1/snapshot", "/v1/tokens", "/v1/audit", "/ui/keys/decide"];
@@ -188,6 +193,7 @@ pub async fn attack(
     let viewer = attack.sign_in(real_cluster, "viewer --role viewer").await?;
 
     attack.try_routes(&restricted, &viewer).await?;
+    attack.try_runners(&restricted, &viewer).await?;
     attack.try_functions(&restricted).await?;
     attack.try_session_calls(rogues).await?;
     Ok(attack.results)
@@ -231,6 +237,7 @@ impl PermissionAttack<'_> {
 
         let form = format!("form_key={}&{query}&request={}", restricted.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
+        let delete_key = json!({"function": "key.delete", "arguments": [VICTIM]}).to_string();
         let mut revealing_requests = 0;
 
         // Fill the placeholders of each route so that the request refers to the victim.
@@ -240,6 +247,7 @@ impl PermissionAttack<'_> {
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
             let path = path.replace("{*path}", VICTIM);
             let body = if route.starts_with("/ui") { &form } else { &submit };
+            let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
             for (method, query, body) in [
                 ("GET", "", ""),
                 ("GET", &query, ""),
@@ -295,6 +303,42 @@ impl PermissionAttack<'_> {
             "only {revealing_requests} requests show the secret to a viewer of all minions: \
              the attack asks wrongly"
         );
+        Ok(())
+    }
+
+    /// Calls every runner as the `restricted` operator, with arguments that aim at the victim. A
+    /// function that only reads must reveal nothing about it, and any other must be refused.
+    ///
+    /// Fails if the same calls do not reveal the secret to the `viewer`.
+    async fn try_runners(&mut self, restricted: &Login, viewer: &Login) -> anyhow::Result<()> {
+        let line = format!("POST {RUNNERS_ROUTE}");
+        let aimed = json!({
+            "tgt": "*", "fun": "test.echo", "jid": self.jid.to_string(), "minion": VICTIM,
+            "match": "*", "tag": "attack", "url": "http://127.0.0.1:1/", "include_accepted": true,
+        });
+
+        let mut revealing_calls = 0;
+        for runner in RUNNERS {
+            let names = runner.parameters.iter().map(|parameter| parameter.name);
+            let keywords: Map = names
+                .filter_map(|name| Some((name.to_owned(), aimed.get(name)?.clone())))
+                .collect();
+            let body = json!({"function": runner.name, "keywords": keywords}).to_string();
+
+            // `key.accept` finds no pending key, so it has nothing to refuse.
+            let (status, response) = self.request_as(restricted, &line, &body).await?;
+            let may_succeed = runner.work.only_reads() || runner.name == "key.accept";
+            let leaks = response.contains(SECRET) || (status == 200 && response.contains(VICTIM));
+            self.record(
+                (may_succeed || status != 200) && !leaks,
+                format!("operator: runner {}: {status}", runner.name),
+            );
+
+            let (_, response) = self.request_as(viewer, &line, &body).await?;
+            revealing_calls += usize::from(response.contains(SECRET));
+        }
+
+        ensure!(revealing_calls >= 5, "only {revealing_calls} runners show the secret to a viewer");
         Ok(())
     }
 

@@ -14,6 +14,7 @@ mod functions;
 mod markdown;
 mod metrics;
 mod page;
+mod runners;
 mod salt_keys;
 mod salt_suite;
 mod settings;

@@ -132,8 +132,6 @@ def catalog():
 
 def parse_parameters(source):
     """Parses a use of the macro `parameters!`, or an array of `text(…)` and `value(…)`."""
-    if source == "ANY_TEXT":
-        return [Parameter("*args", True), Parameter("**kwargs", True)]
     if not source.startswith("parameters!"):
         items = re.findall(r'\b(text|value)\("(\w+)"\)(\.rest|\.keywords)?', source)
         prefixes = {"": "", ".rest": "*", ".keywords": "**"}

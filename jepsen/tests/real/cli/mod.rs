@@ -4,6 +4,8 @@ pub mod api;
 mod demo;
 mod events;
 mod reactor;
+mod recorded;
+mod runners;
 mod salt_differences;
 mod salt_workflows;
 mod targets;

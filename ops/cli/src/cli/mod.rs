@@ -34,7 +34,7 @@ mod global;
 mod history;
 mod import;
 mod installation;
-pub(crate) mod job;
+mod job;
 mod key;
 mod live;
 pub(crate) mod lookup;

@@ -1,4 +1,4 @@
-//! `saltern runner`: calls a runner or wheel function on the masters. `salt-run` uses the same code.
+//! `saltern runner`: calls a runner or wheel function on the masters, also for `salt-run`.
 
 use super::{CliError, Session};
 use crate::output::style::sanitize;

@@ -105,9 +105,13 @@ impl NodeGroups {
             return target;
         }
 
-        let Ok(words) = self.expand(&target.expression, &mut Budget::small()) else { return target };
+        let Ok(words) = self.expand(&target.expression, &mut Budget::small()) else {
+            return target;
+        };
         let expression = words.join(" ");
-        if expression.len() > RECORDED_BYTES_MAX || expression.split_whitespace().count() != words.len() {
+        if expression.len() > RECORDED_BYTES_MAX
+            || expression.split_whitespace().count() != words.len()
+        {
             return target;
         }
         Target { kind: TargetKind::Compound, expression, ..target }

@@ -1,0 +1,57 @@
+//! Generates `ops/docs/reference/runners.md` from the table of runner and wheel functions.
+
+use crate::markdown::{begin_page, sentence, table};
+use crate::page;
+use saltern_wire::automation::catalog::{REFUSED, RUNNERS, Runner, Work};
+use saltern_wire::catalog::usage;
+
+const INTRODUCTION: &str = "\
+Runners and wheel functions run on the masters. `salt-run`, `saltern runner`, `POST /v1/runners`,
+templates and reactions all call the functions on this page. [Call runners](../how-to/runners.md)
+shows how, and explains the permissions.
+
+The functions of `key` and `minions` are also wheel functions, as in `wheel.key.accept`. A function
+refuses an argument that is not listed here.
+";
+
+const REFUSED_INTRODUCTION: &str = "\
+These functions of Salt are refused. `MODULE.*` means those that are not listed above. Any other
+name is left to [Python](../how-to/runners.md#run-python-runners).
+";
+
+/// Returns what a caller needs in order to call `runner`.
+fn requirement(runner: &Runner) -> &'static str {
+    match runner.work {
+        Work::Read(_) | Work::Stream => "Read access",
+        Work::ListFiles(_) => "Read access to the files",
+        Work::ShowPillar => "The role admin",
+        Work::Keys(_) => "`keys`",
+        Work::SendEvent => "`events`",
+        Work::Http => "`urls`",
+        Work::UpdateFiles | Work::Sleep => "`runners`",
+    }
+}
+
+#[test]
+fn the_runner_reference_is_up_to_date() {
+    let mut text = begin_page("Runners", INTRODUCTION);
+    for (heading, only_reads) in [("Functions that only read", true), ("Other functions", false)] {
+        let selected = RUNNERS.iter().filter(|runner| runner.work.only_reads() == only_reads);
+        let rows = selected.map(|runner| {
+            let signature = format!("`{}`", usage(runner.name, runner.parameters));
+            let (first, rest) = runner.summary.split_at(1);
+            [signature, sentence(&(first.to_uppercase() + rest)), requirement(runner).to_owned()]
+        });
+        text += &format!("\n## {heading}\n{}", table(["Function", "Description", "Needs"], rows));
+    }
+
+    let refused = REFUSED.iter().map(|(name, instead)| {
+        let glob = if name.ends_with('.') { "*" } else { "" };
+        let (first, rest) = instead.split_at(1);
+        [format!("`{name}{glob}`"), sentence(&(first.to_uppercase() + rest))]
+    });
+    text += &format!("\n## Unsupported functions\n\n{REFUSED_INTRODUCTION}");
+    text += &table(["Function", "What to do instead"], refused);
+
+    page::assert_up_to_date("reference/runners.md", &text);
+}

@@ -1,0 +1,340 @@
+//! Plays the cases in `jepsen/salt/automation` on a real cluster, and compares the output of their
+//! commands and their events with what stock Salt gave. The README there describes the format.
+
+use crate::support::shell::Shell;
+use anyhow::{Context, ensure};
+use regex::Regex;
+use saltern_client::Client;
+use saltern_client::sse::Events;
+use saltern_jepsen::real::{
+    RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
+};
+use saltern_sls::data;
+use saltern_wire::api::JobPage;
+use saltern_wire::api::reactor::AutomationList;
+use saltern_wire::event::Event;
+use saltern_wire::target::Glob;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/automation");
+
+const MINIONS: [&str; 2] = ["web-1", "web-2"];
+
+/// The fields of Salt's answers whose values need not match.
+const FREE_FIELDS: [&str; 7] = ["command", "ts", "pid", "pub", "user", "duration", "__kwarg__"];
+
+/// The events of Salt that Saltern does not send.
+const UNSENT_TAGS: [&str; 2] = ["minion_start", "salt/presence/present"];
+
+/// The only case that has to wait for a timer of the masters.
+const SLOW_CASE: &str = "event-presence";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
+    play_all(|name| !name.starts_with("reaction-") && name != SLOW_CASE).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reactions_are_as_in_salt() -> anyhow::Result<()> {
+    play_all(|name| name.starts_with("reaction-")).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn presence_events_are_as_in_salt() -> anyhow::Result<()> {
+    play_all(|name| name == SLOW_CASE).await
+}
+
+#[test]
+fn the_comparison_allows_more_fields_but_no_other_difference() {
+    let expected = json!({"tag": "salt/job/{jid1}/new", "minions": ["a"], "ts": 1});
+    let tag = "salt/job/20261123000630290107/new";
+
+    assert!(fits(&expected, &json!({"tag": tag, "minions": ["a"], "more": 1})));
+    for different in [
+        json!({"tag": tag}),
+        json!({"tag": tag, "minions": ["a", "b"]}),
+        json!({"tag": tag, "minions": "a"}),
+        json!({"tag": "salt/job/req/new", "minions": ["a"]}),
+    ] {
+        assert!(!fits(&expected, &different), "{different}");
+    }
+}
+
+/// Plays the cases whose names pass `is_selected` on one cluster, and reports all that differ.
+async fn play_all(is_selected: fn(&str) -> bool) -> anyhow::Result<()> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(CASES)? {
+        let file = entry?.file_name().to_string_lossy().into_owned();
+        names.extend(file.strip_suffix(".case").filter(|name| is_selected(name)).map(String::from));
+    }
+    names.sort();
+    ensure!(!names.is_empty(), "no case is selected");
+
+    let mut stage = Stage::start().await?;
+    let mut differences = Vec::new();
+    for name in names {
+        let text = std::fs::read_to_string(Path::new(CASES).join(format!("{name}.case")))?;
+        let case = Case::parse(&text.replace("{tmp}", &stage.path("tmp")));
+        let commands = stage.play(&case).await.with_context(|| format!("in the case {name}"))?;
+        if let Err(difference) = case.compare(&commands, &stage.seen) {
+            differences.push(format!("{name}: {difference:#}"));
+        }
+    }
+
+    ensure!(differences.is_empty(), "{}", differences.join("\n\n"));
+    Ok(())
+}
+
+/// The sections of one case, by heading.
+struct Case(BTreeMap<String, String>);
+
+impl Case {
+    fn parse(text: &str) -> Self {
+        let sections = text.split("\n@@ ").skip(1).filter_map(|section| section.split_once('\n'));
+        Self(sections.map(|(heading, body)| (heading.into(), format!("{body}\n"))).collect())
+    }
+
+    /// Returns Saltern's version of a section, or else Salt's. A missing section is empty.
+    fn section(&self, name: &str) -> &str {
+        let own = self.0.get(&format!("saltern {name}"));
+        own.or(self.0.get(name)).map_or("", String::as_str)
+    }
+
+    /// Returns the words of each line of a section.
+    fn lines(&self, name: &str) -> impl Iterator<Item = (&str, Vec<String>)> {
+        let lines = self.section(name).lines().filter(|line| !line.is_empty());
+        lines.map(|line| (line, shlex::split(line).expect("the quotes are balanced")))
+    }
+
+    /// Fails unless the answer describes `commands`, and exactly the watched events of `seen`.
+    fn compare(&self, commands: &Value, seen: &[Event]) -> anyhow::Result<()> {
+        let mut answer =
+            self.section("answer").replace(r#""act": "accepted""#, r#""act": "accept""#);
+        for edit in self.section("edits").lines().filter(|line| !line.is_empty()) {
+            let (old, new) = edit.split_once(" => ").context("an edit needs an arrow")?;
+            ensure!(answer.contains(old), "the answer no longer contains {old}");
+            answer = answer.replace(old, new);
+        }
+        let answer: Value = serde_json::from_str(&answer)?;
+        ensure!(
+            fits(&answer["commands"], commands),
+            "expected {}\ngot {commands}",
+            answer["commands"]
+        );
+
+        let mut watched = Vec::new();
+        for (_, words) in self.lines("watch") {
+            let events = select(seen, &words[0], &words[1..]).into_iter();
+            watched.extend(events.map(|event| json!({"tag": event.tag, "data": event.data})));
+        }
+
+        for mut expected in answer["events"].as_array().context("a list of events")?.clone() {
+            let tag = expected["tag"].as_str().context("a tag")?.to_owned();
+            if UNSENT_TAGS.contains(&tag.as_str()) {
+                continue;
+            }
+            if tag.starts_with("salt/run/") || tag.starts_with("salt/wheel/") {
+                expected["data"].as_object_mut().context("a map")?.remove("fun_args");
+            }
+
+            let found = watched.iter().position(|event| fits(&expected, event));
+            let found =
+                found.with_context(|| format!("no event {expected}\nin {}", json!(watched)))?;
+            watched.remove(found);
+        }
+        ensure!(watched.is_empty(), "unexpected events: {}", json!(watched));
+        Ok(())
+    }
+}
+
+/// The cluster on which cases are played.
+struct Stage {
+    test_cluster: RealCluster,
+    shell: Shell,
+    client: Client,
+    stream: Events,
+    /// The events of the current case.
+    seen: Vec<Event>,
+}
+
+impl Stage {
+    async fn start() -> anyhow::Result<Self> {
+        let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
+            masters: 1,
+            minions: MINIONS.len(),
+            minion_extra: "grains:\n  role: web\n".into(),
+            ..RealClusterOptions::default()
+        })
+        .await?;
+        for (minion, id) in test_cluster.cluster.fleet.minions.iter_mut().zip(MINIONS) {
+            minion.id = id.into();
+        }
+
+        let mut client = test_cluster.cluster.client(0);
+        let stream = client.events("/v1/events", "", None).await?;
+        test_cluster.cluster.add_minions(&mut |_| {}).await?;
+        let shell = Shell::of(&test_cluster)?;
+        shell.run("mkdir $LAB/tmp $LAB/tree")?;
+
+        let mut stage = Self { test_cluster, shell, client, stream, seen: Vec::new() };
+        stage.await_events("salt/minion/*/start", MINIONS.len(), &[]).await?;
+        Ok(stage)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.test_cluster.dir.path().join(name).display().to_string()
+    }
+
+    /// Plays `case`, and returns the exit code and the output of each command that is not quiet.
+    async fn play(&mut self, case: &Case) -> anyhow::Result<Value> {
+        self.configure(case)?;
+        self.settle().await?;
+        self.seen.clear();
+
+        let mut commands = Vec::new();
+        for (line, words) in case.lines("do") {
+            match words[0].as_str() {
+                "await" => self.await_events(&words[1], words[2].parse()?, &words[3..]).await?,
+                "sleep" => self.settle().await?,
+                "start" | "stop" => {
+                    let number =
+                        MINIONS.iter().position(|id| *id == words[1]).context("a minion")?;
+                    let fleet = &mut self.test_cluster.cluster.fleet;
+                    if words[0] == "start" {
+                        fleet.start_minion(number)?;
+                    } else {
+                        fleet.minions[number].process.take().context("it is running")?.kill();
+                    }
+                }
+                "quiet" => {
+                    let result = self.run(&line["quiet ".len()..])?;
+                    ensure!(result["exit"] == 0, "{result}");
+                }
+                _ => commands.push(self.run(line)?),
+            }
+        }
+
+        self.settle().await?;
+        Ok(commands.into())
+    }
+
+    /// Gives the cluster the files, node groups and rules of `case`.
+    fn configure(&self, case: &Case) -> anyhow::Result<()> {
+        let mut has_files = false;
+        for (heading, text) in &case.0 {
+            if let Some(file) = heading.strip_prefix("file ") {
+                std::fs::write(self.path(&format!("tree/{file}")), text)?;
+                has_files = true;
+            }
+        }
+        if has_files {
+            self.shell.run("saltern files push $LAB/tree")?;
+        }
+
+        let ordered = true;
+        let keys = data::load(case.section("master"), ordered);
+        let keys = data::to_json(&keys.map_err(|error| anyhow::anyhow!("{error}"))?);
+        let mut keys = keys.as_object().cloned().unwrap_or_default();
+        if let Some(groups) = keys.remove("nodegroups") {
+            self.shell.run(&format!("saltern config set nodegroups '{groups}'"))?;
+        }
+
+        // Some cases have broken reaction files on purpose.
+        keys.entry("reactor").or_insert(json!([]));
+        std::fs::write(self.path("rules.yaml"), Value::from(keys).to_string())?;
+        self.shell.run("saltern automation push $LAB/rules.yaml --yes --force").map(drop)
+    }
+
+    /// Runs a command, and returns its exit code and its output in the form of an answer.
+    fn run(&self, line: &str) -> anyhow::Result<Value> {
+        let config = self.test_cluster.cluster.fleet.minions[0].config();
+        let output = self.shell.command(line).env("SALTERN_MINION_CONFIG", config).output()?;
+        Ok(json!({
+            "command": line,
+            "exit": output.status.code(),
+            "out": serde_json::from_slice::<Value>(&output.stdout).ok(),
+            "printed": describe_output(&output),
+        }))
+    }
+
+    /// Reads events until `count` of the case's events match `tag` and `fields`.
+    async fn await_events(
+        &mut self,
+        tag: &str,
+        count: usize,
+        fields: &[String],
+    ) -> anyhow::Result<()> {
+        while select(&self.seen, tag, fields).len() < count {
+            let next = tokio::time::timeout(SETTLE_TIMEOUT * 2, self.stream.next()).await;
+            let message =
+                next.with_context(|| format!("no {count} events {tag}: {:?}", self.seen))??;
+            self.seen.push(serde_json::from_str(&message.data)?);
+        }
+        Ok(())
+    }
+
+    /// Waits until the rules have handled all events and all jobs have ended, and then reads all
+    /// events up to that point.
+    async fn settle(&mut self) -> anyhow::Result<()> {
+        let client = &mut self.client;
+        eventually(async || {
+            let rules = client.get::<AutomationList>("/v1/automations", "").await?;
+            let jobs = client.get::<JobPage>("/v1/jobs", "active=true").await?;
+            let is_idle = rules.value.automations.iter().all(|view| view.status.lag_events == 0);
+            ensure!(is_idle && jobs.value.jobs.is_empty(), "still busy: {rules:?} {jobs:?}");
+            ensure!(rules.revision == jobs.revision, "the cluster is still changing");
+            Ok(())
+        })
+        .await?;
+
+        let markers = select(&self.seen, "marker", &[]).len();
+        self.client.post::<_, Value>("/v1/events", &json!({"tag": "marker", "data": {}})).await?;
+        self.await_events("marker", markers + 1, &[]).await
+    }
+}
+
+/// Returns the events whose tag matches the glob `tag`, and whose data has each of `fields`.
+///
+/// `FIELD=VALUE` also matches a list that contains the value. `first=N` keeps the first N.
+fn select<'a>(events: &'a [Event], tag: &str, fields: &[String]) -> Vec<&'a Event> {
+    let mut fields: BTreeMap<&str, &str> =
+        fields.iter().filter_map(|field| field.split_once('=')).collect();
+    let first = fields.remove("first").map_or(usize::MAX, |first| first.parse().expect("a number"));
+    let has_fields = |event: &Event| {
+        fields.iter().all(|(name, value)| {
+            let field = &event.data[*name];
+            field == value || field.as_array().is_some_and(|items| items.contains(&json!(value)))
+        })
+    };
+
+    let glob = Glob::new(tag);
+    events
+        .iter()
+        .filter(|event| glob.matches(&event.tag) && has_fields(event))
+        .take(first)
+        .collect()
+}
+
+/// Returns whether `actual` is what `expected` describes. A map may have more fields, and a
+/// placeholder in a string stands for what varies.
+fn fits(expected: &Value, actual: &Value) -> bool {
+    match (expected, actual) {
+        (Value::Object(expected), Value::Object(actual)) => expected.iter().all(|(name, value)| {
+            FREE_FIELDS.contains(&name.as_str())
+                || actual.get(name).is_some_and(|actual| fits(value, actual))
+        }),
+        (Value::Array(expected), Value::Array(actual)) => {
+            expected.len() == actual.len()
+                && expected.iter().zip(actual).all(|(expected, actual)| fits(expected, actual))
+        }
+        (Value::String(expected), Value::String(actual)) => {
+            let jid = Regex::new(r"\\\{jid\d\\\}").expect("a valid pattern");
+            let pattern = regex::escape(expected).replace(r"\{time\}", ".+");
+            let pattern = jid.replace_all(&pattern, "[0-9]{20}");
+            Regex::new(&format!("^{pattern}$")).expect("an escaped pattern").is_match(actual)
+        }
+        _ => expected == actual,
+    }
+}

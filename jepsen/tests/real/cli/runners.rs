@@ -1,0 +1,306 @@
+//! Runner and wheel functions on a real cluster: what each caller may read and do, and that a call
+//! to the outside starts at most once.
+
+use crate::support::shell::Shell;
+use anyhow::{Context, ensure};
+use parking_lot::Mutex;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, eventually};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+
+/// A web server that records each request. It never responds to the path `/hang`, responds with
+/// 503 to `/down`, and otherwise with JSON.
+struct WebServer {
+    url: String,
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl WebServer {
+    fn start() -> anyhow::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let url = format!("http://{}", listener.local_addr()?);
+        let requests = Arc::new(Mutex::new(Vec::new()));
+
+        let recorded = Arc::clone(&requests);
+        std::thread::spawn(move || {
+            let mut hanging = Vec::new();
+            for mut stream in listener.incoming().flatten() {
+                let Ok(request) = read_request(&stream) else { continue };
+                let status = if request.contains(" /down ") { 503 } else { 200 };
+                let hangs = request.contains(" /hang ");
+                recorded.lock().push(request);
+                if hangs {
+                    hanging.push(stream);
+                    continue;
+                }
+
+                let head = "Content-Type: application/json\r\nContent-Length: 3";
+                let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{head}\r\n\r\n[1]");
+            }
+        });
+        Ok(Self { url, requests })
+    }
+
+    fn requests_to(&self, path: &str) -> Vec<String> {
+        let mut requests = self.requests.lock().clone();
+        requests.retain(|request| request.contains(&format!(" {path} ")));
+        requests
+    }
+}
+
+/// Reads the head and the body of one HTTP request.
+fn read_request(stream: &TcpStream) -> anyhow::Result<String> {
+    let mut reader = BufReader::new(stream);
+    let mut request = String::new();
+    while !request.ends_with("\r\n\r\n") {
+        ensure!(reader.read_line(&mut request)? > 0, "the request is incomplete");
+    }
+
+    let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: "));
+    let length: u64 = length.unwrap_or("0").parse()?;
+    reader.take(length).read_to_string(&mut request)?;
+    Ok(request)
+}
+
+fn run_json(shell: &Shell, line: &str) -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&shell.run(&format!("{line} --out=json"))?)?)
+}
+
+/// Creates a token with the options `grant`, and returns the shell words that use it.
+fn token(shell: &Shell, grant: &str) -> anyhow::Result<String> {
+    Ok(format!("SALTERN_TOKEN={}", shell.run(&format!("saltern token create {grant}"))?))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn runners_read_and_act_within_their_callers_permissions() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let server = WebServer::start()?;
+
+    reads_have_salts_shapes(&shell)?;
+    a_token_reads_only_its_minions(&shell)?;
+    wrong_calls_are_refused(&shell)?;
+    a_request_is_sent_once_and_only_where_it_is_allowed(&shell, &server)?;
+    rules_and_templates_use_the_same_runners(&shell, &server).await?;
+    keys_need_their_own_permission(&shell)
+}
+
+fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
+    shell.run("salt minion-2 grains.setval role db && salt minion-2 mine.send test.ping")?;
+    shell.retry("salt-run manage.up role:db tgt_type=grain | grep minion-2")?;
+    shell.retry("salt-run mine.get minion-2 test.ping")?;
+
+    let both = json!(["minion-1", "minion-2"]);
+    for (line, pointer, expected) in [
+        ("manage.status", "", json!({"up": both, "down": []})),
+        ("manage.versions", "/Up to date/minion-1", json!(env!("CARGO_PKG_VERSION"))),
+        ("cache.grains minion-2", "/minion-2/role", json!("db")),
+        ("cache.mine minion-2", "/minion-2/test.ping", json!(true)),
+        ("key.list_all", "/minions", both.clone()),
+        ("key.list unaccepted", "", json!({"minions_pre": []})),
+        ("key.glob_match '*-1'", "", json!({"minions": ["minion-1"]})),
+        ("cluster.members", "/leader_id", json!("master-1")),
+        ("cluster.ring_info", "/nodes", json!(["master-1"])),
+        ("saltutil.sync_all", "/runners", json!([])),
+        ("test.arg 1 a=b", "", json!({"args": [1], "kwargs": {"a": "b"}})),
+    ] {
+        let value = run_json(shell, &format!("salt-run {line}"))?;
+        ensure!(value.pointer(pointer) == Some(&expected), "{line}: {value}");
+    }
+
+    let fingerprint = run_json(shell, "salt-key -f minion-1")?;
+    ensure!(run_json(shell, "salt-run key.finger minion-1")? == fingerprint, "{fingerprint}");
+    shell.check_output("saltern runner", 0, &["http.query"])?;
+    shell.check_output("saltern runner wheel.minions.connected -o table", 0, &["minion-2"])?;
+    Ok(())
+}
+
+fn a_token_reads_only_its_minions(shell: &Shell) -> anyhow::Result<()> {
+    let shared = shell.start_job("'*' test.ping")?;
+    let other = shell.start_job("minion-2 test.echo other")?;
+    shell.retry("test -z \"$(salt-run jobs.active)\"")?;
+    let viewer = token(shell, "one --role viewer --target minion-1")?;
+
+    for line in ["manage.up", "key.list_all", "cache.grains", &format!("jobs.list_job {shared}")] {
+        let printed = shell.check_output(&format!("{viewer} salt-run {line}"), 0, &["minion-1"])?;
+        ensure!(!printed.contains("minion-2"), "{line}: {printed}");
+    }
+    let jobs = shell.check_output(&format!("{viewer} salt-run jobs.list_jobs"), 0, &[&shared])?;
+    ensure!(!jobs.contains(&other), "{jobs}");
+
+    for (line, message) in [
+        (&format!("jobs.lookup_jid {other}")[..], "ask an admin for wider targets"),
+        ("reactor.list", "is not allowed to read the reactor's rules"),
+        ("pillar.show_pillar minion-1", "needs the role admin"),
+        ("event.send shop/a", "needs the role operator"),
+    ] {
+        shell.check_output(&format!("{viewer} salt-run {line}"), 77, &[message])?;
+    }
+    Ok(())
+}
+
+fn wrong_calls_are_refused(shell: &Shell) -> anyhow::Result<()> {
+    for (line, message) in [
+        ("salt-run jobs.lookup_jid 12", "20 digits"),
+        ("salt-run jobs.list_jobs count=many", "invalid argument count=many"),
+        ("salt-run key.list some", "specify accepted, unaccepted, rejected, denied or all"),
+        ("salt-run saltutil.sync_all dev", "masters load modules only from base"),
+        ("salt-run test.sleep 601", "specify 1 to 600 seconds"),
+        ("salt-run event.send salt/auth", "salt/auth"),
+        ("salt-run no.such", "on all masters to run Python runners"),
+        ("salt-run reactor.python file=a.sls", "change the rules with"),
+        ("saltern runner state.event", "state.event is a stream, which has no result"),
+    ] {
+        shell.check_output(line, 64, &[message])?;
+    }
+    Ok(())
+}
+
+fn a_request_is_sent_once_and_only_where_it_is_allowed(
+    shell: &Shell,
+    server: &WebServer,
+) -> anyhow::Result<()> {
+    let url = &server.url;
+    let ci = token(shell, &format!("ci --role operator --url-prefix {url}/hooks/"))?;
+    shell.check_output(&format!("{ci} salt-run http.query {url}/admin"), 77, &["allowed urls"])?;
+    ensure!(server.requests_to("/admin").is_empty());
+
+    // The same request id gets the same result, without a second request.
+    let call = format!(
+        "{ci} saltern --request-id {} runner http.query {url}/hooks/private method=POST \
+         data=$'a \"b\"\\nc' decode=True -o json",
+        "7".repeat(32)
+    );
+    for _ in 0..2 {
+        let result: Value = serde_json::from_str(&shell.run(&call)?)?;
+        ensure!(result == json!({"body": "[1]", "dict": [1]}), "{result}");
+    }
+    let requests = server.requests_to("/hooks/private");
+    let [request] = &requests[..] else { anyhow::bail!("{requests:?}") };
+    ensure!(
+        request.contains("Idempotency-Key: 20") && request.ends_with("\r\na \"b\"\nc"),
+        "{request}"
+    );
+
+    // The events of the call do not reveal the path.
+    let events = shell.check_output("saltern event list -o json", 0, &["runner.http.query"])?;
+    ensure!(!events.contains("private"), "{events}");
+
+    shell.check_output(&format!("salt-run http.query {url}/down"), 1, &["HTTP status 503"])?;
+    let silent = format!("salt-run http.query {url}/hang timeout=1");
+    shell.check_output(&silent, 1, &["the server may have received the request"])?;
+
+    let jid = shell.run("salt-run --async test.sleep 600")?;
+    shell.check_output(&format!("salt-run jobs.lookup_jid {jid}"), 0, &["has no result yet"])?;
+    let jid = shell.run("salt-run --async test.sleep 1")?;
+    shell.retry(&format!("salt-run jobs.lookup_jid {jid} | grep True")).map(drop)
+}
+
+async fn rules_and_templates_use_the_same_runners(
+    shell: &Shell,
+    server: &WebServer,
+) -> anyhow::Result<()> {
+    let url = &server.url;
+    shell.run(&format!(
+        "cd $LAB; mkdir reactor
+cat > reactor/report.sls <<'END'
+report:
+  runner.http.query:
+    - url: {url}/report
+    - method: POST
+    - data: {{{{ salt.saltutil.runner('manage.up') | join('+') }}}}
+END
+echo \"{{{{ salt.saltutil.runner('event.send', tag='a') }}}}\" > reactor/acts.sls
+cat > rules.yaml <<'END'
+reactor:
+  - report:
+      files: [/srv/reactor/report.sls, /srv/reactor/acts.sls]
+      allow: {{urls: ['{url}/'], targets: [minion-1]}}
+END
+saltern files push --reactor reactor && saltern automation push rules.yaml --yes --force"
+    ))?;
+    shell.check_output("salt-run reactor.list", 0, &["/srv/reactor/report.sls"])?;
+
+    // The template sees only the minions that its rule may target.
+    shell.run("salt-run event.send report")?;
+    let request =
+        eventually(async || server.requests_to("/report").pop().context("no request")).await?;
+    ensure!(request.ends_with("\r\n\r\nminion-1"), "{request}");
+    shell.retry("saltern reactor history report -o json | grep 'does more than read'").map(drop)
+}
+
+fn keys_need_their_own_permission(shell: &Shell) -> anyhow::Result<()> {
+    let keeper = token(shell, "keeper --role operator --minion-key minion-2")?;
+    let delete = format!("{keeper} saltern runner wheel.key.delete");
+
+    shell.check_output(&format!("{delete} '*'"), 77, &["change the key of minion-1"])?;
+    shell.run(&format!("{delete} minion-2"))?;
+
+    ensure!(run_json(shell, "salt-run key.list accepted")? == json!({"minions": ["minion-1"]}));
+    shell.check_output("saltern audit", 0, &["keeper", "key.delete"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_whose_master_dies_is_unknown_and_is_not_repeated() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let server = WebServer::start()?;
+
+    let line = format!("salt-run http.query {}/hang timeout=15", server.url);
+    let mut command = shell.command(&line);
+    let waiting = tokio::task::spawn_blocking(move || command.output());
+    eventually(async || server.requests_to("/hang").pop().context("no request")).await?;
+    let leader = test_cluster.leader(0).await?;
+    test_cluster.kill_master(leader)?;
+
+    // If the leader has changed since the claim, the caller has survived and reports its timeout.
+    let printed = describe_output(&waiting.await??);
+    let expected = ["the master that made the call has not reported back", "may have received"];
+    ensure!(expected.iter().any(|message| printed.contains(message)), "{printed}");
+    ensure!(server.requests_to("/hang").len() == 1, "{:?}", server.requests.lock());
+    Ok(())
+}
+
+const PYTHON_RUNNERS: &str = r#"
+import salt.client
+
+def census(word):
+    return [word, __salt__["manage.up"](), __salt__["salt.cmd"]("test.echo", "hello")]
+
+def ping():
+    return salt.client.LocalClient().cmd("*", "test.ping")
+
+def publish():
+    return __salt__["salt.cmd"]("publish.publish", "*", "test.ping")
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_runners_come_from_the_tree_and_cannot_open_jobs() -> anyhow::Result<()> {
+    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
+    let installed = std::process::Command::new(setup).output()?;
+    ensure!(installed.status.success(), "{}", describe_output(&installed));
+    let python = String::from_utf8(installed.stdout)?;
+    let test_cluster = RealCluster::start_with(RealClusterOptions {
+        masters: 1,
+        minions: 1,
+        master_extra: format!(
+            "salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n",
+            python.trim()
+        ),
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    shell.run("mkdir -p $LAB/tree/_runners")?;
+    std::fs::write(test_cluster.dir.path().join("tree/_runners/shop.py"), PYTHON_RUNNERS)?;
+    shell.run("saltern files push $LAB/tree")?;
+
+    let census = run_json(&shell, "salt-run shop.census all")?;
+    ensure!(census == json!(["all", ["minion-1"], "hello"]), "{census}");
+    shell.check_output("salt-run shop.ping", 1, &["cannot use Salt's LocalClient"])?;
+    shell.check_output("salt-run shop.publish", 1, &["a Python runner cannot call publish"])?;
+    shell.check_output("salt-run shop.absent", 1, &["'shop.absent' is not available"]).map(drop)
+}
