@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::runners::OutsideCall;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{AutomationCommand, Command};
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::reaction::ActionSource;
 use saltern_wire::automation::runner::StartedRunner;
 use saltern_wire::automation::step::{Action, Decision};
@@ -179,7 +180,12 @@ impl Kind for RunnerKind {
             (Some(result), _) => result,
             (None, Err(invalid)) => Err(invalid.message),
             (None, Ok(None)) => {
-                context.runners.call_repeatable(&started.call, &row.definition.grant).await
+                match context.runners.call_repeatable(&started.call, &row.definition.grant).await {
+                    Err(busy) if busy.code == ApiErrorCode::Busy => {
+                        return Err(Blocked(busy.message));
+                    }
+                    result => result.map_err(|error| error.message),
+                }
             }
             (None, Ok(Some(outside))) => {
                 return self.next_outside(context, row, started, &outside).await;

@@ -213,14 +213,12 @@ impl Runners {
         call: &RunnerCall,
         name: &str,
         grant: Grant,
-    ) -> Result<Value, String> {
-        let read = self.read(call, Caller::internal(name, grant)).await;
-        let response = read.map_err(|error| error.message)?;
-        if response.errors.is_empty() {
-            Ok(response.value)
-        } else {
-            Err(response.errors.join("; "))
+    ) -> Result<Value, ApiError> {
+        let response = self.read(call, Caller::internal(name, grant)).await?;
+        if !response.errors.is_empty() {
+            return Err(invalid(response.errors.join("; ")));
         }
+        Ok(response.value)
     }
 
     /// Fails if `call` is left to Python and this master runs no Python runners. This gives a
@@ -349,7 +347,7 @@ impl ReadingRunners for ForTemplates {
         let runners = self.0.upgrade().map(Runners);
         Box::pin(async move {
             let runners = runners.ok_or_else(|| starting().message)?;
-            runners.read_value(&call, "the template", grant).await
+            runners.read_value(&call, "the template", grant).await.map_err(|error| error.message)
         })
     }
 }

@@ -137,14 +137,16 @@ impl Runners {
     }
 
     /// Runs a started call that is harmless to repeat: a read, or an update of the files.
+    ///
+    /// Fails with `Busy` if this master cannot run the call at the moment.
     pub(crate) async fn call_repeatable(
         &self,
         call: &RunnerCall,
         grant: &Grant,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ApiError> {
         if Runner::find(&call.function).is_some_and(|runner| runner.work == Work::UpdateFiles) {
-            let followers = self.0.followers().map_err(|error| error.message)?;
-            return files::update(followers, self.0.replica.tables()).await;
+            let updated = files::update(self.0.followers()?, self.0.replica.tables()).await;
+            return updated.map_err(invalid);
         }
         self.read_value(call, "the rule", grant.clone()).await
     }

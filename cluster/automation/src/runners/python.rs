@@ -172,7 +172,8 @@ impl Peer for Master {
             arguments: arguments.to_vec(),
             keywords: call.keywords.clone(),
         };
-        self.runtime.block_on(self.runners.read_value(&call, &self.function, self.grant.clone()))
+        let read = self.runners.read_value(&call, &self.function, self.grant.clone());
+        self.runtime.block_on(read).map_err(|error| error.message)
     }
 
     fn is_stopped(&self) -> bool {

@@ -3,6 +3,7 @@
 mod operators;
 mod phases;
 mod rules;
+mod runners;
 
 use crate::context::{Blocked, Renderer};
 use crate::{Automations, Context};
