@@ -319,7 +319,7 @@ impl Reading<'_> {
         })
     }
 
-    /// Returns `unchanged`. Fails unless `saltenv` is the environment from which modules are loaded.
+    /// Returns `unchanged`. Fails unless `saltenv` is the environment that modules come from.
     fn nothing_to_sync(&self, unchanged: Value) -> Result<Value, ApiError> {
         if self.arguments.text_or("saltenv", "base")? != "base" {
             return Err(self.arguments.wrong("saltenv", "masters load modules only from base"));

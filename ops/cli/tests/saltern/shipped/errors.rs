@@ -25,6 +25,7 @@ const SOURCE_DIRS: &[&str] = &[
     "ops/swarm/src",
     "cluster/src",
     "cluster/api/src",
+    "cluster/automation/src",
     "cluster/config/src",
     "cluster/consensus/src",
     "cluster/delivery/src",
