@@ -105,7 +105,7 @@ impl Table {
     /// The tables of the database that holds the Raft log.
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
-    /// The tables of the database that holds the replicated state.
+    /// The tables of the database that holds the replicated state. New ones go at the end.
     pub const OF_STATE: [Self; 23] = [
         Self::Meta,
         Self::Keys,

@@ -49,6 +49,9 @@ const OPEN_FILES_MAX: i32 = 512;
 const WAL_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// The approximate overhead of each operation in a RocksDB write batch, in bytes.
 const OP_HEADER_BYTES: usize = 16;
+/// The number of tables at the start of [`Table::OF_STATE`] that every version has created. The
+/// database of an earlier version may lack the others.
+const ORIGINAL_STATE_TABLES: usize = 20;
 
 /// The storage engine for production, which uses RocksDB and the real file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -64,6 +67,9 @@ struct RocksKv {
     /// The options that hold the statistics counters, which `verify` uses to detect checksum
     /// mismatches. Only set for a read-only instance.
     statistics: Option<Options>,
+    /// The tables that the database lacks, and that are read as empty. Only a read-only instance
+    /// has any, because a normal open creates them.
+    absent: Vec<Table>,
 }
 
 impl RocksEngine {
@@ -76,7 +82,7 @@ impl RocksEngine {
         let db = DB::open_cf_descriptors(
             &instance_options(kind),
             dir,
-            column_families(kind, &cache, verifying),
+            column_families(kind, &[], &cache, verifying),
         )
         .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {
@@ -85,22 +91,33 @@ impl RocksEngine {
             kind,
             read_options: ReadOptions::default(),
             statistics: None,
+            absent: Vec::new(),
         }))
     }
 }
 
-/// Returns the column families for a database of this kind. The list includes `default`, which
-/// RocksDB requires and which stays empty. With `verifying`, their options make a full scan read
-/// and check every block.
+/// Returns the column families for a database of this kind, without those of the `absent` tables.
+/// The list includes `default`, which RocksDB requires and which stays empty. With `verifying`,
+/// their options make a full scan read and check every block.
 fn column_families(
     kind: InstanceKind,
+    absent: &[Table],
     cache: &Cache,
     verifying: bool,
 ) -> Vec<ColumnFamilyDescriptor> {
-    let names = kind.tables().iter().map(|table| table.name()).chain(["default"]);
+    let tables = kind.tables().iter().filter(|table| !absent.contains(table));
+    let names = tables.map(|table| table.name()).chain(["default"]);
     names
         .map(|name| ColumnFamilyDescriptor::new(name, table_options(name, cache, verifying)))
         .collect()
+}
+
+/// Returns the tables that the database in `dir` lacks because an earlier version wrote it.
+fn absent_tables(dir: &Path, kind: InstanceKind) -> Vec<Table> {
+    // If the list cannot be read, opening the database reports the reason.
+    let Ok(names) = DB::list_cf(&Options::default(), dir) else { return Vec::new() };
+    let added = kind.tables().iter().copied().skip(ORIGINAL_STATE_TABLES);
+    added.filter(|table| !names.iter().any(|name| name == table.name())).collect()
 }
 
 /// Fails with [`StoreError::Corrupt`] if `dir` has data files but no `CURRENT` file.
@@ -257,6 +274,10 @@ impl Kv for RocksKv {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        if self.absent.contains(&table) {
+            return Ok(None);
+        }
+
         self.db
             .get_cf_opt(self.family(table)?, key, &self.read_options)
             .map_err(|error| self.store_error("reading", &error))
@@ -270,6 +291,10 @@ impl Kv for RocksKv {
         direction: Direction,
         visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
+        if self.absent.contains(&table) {
+            return Ok(());
+        }
+
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(span.start.clone());
         if let Some(end) = &span.end {
@@ -300,6 +325,10 @@ impl Kv for RocksKv {
         reason = "`set_ignore_range_deletions` is deprecated, but is needed to read deleted ranges"
     )]
     fn verify(&self, table: Table, visit: RowVisitor<'_>) -> Result<(), StoreError> {
+        if self.absent.contains(&table) {
+            return Ok(());
+        }
+
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         options.fill_cache(false);
@@ -393,7 +422,8 @@ impl Kv for RocksKv {
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.kind.tables().iter().try_fold(0, |sum: u64, table| {
+        let mut tables = self.kind.tables().iter().filter(|table| !self.absent.contains(table));
+        tables.try_fold(0, |sum: u64, table| {
             let bytes =
                 self.db.property_int_value_cf(self.family(*table)?, "rocksdb.live-sst-files-size");
             Ok(sum.saturating_add(
@@ -443,10 +473,11 @@ impl Engine for RocksEngine {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let verifying = true;
         let error_if_wal_exists = false;
+        let absent = absent_tables(dir, kind);
         let db = DB::open_cf_descriptors_read_only(
             &options,
             dir,
-            column_families(kind, &cache, verifying),
+            column_families(kind, &absent, &cache, verifying),
             error_if_wal_exists,
         )
         .map_err(|error| open_error(dir, &error))?;
@@ -456,6 +487,7 @@ impl Engine for RocksEngine {
             kind,
             read_options: ReadOptions::default(),
             statistics: Some(options),
+            absent,
         }))
     }
 
@@ -505,5 +537,47 @@ impl Engine for RocksEngine {
 
     fn remove(&self, path: &Path) -> Result<(), StoreError> {
         disk::remove(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Creates a state database that has only the first `count` tables.
+    fn with_first_tables(count: usize) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().expect("a directory");
+        let names = Table::OF_STATE.iter().take(count).map(|table| table.name());
+        DB::open_cf(&instance_options(InstanceKind::State), dir.path(), names).expect("created");
+        dir
+    }
+
+    #[test]
+    fn tables_that_an_earlier_version_lacked_are_empty_until_they_are_written() {
+        let dir = with_first_tables(ORIGINAL_STATE_TABLES);
+        let read_only = || RocksEngine.open_read_only(dir.path(), InstanceKind::State);
+        let table = Table::Automations;
+
+        let kv = read_only().expect("opens");
+        assert_eq!(kv.get(table, b"a").expect("reads"), None);
+        assert!(kv.scan(table, &KeyRange::all(), Direction::Forward, 9).expect("reads").is_empty());
+        kv.verify(table, &mut |_, _| panic!("the table has a row")).expect("intact");
+        assert_eq!(kv.disk_bytes().expect("a size"), 0);
+        drop(kv);
+
+        let kv = RocksEngine.open(dir.path(), InstanceKind::State).expect("opens");
+        let mut batch = Batch::default();
+        batch.put(table, "a", "1");
+        kv.write(batch).and_then(|()| kv.flush()).expect("writes");
+        drop(kv);
+        let kv = read_only().expect("opens");
+        assert_eq!(kv.get(table, b"a").expect("reads"), Some(b"1".to_vec()));
+    }
+
+    #[test]
+    fn a_missing_original_table_is_not_taken_for_an_empty_one() {
+        let dir = with_first_tables(ORIGINAL_STATE_TABLES - 1);
+
+        assert!(RocksEngine.open_read_only(dir.path(), InstanceKind::State).is_err());
     }
 }

@@ -218,7 +218,13 @@ async fn data_directories_of_earlier_versions_start_and_keep_their_contents() ->
             .output()?;
         ensure!(set.status.success(), "{name}: a setting of this level: {}", describe_output(&set));
 
-        // The upgraded data must be intact, and the setting must survive a restart.
+        // The tables that the earlier version lacked must work, too.
+        let rules = fixture.home.path().join("rules.yaml");
+        std::fs::write(&rules, "reactor: [upgraded: salt://absent.sls]")?;
+        fixture.run_cli(&["automation", "push", &rules.to_string_lossy(), "--yes", "--force"])?;
+        fixture.run_cli(&["event", "send", "other"])?;
+
+        // The upgraded data must be intact, and the changes must survive a restart.
         fixture.stop().await?;
         fixture.require_intact().with_context(|| format!("{name}: after"))?;
         fixture.start()?;
@@ -231,6 +237,7 @@ async fn data_directories_of_earlier_versions_start_and_keep_their_contents() ->
             fixture.run_cli(&["config", "get"])?["snapshot_mib_per_second"] == 17,
             "{name}: the new setting was lost in the restart"
         );
+        fixture.run_cli(&["automation", "show", "upgraded"])?;
         fixture.stop().await?;
     }
 
