@@ -164,6 +164,13 @@ impl World {
         self.call("http.query", url, RunnerWork::Start)
     }
 
+    /// Ends the runner call `jid` with `result`.
+    fn finish(&mut self, jid: JobId, result: Result<Value, String>) {
+        let runner = self.replica.tables.automation(&AutomationId::of_runner(jid)).unwrap();
+        let decisions = vec![decision(0, vec![Action::FinishRunner(result)])];
+        self.run(AutomationCommand::Step(step_of(&runner, decisions))).unwrap();
+    }
+
     fn outcomes(&self, revision: u64) -> Vec<ActionOutcome> {
         let records = self.replica.tables.reactions_to(event(revision)).unwrap();
         records.into_iter().flat_map(|record| record.actions).map(|each| each.outcome).collect()
@@ -546,4 +553,66 @@ fn the_memory_of_an_automation_is_bounded() {
 
     assert_refused(world.run(AutomationCommand::Step(step)), "values; shorten its once_within");
     assert!(world.replica.tables.automation_memory(&shop()).unwrap().is_empty());
+}
+
+#[test]
+fn a_large_history_loses_only_its_oldest_rows() {
+    let mut world = World::new(&json!({ "urls": "*" }));
+    world.replica.run(set_setting("keep_events_bytes", json!(1 << 20))).unwrap();
+    world.step(vec![decision(100, Vec::new())]).unwrap();
+    let finish_call = |world: &mut World, kibibytes: usize| {
+        let call = world.query("https://example.com/");
+        let jid = call.jid;
+        world.run(AutomationCommand::Run(call)).unwrap();
+        world.finish(jid, Ok("x".repeat(kibibytes * 1024).into()));
+        jid
+    };
+    let is_kept = |world: &World, jid| world.replica.tables.runner_result(&jid).unwrap().is_some();
+
+    // The history may have 256 KiB, and its size is remembered across a restart.
+    let [first, second] = [100, 100].map(|kibibytes| finish_call(&mut world, kibibytes));
+    assert_eq!(world.replica.tables.reactions_of(&shop(), None, 9).unwrap().len(), 1);
+    let mut world = world.restart();
+    let third = finish_call(&mut world, 100);
+
+    assert_eq!([first, second, third].map(|jid| is_kept(&world, jid)), [false, true, true]);
+    assert!(world.replica.tables.reactions_of(&shop(), None, 9).unwrap().is_empty());
+    assert_eq!(world.row().cursor, event(100), "the rule does not depend on its history");
+
+    // The newest result stays, even if it alone is too large.
+    let large = finish_call(&mut world, 256);
+    assert_eq!([second, third, large].map(|jid| is_kept(&world, jid)), [false, false, true]);
+}
+
+#[test]
+fn a_rule_leaves_runner_calls_to_other_rules_and_to_operators() {
+    let mut world = World::new(&json!({}));
+    let both = json!({ "reactor": [{ "shop": "a.sls" }, { "other": "a.sls" }] });
+    world.run(push(&both, None)).unwrap();
+    let mut next_event = 100..;
+    let mut start = |world: &mut World, rule: &str, count: usize| {
+        let calls = (0..count).map(|_| world.call("test.sleep", "1", RunnerWork::Start));
+        let actions = calls.map(|call| Action::Runner(Box::new(call))).collect();
+        let decisions = vec![decision(next_event.next().unwrap(), actions)];
+        let row = world.replica.tables.automation(&AutomationId(rule.into())).unwrap();
+        world.run(AutomationCommand::Step(step_of(&row, decisions)))
+    };
+
+    // Rules share 750 calls, of which one rule gets half.
+    start(&mut world, "shop", 250).unwrap();
+    start(&mut world, "shop", 125).unwrap();
+    let before = world.row();
+    let refused = assert_refused(start(&mut world, "shop", 1), "rule shop has used up its share");
+    assert!(matches!(refused, CommandError::Limit(_)));
+    assert_eq!(world.row(), before, "the event waits");
+
+    // The rule continues when one of its calls has ended.
+    let ActionOutcome::Started(jid) = world.outcomes(100)[0] else { panic!("not started") };
+    world.finish(jid, Ok(Value::Null));
+    start(&mut world, "shop", 1).unwrap();
+
+    assert_refused(start(&mut world, "other", 189), "rule other has used up its share");
+    start(&mut world, "other", 188).unwrap();
+    let by_operator = world.call("test.sleep", "1", RunnerWork::Start);
+    world.run(AutomationCommand::Run(by_operator)).unwrap();
 }

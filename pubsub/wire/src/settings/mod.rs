@@ -77,7 +77,8 @@ pub struct Settings {
     pub keep_events_seconds: u64,
 
     /// The maximum size of the stored events on each master, in bytes. Beyond it, the oldest events
-    /// are deleted before `keep_events_seconds` has passed. Jobs and returns do not count.
+    /// are deleted before `keep_events_seconds` has passed. Jobs and returns do not count. The
+    /// history of reactions and runner calls may take a quarter of this size in addition.
     ///
     /// A change takes effect immediately.
     pub keep_events_bytes: u64,

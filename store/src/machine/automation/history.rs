@@ -12,9 +12,9 @@ use saltern_wire::automation::{Automation, LastError};
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, LogicalTime, Value};
 
-/// The size in bytes beyond which the oldest history is deleted early. It is enough for about a
-/// million reactions that open one job each.
-const HISTORY_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// The size beyond which the oldest history is deleted early, as a divisor of `keep_events_bytes`.
+/// By default, that is enough for about a million reactions that open one job each.
+const HISTORY_SHARE: u64 = 4;
 
 /// The maximum number of rows that one command deletes early. It is twice the number that one step
 /// can add.
@@ -53,9 +53,15 @@ pub(super) fn put_result(
 /// Deletes the oldest history while it is too large, and then stores the changed counters.
 pub(super) fn store_head(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let kind = TimerKind::Reaction;
-    if tx.index.automations.head.history_bytes > HISTORY_BYTES_MAX {
+    let bytes_max = tx.index.settings.keep_events_bytes / HISTORY_SHARE;
+    if tx.index.automations.head.history_bytes > bytes_max {
         let oldest = timeline::first(&tx.overlay, &tx.overlay.horizons, kind, EVICTIONS_MAX)?;
         for (time, subject) in oldest {
+            // The rows of the current command stay, because a caller may be waiting for them.
+            if tx.index.automations.head.history_bytes <= bytes_max || time == tx.time {
+                break;
+            }
+
             timeline::delete(&mut tx.overlay, kind, time, &subject);
             tx.overlay.horizons.set_lower_bound(kind, time);
             automation::delete_history(&mut tx.overlay, &mut tx.index.automations.head, &subject)?;
