@@ -14,6 +14,8 @@ use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{self, Automation, AutomationId, PauseReason, Step};
 use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
 use saltern_wire::feature_level::LEVEL;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
@@ -267,6 +269,17 @@ fn an_edit_keeps_the_cursor_and_a_deletion_forgets_the_memory() {
 }
 
 #[test]
+fn a_paused_rule_stays_paused_when_it_gets_phases() {
+    let mut world = World::new(&json!({}));
+    world.set_paused(true);
+
+    let phased = json!({ "reactor_phases": { "shop": { "phases": { "calm": [] } } } });
+    world.run(push(&phased, None)).unwrap();
+
+    assert!(world.row().paused.is_some());
+}
+
+#[test]
 fn a_lasting_problem_fails_one_action_and_the_rule_goes_on() {
     let mut world = World::new(&json!({ "functions": "test.*", "targets": "web*" }));
     world.replica.run(submit_key("web2")).unwrap();
@@ -335,6 +348,25 @@ fn a_passing_problem_refuses_the_whole_step() {
 
     let too_many = (0..257).map(|n| decision(101 + n, Vec::new())).collect();
     assert_refused(world.step(too_many), "actions or events; this is a bug");
+}
+
+#[test]
+fn an_old_revision_delays_a_job_but_fails_a_plan() {
+    let mut world = World::new(&json!({}));
+    let mut react_with = |function: &str| {
+        let files = [(Environment::new("base").unwrap(), ObjectId([1; 20]))].into();
+        let revisions = Some(Revisions { files, ..Revisions::default() });
+        let plain = job(world.replica.now, 1, &[1], 60_000);
+        let job = Job { function: function.into(), cause: Some(cause(100)), revisions, ..plain };
+        world.step(vec![decision(100, vec![Action::OpenJob { job: sign(&job), batch: None }])])
+    };
+
+    let refused = assert_refused(react_with("state.apply"), "is too old to be used");
+    assert!(matches!(refused, CommandError::Limit(_)));
+    react_with("state.apply_plan").unwrap();
+
+    assert_failed(&world.outcomes(100)[0], "is too old to be used");
+    assert_eq!((world.job_count(), world.row().cursor), (0, event(100)));
 }
 
 #[test]

@@ -120,8 +120,8 @@ pub(super) fn stop_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Replaces all definitions. An automation whose name and kind stay the same keeps its cursor, its
-/// memory and its pause. Any other one begins with the events after this log entry.
+/// Replaces all definitions. An automation whose name and kind stay the same keeps its cursor and
+/// its memory. Any other one begins with the events after this log entry. A push ends no pause.
 ///
 /// Fails if a definition is invalid, or if the definitions are no longer at the version `based_on`.
 fn push(
@@ -158,9 +158,11 @@ fn push(
                 row.automation.definition = definition.clone();
                 row
             }
-            Some(_) | None => {
+            earlier => {
                 automation::delete(&mut tx.overlay, &mut tx.index.automations, &definition.id)?;
-                new_row(tx, definition.clone())
+                let mut row = new_row(tx, definition.clone());
+                row.automation.paused = earlier.and_then(|earlier| earlier.automation.paused);
+                row
             }
         };
         store_new_version(tx, row);

@@ -30,6 +30,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
 use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
+use saltern_wire::plan::APPLY_PLAN;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -179,7 +180,7 @@ fn check_resources(
                     jobs += 1;
                     match job::validate_job(tx, job) {
                         Ok(job) => job.jid,
-                        Err(ApplyError::Refused(CommandError::Invalid(_))) => continue,
+                        Err(ApplyError::Refused(error)) if is_lasting(&error, job) => continue,
                         Err(ApplyError::Refused(passing)) => {
                             return Err(CommandError::Limit(passing.to_string()).into());
                         }
@@ -217,6 +218,14 @@ fn check_resources(
         return Err(runner::too_many_runners(&format!("rule {id}")).into());
     }
     Ok(())
+}
+
+/// Returns whether the leader would get the same `error` if it built `job` again. A job gets the
+/// current revisions when it is built, unless it applies a plan, which has its own.
+fn is_lasting(error: &CommandError, job: &Signed<Job>) -> bool {
+    let applies_plan = || job.decode_unverified().is_ok_and(|job| job.function == APPLY_PLAN);
+    matches!(error, CommandError::Invalid(_))
+        || (matches!(error, CommandError::NotFound(_)) && applies_plan())
 }
 
 /// Returns whether one reaction has more jobs than its rule could open even on an idle cluster.
