@@ -133,8 +133,7 @@ pub enum AccessError {
     PatternsNotAllowed(Role, &'static str),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
     #[error(
-        "{0} patterns for {1} exceed the limit of {PATTERNS_MAX} for a token; use fewer, broader \
-         patterns"
+        "{0} patterns for {1} exceed the limit of {PATTERNS_MAX}; use fewer, broader patterns"
     )]
     TooManyPatterns(usize, &'static str),
     /// A pattern is empty, too long, or contains whitespace or control characters. The fields are
@@ -149,7 +148,7 @@ pub enum AccessError {
     Regex(String),
     /// The patterns of the named kind are together too expensive to compile or match.
     #[error(
-        "the token's patterns for {0} are too complex: they need {1}; use fewer or simpler patterns"
+        "the patterns for {0} are too complex: they need {1}; use fewer or simpler patterns"
     )]
     Cost(&'static str, OverBudget),
     /// A push pattern is malformed.

@@ -54,7 +54,7 @@ fn an_invalid_grant_is_refused() {
         (operator(&[&long], &["*"]), "1 to 128"),
         (
             operator(&["*"], &many),
-            "65 patterns for targets exceed the limit of 64 for a token; use fewer, broader \
+            "65 patterns for targets exceed the limit of 64; use fewer, broader \
              patterns",
         ),
         (

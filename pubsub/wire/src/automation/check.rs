@@ -2,6 +2,7 @@
 
 use super::definition::{PhasedRule, Rule, Trigger};
 use super::{AutomationId, Definition, DefinitionKind};
+use crate::access::{AccessError, Grant};
 use crate::event_types::{EVENT_TYPES, Source, tag_matches};
 use crate::pillar::LABELS_GRAIN;
 use crate::target::{Budget, Target};
@@ -130,13 +131,23 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
         let tag = format!("{tag:.80}");
         return Err(format!("invalid tag {tag:?}; use one line of 1 to {NAME_BYTES_MAX} bytes"));
     }
-    definition.grant.check().map_err(|error| format!("in `allow`: {error}"))?;
+    check_grant(&definition.grant)?;
 
     match &definition.kind {
         DefinitionKind::Rule(rule) => check_rule(rule),
         DefinitionKind::Phases(rule) => check_phases(rule),
         DefinitionKind::Presence => Ok(()),
         DefinitionKind::Runner(_) => Err("a runner call cannot be pushed; this is a bug".into()),
+    }
+}
+
+fn check_grant(grant: &Grant) -> Result<(), String> {
+    match grant.check() {
+        Err(AccessError::MissingPatterns(kind)) => Err(format!(
+            "`allow` permits no job, because it has no {kind}; list some, or permit only work on \
+             the masters with `functions: []` and no `targets`"
+        )),
+        checked => checked.map_err(|error| format!("in `allow`: {error}")),
     }
 }
 

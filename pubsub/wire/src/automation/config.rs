@@ -235,6 +235,19 @@ fn read<T: DeserializeOwned>(place: &str, value: &Value) -> Result<T, Definition
     })
 }
 
+/// Reads a key that restricts a rule. Without its value, it must not silently allow everything.
+fn not_null<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    let value = Value::deserialize(deserializer)?;
+    if value.is_null() {
+        return Err(D::Error::custom(
+            "`from` or a key of `allow` has no value; give it one, or remove the key",
+        ));
+    }
+    T::deserialize(&value).map(Some).map_err(D::Error::custom)
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -246,7 +259,7 @@ struct RuleEntry {
     #[serde(skip_serializing_if = "is_default")]
     name: Option<String>,
     files: List,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "is_default")]
     from: Option<Senders>,
     #[serde(skip_serializing_if = "is_default")]
     once_within: Option<Millis>,
@@ -302,7 +315,7 @@ struct PhasedEntry {
 #[serde(deny_unknown_fields)]
 struct ValueEntry {
     tag: String,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "is_default")]
     from: Option<Senders>,
     key: String,
     fresh: Millis,
@@ -319,7 +332,7 @@ struct TransitionEntry {
     held_for: Option<Millis>,
     #[serde(default, skip_serializing_if = "is_default")]
     event: Option<String>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "is_default")]
     from: Option<Senders>,
     #[serde(default, skip_serializing_if = "is_default")]
     after: Option<Millis>,
@@ -366,19 +379,19 @@ impl TransitionEntry {
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Allow {
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "is_default")]
     functions: Option<List>,
     #[serde(skip_serializing_if = "is_default")]
     calls: Vec<CallPattern>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "is_default")]
     targets: Option<List>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "is_default")]
     events: Option<List>,
     #[serde(skip_serializing_if = "is_default")]
     keys: List,
     #[serde(skip_serializing_if = "is_default")]
     urls: List,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "not_null", skip_serializing_if = "is_default")]
     runners: Option<List>,
 }
 
@@ -580,6 +593,12 @@ mod tests {
             (rule(&json!({ "files": "a", "once_within": 0 })), "once_within is zero"),
             (rule(&json!({ "files": "a", "name": "runner/1" })), "the name is invalid"),
             (rule(&json!({ "files": "a", "allow": { "urls": "a" } })), "invalid URL prefix"),
+            (rule(&json!({ "files": "a", "from": null })), "a key of `allow` has no value"),
+            (rule(&json!({ "files": "a", "allow": { "targets": null } })), "has no value"),
+            (
+                rule(&json!({ "files": "a", "allow": { "targets": [] } })),
+                "`allow` permits no job, because it has no targets; list some",
+            ),
             (from("G@os:Debian"), "may use only minion ids and labels"),
             (from("N@web"), "may use only minion ids and labels"),
             (from("( web"), "is not closed"),
