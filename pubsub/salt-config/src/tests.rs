@@ -359,3 +359,20 @@ fn reactions_that_would_not_work_are_reported() {
     }
     assert!(!conversion.keys.contains_key("reactor_roots"));
 }
+
+#[test]
+fn a_glob_of_reaction_files_does_not_take_in_the_files_of_another_rule() {
+    let dir = directory(&[
+        ("etc/master", "reactor: [a: 'TMP/one/*.sls', b: TMP/two/wipe.sls]"),
+        ("one/note.sls", "note: {runner.own.note: []}"),
+        ("two/wipe.sls", ""),
+    ]);
+
+    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
+
+    assert_eq!(conversion.keys["reactor_roots"], json!({"base": [dir.path().join("one")]}));
+    assert!(conversion.unsupported().any(|each| each.to_string().contains("wipe.sls")));
+    for needed_by_python_runners in ["salt_bridge", "pillar_host_access"] {
+        assert_eq!(conversion.keys[needed_by_python_runners], true);
+    }
+}

@@ -30,6 +30,8 @@ pub(super) struct ConvertedReactor {
     pub(super) security_warnings: Vec<String>,
     /// The directories of the reactor tree.
     roots: Vec<PathBuf>,
+    /// The names that rules use in that tree. They may contain wildcards.
+    names: Vec<String>,
 }
 
 /// The permissions that the reaction files of one rule need.
@@ -52,7 +54,7 @@ impl Converter<'_> {
             let mut names = Vec::new();
             for file in items(&files).iter().map(to_text) {
                 self.scan_reaction_files(&file, &mut needs);
-                names.push(self.name_in_tree(file, &mut converted.roots));
+                names.push(self.name_in_tree(file, &mut converted));
             }
 
             let rule = json!({ &tag: needs.to_rule(&names) });
@@ -130,8 +132,9 @@ impl Converter<'_> {
     }
 
     /// Returns the name that the reaction file `file` has in Saltern, and adds its directory to
-    /// `roots` if it belongs to the reactor tree.
-    fn name_in_tree(&mut self, file: String, roots: &mut Vec<PathBuf>) -> String {
+    /// `converted` if it belongs to the reactor tree.
+    fn name_in_tree(&mut self, file: String, converted: &mut ConvertedReactor) -> String {
+        let ConvertedReactor { roots, names, .. } = converted;
         let path = Path::new(&file);
         if !path.is_absolute() {
             return file;
@@ -148,11 +151,15 @@ impl Converter<'_> {
         let dir = dir.filter(|_| !is_usual).unwrap_or(Path::new(REACTOR_DIR));
         let name = path.strip_prefix(dir).unwrap_or(path).to_string_lossy().into_owned();
 
-        // The tree must not take in Salt's keys, and an earlier directory hides a later one.
-        let mut earlier_roots = roots.iter().take_while(|root| root.as_path() != dir);
-        let is_hidden = earlier_roots
-            .any(|root| glob::expand(root, &name).is_ok_and(|paths| !paths.is_empty()));
-        if is_hidden || self.salt.dir.starts_with(dir) {
+        // The directories are merged, so each name must find files only in its own directory. The
+        // tree must not take in Salt's keys either.
+        let finds = |root: &Path, name: &str| {
+            glob::expand(root, name).is_ok_and(|paths| !paths.is_empty())
+        };
+        let is_new = !roots.iter().any(|root| root == dir);
+        let is_ambiguous = roots.iter().any(|root| root != dir && finds(root, &name))
+            || (is_new && names.iter().any(|earlier| finds(dir, earlier)));
+        if is_ambiguous || self.salt.dir.starts_with(dir) {
             let consequence = format!(
                 "its directory cannot become a part of the reactor tree; move the file to \
                  {REACTOR_DIR}, under a name of its own"
@@ -161,9 +168,10 @@ impl Converter<'_> {
             return file;
         }
 
-        if dir.is_dir() && !roots.iter().any(|root| root == dir) {
+        if is_new && dir.is_dir() {
             roots.push(dir.to_owned());
         }
+        names.push(name.clone());
         if is_usual { file } else { name }
     }
 
@@ -191,9 +199,7 @@ impl Converter<'_> {
         let mut refusals = BTreeSet::new();
         for text in &texts {
             if text.lines().next().is_some_and(|line| line.trim_end() == "#!py") {
-                let reason = format!("{file} is written in Python");
-                self.add("salt_bridge", true.into(), &reason);
-                self.add("pillar_host_access", true.into(), &reason);
+                self.enable_python(&format!("{file} is written in Python"));
             }
 
             for (client, function) in written_calls(text) {
@@ -205,6 +211,12 @@ impl Converter<'_> {
         if !refusals.is_empty() {
             self.report(&key, Class::Unsupported, Vec::from_iter(refusals).join(". "));
         }
+    }
+
+    /// Sets the keys without which a master runs no Python.
+    fn enable_python(&mut self, reason: &str) {
+        self.add("salt_bridge", true.into(), reason);
+        self.add("pillar_host_access", true.into(), reason);
     }
 
     /// Returns why a call in the reaction file `file` will be refused, if it will. Enables the
@@ -223,9 +235,7 @@ impl Converter<'_> {
         let call = RunnerCall { client, function: function.into(), ..RunnerCall::default() };
         match catalog::classify(&call) {
             Ok(Callee::Python) => {
-                let reason = format!("{file} calls the Python runner {function}");
-                self.add("pillar_host_access", true.into(), &reason);
-                self.add("salt_bridge", true.into(), &reason);
+                self.enable_python(&format!("{file} calls the Python runner {function}"));
                 None
             }
             Err(refused @ (CallError::Refused(..) | CallError::Unknown(_))) => {
