@@ -238,6 +238,10 @@ impl fmt::Display for Restored {
                 "Minions switch to this cluster as soon as they reach it, and then reject the \
                  masters of the old cluster."
             )?;
+            writeln!(
+                f,
+                "Any reactor rules are paused. Resume them with `saltern automation resume --all`."
+            )?;
         }
 
         writeln!(

@@ -312,6 +312,10 @@ impl fmt::Display for RecoveryPlan {
             "cancelled   all unfinished jobs, so that no minion runs a job that a lost master \
              signed"
         )?;
+        writeln!(
+            f,
+            "paused      all reactor rules, until you run `saltern automation resume --all`"
+        )?;
 
         writeln!(
             f,

@@ -7,6 +7,7 @@ mod membership;
 mod monitoring;
 mod recovery;
 mod replacement;
+mod restored_rules;
 mod rolling_restart;
 mod settings;
 mod signals;
