@@ -472,3 +472,55 @@ async fn a_token_works_without_a_quorum_and_its_proof_cannot_be_replayed() -> an
 
     Ok(())
 }
+
+/// Checks that each permission for work on the masters allows what it names, and nothing else.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_needs_its_own_permission_for_events_keys_urls_and_runners() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let create = |options: &str| {
+        shell.run(&format!("saltern token create --role operator {options}"))
+    };
+    let check = |token: &str, call: &str, code: i32, expected: &[&str]| {
+        let arguments: Vec<&str> = ["runner"].into_iter().chain(call.split(' ')).collect();
+        check_command_output(call, &saltern(&test_cluster, 0, token, &arguments)?, code, expected)
+    };
+
+    // No server listens on port 1, so an allowed request fails only when it is sent.
+    let narrow = create(
+        "narrow --event 'deploy/*' --minion-key minion-2 --url-prefix http://127.0.0.1:1/hooks/ \
+         --runner test.sleep",
+    )?;
+    let others = create("others --function '*' --target '*' --runner 'other.*'")?;
+    for (call, code, printed, kind) in [
+        ("event.send deploy/web", 0, "", "events"),
+        ("http.query http://127.0.0.1:1/hooks/a", 1, "curl", "urls"),
+        ("test.sleep 0", 0, "", "runners"),
+        ("wheel.key.delete minion-2", 0, "", "keys"),
+    ] {
+        check(&others, call, 77, &[&format!("allowed {kind}:")])?;
+        check(&narrow, call, code, &[printed])?;
+    }
+    for call in [
+        "event.send other/web",
+        "http.query http://127.0.0.1:1/admin",
+        "http.query http://127.0.0.1:1/hooks/../admin",
+        "wheel.key.delete minion-1",
+    ] {
+        check(&narrow, call, 77, &["narrow is not allowed to"])?;
+    }
+
+    // The minion submits its deleted key again, so only the accepted keys count.
+    let keys = shell.run("saltern key list | sed '/^Denied Keys/,$d'")?;
+    ensure!(keys.contains("minion-1") && !keys.contains("minion-2"), "{keys}");
+    let listed = "events:deploy/*,keys:minion-2,urls:http://127.0.0.1:1/hooks/,runners:test.sleep";
+    shell.check_output("saltern token list -o table", 0, &[listed])?;
+
+    for (options, expected) in [
+        ("--role viewer --event '*'", "cannot have patterns for events"),
+        ("--role operator --url-prefix https://example.com", "invalid URL prefix"),
+    ] {
+        shell.check_output(&format!("saltern token create bad {options}"), 64, &[expected])?;
+    }
+    Ok(())
+}
