@@ -6,14 +6,25 @@
 
 use crate::world::{
     START_MICROS, TestReplica, TestStorage, accept_job, accept_key, affirm, bootstrap_at, cluster,
-    current_file_content, delete_key, deliver, digest, job, master_list, minion_id, outcome,
+    current_file_content, delete_key, deliver, digest, fingerprint, job, master_list, minion_id, outcome,
     public_key, record_return, reject_key, report_grains, report_mine, return_parts, set_setting,
     sign, submit_key, test_data_path,
 };
-use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
+use saltern_store::command::{
+    AutomationCommand, Command, EventCommand, JobCommand, KeyCommand, MasterCommand, MinionCommand,
+    MinionEvents, Proposal,
+};
+use saltern_store::webhook::{DeliveryDigest, WebhookCommand};
 use saltern_store::{Snapshots, StoreHealth};
+use saltern_wire::automation::reaction::{ActionSource, SkipReason};
+use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
+use saltern_wire::automation::step::{Action, Decision};
+use saltern_wire::automation::{self, AutomationId, Step};
+use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
-use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
+use saltern_wire::job::Job;
+use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
+use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal, RequestId};
 use serde_json::json;
 
 /// Returns one sample of each kind of command, with the name of its fixture file, which holds the
@@ -27,7 +38,7 @@ fn sample_commands() -> Vec<(&'static str, Command)> {
     let secret_hash = [5; 32];
     assert_eq!(cluster().to_string(), "07".repeat(16), "the fixtures are made from fixed names");
 
-    vec![
+    let mut commands = vec![
         ("tick", Command::Tick),
         ("key_submit", submit_key("web1")),
         ("key_accept", accept_key("web1")),
@@ -82,7 +93,98 @@ fn sample_commands() -> Vec<(&'static str, Command)> {
             }),
         ),
         ("settings_set", set_setting("keep_jobs_seconds", json!(3600))),
+    ];
+    commands.extend(sample_event_commands());
+    commands.extend(sample_automation_commands(opened));
+    commands
+}
+
+fn sample_event_commands() -> [(&'static str, Command); 3] {
+    let data = json!({ "version": "1.4" });
+    let event = MinionEvent::new("deployed", data.clone());
+    let events = vec![NumberedEvent { number: 7, age_ms: 5, event }];
+    let calls = vec![MinionEvents { minion: Ordinal(2), events, throttled: false }];
+    let delivery = WebhookCommand::Deliver {
+        name: "github".into(),
+        version: 4,
+        delivery: Some(DeliveryDigest::of(b"1")),
+        suffix: "push".into(),
+        data: data.clone(),
+    };
+
+    [
+        ("event_send", Command::Event(EventCommand::Send { tag: "deploy".into(), data })),
+        ("minion_events", Command::Minion(MinionCommand::Events { calls })),
+        ("webhook_deliver", Command::Webhook(delivery)),
     ]
+}
+
+/// Returns samples that contain every kind of definition, action and runner call.
+fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 6] {
+    let config = json!({
+        "reactor": [{ "shop": {
+            "files": ["a.sls"], "from": "web*", "once_within": "5m", "max_age": "1h",
+            "recursive": true, "allow": { "keys": "web*", "urls": "https://example.com/" },
+        }}],
+        "reactor_phases": { "grow": {
+            "values": { "load": { "tag": "load", "key": "1m", "fresh": "1m" } },
+            "phases": {
+                "calm": [{ "when": "load|sum > 4", "for": "2m", "do": "b.sls", "to": "busy" }],
+                "busy": [{ "event": "up", "to": "calm" }, { "after": "1h", "to": "calm" }],
+            },
+        }},
+        "presence_events": true,
+    });
+    let definitions = automation::parse(&config).unwrap();
+
+    let id = AutomationId("shop".into());
+    let event = Cursor { revision: 30, position: 1 };
+    let earlier_rules = vec![AutomationId("grow".into())];
+    let cause = Cause { rule: id.clone(), event, tag: "shop".into(), earlier_rules };
+    let call = |slot: u64, function: &str, work: RunnerWork| RunnerAction {
+        jid: JobId::mint(opened, slot),
+        call: RunnerCall { function: function.into(), ..RunnerCall::default() },
+        work,
+    };
+
+    let ping = Job { cause: Some(cause.clone()), ..job(opened, 4, &[2], 60_000) };
+    let keys = vec![(minion_id("web3"), fingerprint("web3"))];
+    let accept = RunnerWork::Keys { change: KeyChange::Accept, keys };
+    let send = RunnerWork::SendEvent { tag: "done".into(), data: json!({}) };
+    let source = ActionSource { file: "a.sls".into(), id: Some("a".into()), function: None };
+    let actions = Vec::from(
+        [
+            Action::OpenJob { job: sign(&ping), batch: None },
+            Action::Runner(Box::new(call(5, "key.accept", accept))),
+            Action::Runner(Box::new(call(6, "event.send", send))),
+            Action::SendEvent { tag: "salt/reactor/grow/phase".into(), data: json!({}) },
+            Action::FinishRunner(Ok(json!(true))),
+            Action::Fail("broken".into()),
+        ]
+        .map(|action| (source.clone(), action)),
+    );
+    let step = Step {
+        id: id.clone(),
+        // This is the log index at which `populated` pushes the definitions.
+        version: 25,
+        cursor: event,
+        memory: [("web1".into(), Some(json!(7))), ("web2".into(), None)].into(),
+        decisions: vec![
+            Decision { cause: cause.clone(), skipped: Some(SkipReason::Gap), actions: Vec::new() },
+            Decision { cause: cause.clone(), skipped: None, actions },
+        ],
+    };
+    let actions = vec![(source, Action::Fail("still broken".into()))];
+
+    [
+        ("automation_push", AutomationCommand::Push { definitions, based_on: Some(0) }),
+        ("automation_step", AutomationCommand::Step(step)),
+        ("automation_retry", AutomationCommand::Retry { id: id.clone(), cause, actions }),
+        ("automation_run", AutomationCommand::Run(call(7, "test.sleep", RunnerWork::Start))),
+        ("automation_cursors", AutomationCommand::MoveCursors(vec![(id.clone(), 25, event)])),
+        ("automation_pause", AutomationCommand::SetPaused { id, paused: true }),
+    ]
+    .map(|(name, command)| (name, Command::Automation(command)))
 }
 
 #[test]
@@ -119,12 +221,21 @@ fn populated(storage: &TestStorage) -> TestReplica {
         .unwrap();
 
     // Apply the sample commands, except those that would undo or repeat the others.
-    let skipped = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
+    let skipped = [
+        "master_found",
+        "master_rejoin",
+        "mine_affirm",
+        "master_refound",
+        "job_deliver",
+        "automation_cursors",
+    ];
     for (_, command) in sample_commands().into_iter().filter(|(name, _)| !skipped.contains(name)) {
         let item = replica
             .request_entry(Some(RequestId::from_bytes([replica.next_index as u8; 16])), command);
         replica.tables.apply(&[item]).unwrap();
     }
+    let reactions = replica.tables.reactions_of(&AutomationId("shop".into()), None, 1).unwrap();
+    assert_eq!(reactions.len(), 1, "the sample step names another version than its rule has");
 
     // Add an incomplete return, two conflicting returns, and a return for an unknown job.
     replica.enrol(&["web1"]);

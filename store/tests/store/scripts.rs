@@ -14,21 +14,27 @@ use crate::world::{
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
-    Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
+    AutomationCommand, Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
     MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
 use saltern_wire::access::{Actor, Role};
+use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
+use saltern_wire::automation::step::{Action, Decision};
+use saltern_wire::automation::{self, AutomationId, Counts, Step};
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
 use saltern_wire::environment::{Advance, Source, SourceKind};
+use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::freeze::{Freeze, name_some};
-use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
 use saltern_wire::master::MasterState;
 use saltern_wire::mine::MineStamp;
 use saltern_wire::{JobId, LogicalTime, Map, MasterId, Ordinal, RequestId, Value};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -91,6 +97,7 @@ impl ScriptRunner {
             }
             Reply::Recorded(verdicts) => format!("{verdicts:?}"),
             Reply::Sent { event, repeated } => format!("event {event}, repeated {repeated}"),
+            Reply::Runner(ActionOutcome::Started(jid)) => format!("started {}", self.job_name(*jid)),
             Reply::Runner(outcome) => format!("{outcome:?}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Token { expires } => {
@@ -412,10 +419,80 @@ impl ScriptRunner {
                 let value = next_arg(args)?;
                 set_setting(name, serde_json::from_str(value).unwrap_or_else(|_| value.into()))
             }
-            _ => return Ok(None),
+            _ => return Ok(self.parse_automation(verb, args)?.map(Command::Automation)),
         };
 
         Ok(Some(command))
+    }
+
+    /// Parses a command on automations, or returns `None` if `verb` is none.
+    fn parse_automation(
+        &mut self,
+        verb: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Fallible<Option<AutomationCommand>> {
+        Ok(Some(match verb {
+            // `define RULE…` replaces all rules. It takes `based_on`.
+            "define" => {
+                let based_on = args.take_key("based_on").map(str::parse).transpose()?;
+                let names = remaining_args(args);
+                let rules: Value = names.iter().map(|name| json!({ (*name): "a.sls" })).collect();
+                let definitions = automation::parse(&json!({ "reactor": rules }))?;
+                AutomationCommand::Push { definitions, based_on }
+            }
+            "pause_rule" | "resume_rule" => AutomationCommand::SetPaused {
+                id: AutomationId(next_arg(args)?.into()),
+                paused: verb == "pause_rule",
+            },
+            // `step` takes `version`, and the arguments of a reaction.
+            "step" => {
+                let version = args.take_key("version").ok_or("version=N")?.parse()?;
+                let decision = self.parse_reaction(args)?;
+                AutomationCommand::Step(Step {
+                    id: decision.cause.rule.clone(),
+                    version,
+                    cursor: decision.cause.event,
+                    memory: BTreeMap::new(),
+                    decisions: vec![decision],
+                })
+            }
+            "retry" => {
+                let Decision { cause, actions, .. } = self.parse_reaction(args)?;
+                AutomationCommand::Retry { id: cause.rule.clone(), cause, actions }
+            }
+            // `call NAME FUNCTION` starts a runner. Its id has a name, like that of a job.
+            "call" => {
+                let jid = self.named_jid(next_arg(args)?);
+                let call = RunnerCall { function: next_arg(args)?.into(), ..RunnerCall::default() };
+                AutomationCommand::Run(RunnerAction { jid, call, work: RunnerWork::Start })
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Parses `RULE event=N JOB MINION…` into a reaction that opens one job.
+    fn parse_reaction(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Decision> {
+        let revision = args.take_key("event").ok_or("event=N")?.parse()?;
+        let rule = AutomationId(next_arg(args)?.into());
+        let event = Cursor { revision, position: 0 };
+        let cause = Cause { tag: rule.0.clone(), rule, event, earlier_rules: Vec::new() };
+
+        let jid = self.named_jid(next_arg(args)?);
+        let names = remaining_args(args);
+        let ordinals: Vec<u32> =
+            names.iter().map(|name| self.ordinal(name)).collect::<Fallible<_>>()?;
+        let plain = job(self.replicas[0].now, 1, &ordinals, 60_000);
+        let job = sign(&Job { jid, cause: Some(cause.clone()), ..plain });
+
+        let source = ActionSource { file: "a.sls".into(), id: Some("ping".into()), function: None };
+        let actions = vec![(source, Action::OpenJob { job, batch: None })];
+        Ok(Decision { cause, skipped: None, actions })
+    }
+
+    /// Returns the jid that the script calls `name`. A name that is used again keeps its first jid.
+    fn named_jid(&mut self, name: &str) -> JobId {
+        let new_jid = JobId::mint(self.replicas[0].now, self.jobs.len() as u64 + 1);
+        *self.jobs.entry(name.into()).or_insert(new_jid)
     }
 
     /// Parses `publish ENVIRONMENT KIND…` into the command that gives an environment of the state
@@ -481,16 +558,14 @@ impl ScriptRunner {
             .iter()
             .map(|name| self.ordinal(name))
             .collect::<Fallible<Vec<_>>>()?;
-        let slot = self.jobs.len() as u64 + 1;
         let job_ttl_ms = if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl * 1000 };
-        let mut new_job = job(self.replicas[0].now, slot, &ordinals, job_ttl_ms);
+        let mut new_job = job(self.replicas[0].now, 1, &ordinals, job_ttl_ms);
         new_job.batched = batch_policy.is_some();
         if foreign {
             new_job.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
         }
 
-        // A name that is opened again keeps its first jid.
-        new_job.jid = *self.jobs.entry(name.into()).or_insert(new_job.jid);
+        new_job.jid = self.named_jid(name);
         let job = sign(&new_job);
         Ok(Command::Job(match batch_policy {
             None => JobCommand::Open { job },
@@ -593,6 +668,15 @@ impl ScriptRunner {
                 let until = until.map(|seconds| format!(" until +{seconds}s")).unwrap_or_default();
                 let Freeze { by, reason, .. } = &view.freeze;
                 format!("{} by {by}{until}: {reason}", view.minions_text())
+            })),
+
+            "rules" => lines.extend(tables.automations().iter().map(|row| {
+                let Counts { acted, failed, .. } = row.counts;
+                let state = if row.paused.is_some() { "paused" } else { "active" };
+                format!(
+                    "{} {state} at version {} after log entry {}: {acted} acted, {failed} failed",
+                    row.definition.id, row.version, row.cursor.revision
+                )
             })),
 
             // The stale sources of all environments.
@@ -728,4 +812,4 @@ fn run_scripts_in(family: &str) {
     }
 }
 
-families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes, files);
+families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes, files, rules);
