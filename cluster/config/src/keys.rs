@@ -807,6 +807,12 @@ impl Schema for MasterKeys {
     }
 
     fn explain_unknown_key(key: &str) -> Option<String> {
+        if key == "reactor_phases" {
+            return Some(format!(
+                "`{key}` defines automations; move it to the file for `saltern automation push`"
+            ));
+        }
+
         let is_cluster_setting = Settings::default().get(key).is_some();
         is_cluster_setting.then(|| {
             format!(

@@ -122,6 +122,7 @@ fn mesh_advertise_overrides_only_the_mesh_address() {
 fn errors_name_file_line_and_remedy_in_one_line() {
     for (yaml, line, expected) in [
         ("id: m1\npublsh_port: 4505\n", 2, "did you mean `publish_port`?"),
+        ("reactor_phases: {}\n", 1, "`reactor_phases` defines automations; move it to the file"),
         ("id: m1\n\nwhatever: 1\n", 3, "unknown key `whatever`; move it under `salt_options`"),
         ("interface: localhost\n", 1, "\"localhost\" is not an IP address to listen on"),
         ("id: m1\nadvertise: host:80\n", 2, "must not include a port"),

@@ -6,9 +6,9 @@
 
 use crate::world::{
     START_MICROS, TestReplica, TestStorage, accept_job, accept_key, affirm, bootstrap_at, cluster,
-    current_file_content, delete_key, deliver, digest, fingerprint, job, master_list, minion_id, outcome,
-    public_key, record_return, reject_key, report_grains, report_mine, return_parts, set_setting,
-    sign, submit_key, test_data_path,
+    current_file_content, delete_key, deliver, digest, fingerprint, job, master_list, minion_id,
+    outcome, public_key, record_return, reject_key, report_grains, report_mine, return_parts,
+    set_setting, sign, submit_key, test_data_path,
 };
 use saltern_store::command::{
     AutomationCommand, Command, EventCommand, JobCommand, KeyCommand, MasterCommand, MinionCommand,

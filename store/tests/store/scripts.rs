@@ -14,8 +14,8 @@ use crate::world::{
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
-    AutomationCommand, Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
-    MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
+    AutomationCommand, Command, Effect, FilesCommand, FreezeAction, FreezeCommand, JobCommand,
+    KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
 use saltern_wire::access::{Actor, Role};
@@ -97,7 +97,9 @@ impl ScriptRunner {
             }
             Reply::Recorded(verdicts) => format!("{verdicts:?}"),
             Reply::Sent { event, repeated } => format!("event {event}, repeated {repeated}"),
-            Reply::Runner(ActionOutcome::Started(jid)) => format!("started {}", self.job_name(*jid)),
+            Reply::Runner(ActionOutcome::Started(jid)) => {
+                format!("started {}", self.job_name(*jid))
+            }
             Reply::Runner(outcome) => format!("{outcome:?}"),
             Reply::Joined { master } => format!("master {master}"),
             Reply::Token { expires } => {
@@ -812,4 +814,6 @@ fn run_scripts_in(family: &str) {
     }
 }
 
-families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes, files, rules);
+families!(
+    keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes, files, rules
+);

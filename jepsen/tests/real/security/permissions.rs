@@ -478,9 +478,8 @@ async fn a_token_works_without_a_quorum_and_its_proof_cannot_be_replayed() -> an
 async fn a_token_needs_its_own_permission_for_events_keys_urls_and_runners() -> anyhow::Result<()> {
     let test_cluster = RealCluster::start(1, 2).await?;
     let shell = Shell::of(&test_cluster)?;
-    let create = |options: &str| {
-        shell.run(&format!("saltern token create --role operator {options}"))
-    };
+    let create =
+        |options: &str| shell.run(&format!("saltern token create --role operator {options}"));
     let check = |token: &str, call: &str, code: i32, expected: &[&str]| {
         let arguments: Vec<&str> = ["runner"].into_iter().chain(call.split(' ')).collect();
         check_command_output(call, &saltern(&test_cluster, 0, token, &arguments)?, code, expected)

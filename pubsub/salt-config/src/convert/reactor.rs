@@ -153,9 +153,8 @@ impl Converter<'_> {
 
         // The directories are merged, so each name must find files only in its own directory. The
         // tree must not take in Salt's keys either.
-        let finds = |root: &Path, name: &str| {
-            glob::expand(root, name).is_ok_and(|paths| !paths.is_empty())
-        };
+        let finds =
+            |root: &Path, name: &str| glob::expand(root, name).is_ok_and(|paths| !paths.is_empty());
         let is_new = !roots.iter().any(|root| root == dir);
         let is_ambiguous = roots.iter().any(|root| root != dir && finds(root, &name))
             || (is_new && names.iter().any(|earlier| finds(dir, earlier)));

@@ -132,9 +132,7 @@ pub enum AccessError {
     )]
     PatternsNotAllowed(Role, &'static str),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
-    #[error(
-        "{0} patterns for {1} exceed the limit of {PATTERNS_MAX}; use fewer, broader patterns"
-    )]
+    #[error("{0} patterns for {1} exceed the limit of {PATTERNS_MAX}; use fewer, broader patterns")]
     TooManyPatterns(usize, &'static str),
     /// A pattern is empty, too long, or contains whitespace or control characters. The fields are
     /// the pattern, its kind and the maximum length in bytes.
@@ -147,9 +145,7 @@ pub enum AccessError {
     )]
     Regex(String),
     /// The patterns of the named kind are together too expensive to compile or match.
-    #[error(
-        "the patterns for {0} are too complex: they need {1}; use fewer or simpler patterns"
-    )]
+    #[error("the patterns for {0} are too complex: they need {1}; use fewer or simpler patterns")]
     Cost(&'static str, OverBudget),
     /// A push pattern is malformed.
     #[error(
