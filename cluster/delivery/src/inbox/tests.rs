@@ -8,6 +8,7 @@ use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::limits::RETURNS_PER_ENTRY_MAX;
 use saltern_wire::mine::MineStamp;
+use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
 use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MasterId, MinionId, RequestId, Value};
 
@@ -117,6 +118,32 @@ fn return_parts(jid: JobId, text: &str) -> Vec<ReturnPart> {
     let outcome =
         Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
     ReturnPart::split(jid, &outcome).expect("a small outcome")
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_start_events_of_ten_thousand_minions_share_a_few_log_entries() {
+    let fixture = start_inbox();
+    let before = fixture.master.proposed_commands().len();
+    let start = |number| {
+        let event = MinionEvent::new("start", Value::Null);
+        let bytes = event.bytes();
+        let events = vec![NumberedEvent { number: 1, age_ms: 0, event }];
+        let call = MinionEvents { minion: Ordinal(number), events, throttled: false };
+        let inbox = fixture.inbox.clone();
+        tokio::spawn(async move { inbox.publish(caller(Ordinal(number)), call, bytes).await })
+    };
+
+    // All events arrive while the first entry is being written.
+    fixture.master.stall();
+    let calls: Vec<_> = (0..10_000).map(start).collect();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fixture.master.resume();
+    for call in calls {
+        call.await.expect("no panic").expect("committed");
+    }
+
+    let entries = fixture.master.proposed_commands().len() - before;
+    assert!((20..=21).contains(&entries), "{entries} entries of up to 512 events");
 }
 
 /// Checks the inbox, which batches minions' returns into log entries, with many concurrent returns.

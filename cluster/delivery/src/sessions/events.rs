@@ -6,7 +6,7 @@
 
 use super::SessionsState;
 use super::calls::Caller;
-use crate::inbox::unreadable_table_error;
+use crate::inbox::{to_call_error, unreadable_table_error};
 use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
@@ -32,6 +32,10 @@ const BYTES_BURST: u32 = 1 << 20;
 
 /// The time after which the limits of a silent minion are forgotten. Its buckets are full by then.
 const FORGET_AFTER: Duration = Duration::from_secs(120);
+
+/// The longest wait for a majority to confirm the number of a minion's last event. It is well below
+/// a call's deadline, because a minion leaves a master that does not respond.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The rate limits of all minions that have recently sent events to this master.
 #[derive(Default)]
@@ -77,7 +81,7 @@ impl EventRates {
             return Admission::Wait(rate.not_before.saturating_sub(now));
         }
 
-        // A call without events also takes space in the log.
+        // A call without events also makes work for the leader.
         let pause_for_count = rate.events.spend(cast::saturating::<u32>(count.max(1)), now);
         let pause_for_bytes = rate.bytes.spend(cast::saturating::<u32>(bytes), now);
         let pause = pause_for_count.max(pause_for_bytes);
@@ -88,8 +92,9 @@ impl EventRates {
 
 /// Commits the caller's `events`, and returns the highest number among all its committed events.
 ///
-/// An empty list goes through the log too. The minion numbers its next events from the response,
-/// so a number from outdated tables would make the cluster skip them.
+/// An empty list writes nothing, but this master first catches up with the leader. The minion
+/// numbers its next events from the response, so an outdated number would make the cluster skip
+/// them.
 ///
 /// Fails with `Invalid` if an event or the call exceeds a limit, with `Busy` if the minion has
 /// exceeded its rate, and with another `CallError` if the cluster cannot write now.
@@ -120,8 +125,13 @@ pub(super) async fn publish(
         }
     }
 
-    let call = MinionEvents { minion: caller.ordinal, events, throttled };
-    let applied_at = shared.inbox.publish(caller.inbox_caller(), call, bytes).await?;
+    let applied_at = if events.is_empty() {
+        let within = CONFIRM_TIMEOUT.min(caller.deadline.saturating_sub(now));
+        shared.replica.confirm(within).await.map_err(|error| to_call_error(&error))?
+    } else {
+        let call = MinionEvents { minion: caller.ordinal, events, throttled };
+        shared.inbox.publish(caller.inbox_caller(), call, bytes).await?
+    };
     if tables.revision() < applied_at {
         return Err(CallError::Unknown);
     }

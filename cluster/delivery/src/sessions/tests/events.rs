@@ -2,6 +2,7 @@
 
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
+use saltern_store::command::{Command, MinionCommand, MinionEvents};
 use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::minion_event::{CALL_EVENTS_MAX, MinionEvent, NumberedEvent};
 use serde_json::json;
@@ -32,6 +33,23 @@ async fn an_event_that_is_sent_again_is_published_once() {
     assert_eq!(minion.call(events("a", [1])).await.1, Ok(CallResponse::EventNumber(3)));
 
     assert_eq!(published(&cluster.masters[0], "a"), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_master_names_the_current_number_without_a_log_entry() {
+    let cluster = SessionTestCluster::new(2).await;
+    let (mut minion, _) = cluster.join(1, "web-1").await;
+    let lagging = &cluster.masters[1].consensus;
+    let ordinal = lagging.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
+    let event = NumberedEvent { number: 2, age_ms: 0, event: MinionEvent::new("a", json!(2)) };
+    let calls = vec![MinionEvents { minion: ordinal, events: vec![event], throttled: false }];
+    lagging.start_lagging();
+    cluster.masters[0].consensus.apply(Command::Minion(MinionCommand::Events { calls }), None);
+    let proposed = lagging.proposed_commands().len();
+
+    assert_eq!(minion.call(events("a", [])).await.1, Ok(CallResponse::EventNumber(2)));
+
+    assert_eq!(lagging.proposed_commands().len(), proposed);
 }
 
 #[tokio::test(start_paused = true)]
