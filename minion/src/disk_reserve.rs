@@ -9,7 +9,7 @@
 //! free space. It cannot help on a read-only disk. There, the minion refuses jobs with side
 //! effects, because without a journal it could start them twice.
 
-use crate::dir::{MinionDataDir, RUN_LOCK_FILE};
+use crate::dir::{EVENT_OUTBOX_FILE, MinionDataDir, RUN_LOCK_FILE};
 use rustix::fs::{Access, access, statvfs};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
@@ -29,6 +29,10 @@ const FILE_BYTES: usize = 32 * 1024;
 /// The number of files that a new job may need: one each for its journal entry, its lock, its start
 /// marker and its result.
 const FILES_PER_JOB: usize = 4;
+
+/// The number of placeholder files that events may use. A minion can then report its full disk, and
+/// still run the job that cleans it up.
+const FILES_FOR_EVENTS: usize = FILES / 4;
 
 /// The size in bytes of the largest write for which reserved disk space is freed. It is a quarter
 /// of that space.
@@ -66,9 +70,26 @@ impl Reserve {
     pub fn write_using_reserve<T>(
         &self,
         len: usize,
+        write: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
+        self.write_using_files(FILES, len, write)
+    }
+
+    /// Calls `write` as [`Self::write_using_reserve`] does, with the share of the reserve that the
+    /// file at `path` may use.
+    fn write_file(&self, path: &Path, len: usize, write: impl FnMut() -> Result<()>) -> Result<()> {
+        let count = if path.ends_with(EVENT_OUTBOX_FILE) { FILES_FOR_EVENTS } else { FILES };
+        self.write_using_files(count, len, write)
+    }
+
+    /// Calls `write`, and frees space for it from the first `count` placeholder files.
+    fn write_using_files<T>(
+        &self,
+        count: usize,
+        len: usize,
         mut write: impl FnMut() -> Result<T>,
     ) -> Result<T> {
-        let mut files = self.files();
+        let mut files = self.files().take(count);
         loop {
             let result = write();
             let may_use_reserve = result.as_ref().is_err_and(is_full) && len <= WRITE_BYTES_MAX;
@@ -162,7 +183,7 @@ impl Disk for Reserve {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        self.write_using_reserve(bytes.len(), || SystemDisk.replace(path, bytes))
+        self.write_file(path, bytes.len(), || SystemDisk.replace(path, bytes))
     }
 
     fn replace_after(
@@ -171,14 +192,12 @@ impl Disk for Reserve {
         bytes: &[u8],
         before_rename: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
-        self.write_using_reserve(bytes.len(), || {
-            SystemDisk.replace_after(path, bytes, before_rename)
-        })
+        self.write_file(path, bytes.len(), || SystemDisk.replace_after(path, bytes, before_rename))
     }
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         let Ok(before) = std::fs::metadata(path) else { return SystemDisk.append(path, bytes) };
-        self.write_using_reserve(bytes.len(), || match SystemDisk.append(path, bytes) {
+        self.write_file(path, bytes.len(), || match SystemDisk.append(path, bytes) {
             Err(error) if is_full(&error) => {
                 // Truncate the partial write before the retry. If that fails, return a different
                 // kind of error, which prevents the retry.
@@ -224,6 +243,20 @@ mod tests {
         assert_eq!(Reserve::of(root.path()).repair(&dir), None);
 
         assert!(root.path().join(RUN_LOCK_FILE).is_file());
+    }
+
+    #[test]
+    fn events_leave_most_of_the_reserve_to_jobs() {
+        let root = tempfile::tempdir().expect("a directory");
+        let reserve = Reserve::of(root.path());
+        let dir = MinionDataDir::at(Arc::new(SystemDisk), root.path());
+        assert_eq!(reserve.repair(&dir), None);
+
+        for (path, left) in [(dir.event_outbox(), 24), (dir.event_outbox(), 24), (dir.journal(), 0)]
+        {
+            reserve.write_file(&path, 1, || Err(Errno::NOSPC.into())).expect_err("a full disk");
+            assert_eq!(reserve.files().filter(|file| file.exists()).count(), left);
+        }
     }
 
     #[test]

@@ -37,6 +37,9 @@ use std::sync::Arc;
 /// The name of the file in the data directory that a state run locks.
 pub const RUN_LOCK_FILE: &str = "states.lock";
 
+/// The name of the event outbox in the data directory.
+pub const EVENT_OUTBOX_FILE: &str = "events";
+
 /// The maximum size, in bytes, of the small files in the data directory, such as the master list or
 /// the grains set by `grains.setval`.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -169,7 +172,7 @@ impl MinionDataDir {
     /// Returns the path of the event outbox, the file with the events that the masters have not
     /// committed yet.
     pub fn event_outbox(&self) -> PathBuf {
-        self.root.join("events")
+        self.root.join(EVENT_OUTBOX_FILE)
     }
 
     /// Returns the path of the file that the supervisor process of job `jid` locks while it is
