@@ -34,9 +34,9 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// rewritten, in bytes.
 const COMMITTED_BYTES_KEPT: usize = 1 << 20;
 
-/// The maximum size of the file, in bytes. It has space for the waiting events, as many committed
-/// ones, and the records with their numbers.
-const FILE_BYTES_MAX: u64 = 4 * WAITING_BYTES_MAX as u64;
+/// The maximum size of the file, in bytes. It has space for the waiting events and as many
+/// committed ones. With its headers and its number, a tiny event takes about twice its own size.
+const FILE_BYTES_MAX: u64 = 5 * WAITING_BYTES_MAX as u64;
 
 /// The maximum size of a record's body, in bytes. An event's limit applies to its JSON, and a short
 /// decimal number takes more space in the file.
@@ -116,34 +116,32 @@ impl EventOutbox {
         let bytes = disk
             .read(&path, FILE_BYTES_MAX)
             .map_err(|source| OutboxError { path: path.clone(), source })?;
-        let scanned = record_file::scan::<Record>(&bytes.unwrap_or_default(), RECORD_BYTES_MAX);
+
+        // The monotonic clock does not survive a reboot, so the wall clock gives the ages.
+        let mut by_id: BTreeMap<u64, WaitingEvent> = BTreeMap::new();
+        let load = |record: Record| match record {
+            Record::Event { id, queued_unix_us, .. } => {
+                let age_us = clock.wall_unix_micros().saturating_sub(queued_unix_us);
+                let event = WaitingEvent {
+                    id,
+                    number: None,
+                    body: encode(&record),
+                    since: clock.monotonic(),
+                    earlier_age: Duration::from_micros(age_us),
+                };
+                by_id.insert(id, event);
+            }
+            Record::Number { id, number } => {
+                by_id.entry(id).and_modify(|event| event.number = Some(number));
+            }
+        };
+        let scanned = record_file::scan(&bytes.unwrap_or_default(), RECORD_BYTES_MAX, load);
         if scanned.damaged {
             tracing::error!(
                 path = %path.display(),
                 "the event outbox is corrupt, so some events may be lost or sent twice; check the \
                  disk"
             );
-        }
-
-        // The monotonic clock does not survive a reboot, so the wall clock gives the ages.
-        let mut by_id = BTreeMap::new();
-        for record in &scanned.records {
-            match *record {
-                Record::Event { id, queued_unix_us, .. } => {
-                    let age_us = clock.wall_unix_micros().saturating_sub(queued_unix_us);
-                    let event = WaitingEvent {
-                        id,
-                        number: None,
-                        body: encode(record),
-                        since: clock.monotonic(),
-                        earlier_age: Duration::from_micros(age_us),
-                    };
-                    by_id.insert(id, event);
-                }
-                Record::Number { id, number } => {
-                    by_id.entry(id).and_modify(|event| event.number = Some(number));
-                }
-            }
         }
 
         // An event whose number was damaged gets a new one, so it must go behind the others.

@@ -3,18 +3,22 @@
 
 use crate::delivery::{Delivery, DeliveryResult, LoadedOutcome, OutcomeLocation};
 use crate::dir::{IncarnationRecord, MinionDataDir, ReportedFacts, StoredMasterList};
+use crate::event_outbox::EventOutbox;
 use crate::executor::JobSpec;
 use crate::job_rules::{Action, JobCapacity, Rules, interrupted_outcome};
 use crate::journal::{Journal, JournalHealth};
 use crate::ledger::{Entry, Ledger};
 use crate::mine::MineFile;
 use crate::outbox::{self, Outbox};
+use crate::record_file;
 use crate::testing::{self, MemoryDisk};
 use crate::trust::Trust;
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::fanout::Offer;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnVerdict};
+use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId};
 use std::path::Path;
 use std::sync::Arc;
@@ -111,6 +115,66 @@ fn fuzz_outbox_file() {
         assert!(aside.is_none() || outcome.kind == OutcomeKind::Interrupted);
         aside.is_none()
     });
+}
+
+/// Fuzzes the event outbox, the file with the events that wait for the masters. The fuzz target
+/// returns whether its input had an event.
+#[test]
+fn fuzz_event_outbox() {
+    // Save a file with one event that has a number and one that has none.
+    let disk = Arc::new(MemoryDisk::default());
+    let mut outbox = open_event_outbox(&disk);
+    outbox.handle_committed(7);
+    outbox.push(MinionEvent::new("numbered", finished_outcome().value)).expect("written");
+    outbox.handle_session_over();
+    outbox.push(MinionEvent::new("waiting", "text".into())).expect("written");
+    let bytes = disk.read(Path::new("/events"), 1 << 20).expect("read").expect("the file exists");
+    saltern_wire::keep!("event_outbox", "two-events", bytes);
+
+    saltern_wire::fuzz!("event_outbox", |bytes: &[u8]| {
+        drain_event_outbox(&with_valid_checksums(bytes));
+        drain_event_outbox(bytes) > 0
+    });
+}
+
+fn open_event_outbox(disk: &Arc<MemoryDisk>) -> EventOutbox {
+    EventOutbox::open(disk.clone(), Arc::new(SystemClock::new()), "/events".into()).expect("opens")
+}
+
+/// Opens `bytes` as an event outbox, and returns the number of its events. Asserts that a further
+/// event survives a restart, and that all events can then be delivered in order.
+fn drain_event_outbox(bytes: &[u8]) -> usize {
+    let disk = Arc::new(MemoryDisk::default());
+    disk.replace(Path::new("/events"), bytes).expect("written");
+    let mut outbox = open_event_outbox(&disk);
+    let loaded = outbox.len();
+    outbox.push(MinionEvent::new("last", 1.into())).expect("written");
+
+    let mut outbox = open_event_outbox(&disk);
+    assert_eq!(outbox.len(), loaded + 1, "a restart loses no event");
+    outbox.handle_committed(0);
+    let mut sent = Vec::new();
+    while let Some(events) = outbox.next_call().expect("written") {
+        outbox.handle_committed(events.last().expect("a call has an event").number);
+        sent.extend(events);
+    }
+
+    assert!(sent.is_sorted_by_key(|event| event.number));
+    assert_eq!(sent.last().expect("an event").event.tag, "last");
+    assert!(open_event_outbox(&disk).is_empty(), "delivered events leave the file");
+    loaded
+}
+
+/// Repairs the headers in a file of records, so that changed bodies reach the decoder.
+fn with_valid_checksums(mut bytes: &[u8]) -> Vec<u8> {
+    let mut repaired = Vec::new();
+    while let Some((header, rest)) = bytes.split_first_chunk::<{ record_file::HEADER_BYTES }>() {
+        let len = usize::from(u16::from_le_bytes([header[2], header[3]]));
+        let (body, rest) = rest.split_at(len.min(rest.len()));
+        record_file::append(&mut repaired, body);
+        bytes = rest;
+    }
+    repaired
 }
 
 fn finished_outcome() -> Outcome {

@@ -95,11 +95,10 @@ impl Journal {
 
         if let Some(bytes) = disk.read(&path, FILE_BYTES_MAX).map_err(failed)? {
             // Replay every readable record.
-            let scanned = record_file::scan::<Record>(&bytes, RECORD_BYTES_MAX);
-            for Record(entry) in &scanned.records {
-                ledger.apply(entry);
-            }
-            records = scanned.records.len();
+            let scanned = record_file::scan::<Record>(&bytes, RECORD_BYTES_MAX, |Record(entry)| {
+                ledger.apply(&entry);
+            });
+            records = scanned.records;
             must_rewrite = !scanned.clean;
             health = if scanned.damaged { JournalHealth::Damaged } else { JournalHealth::Intact };
 

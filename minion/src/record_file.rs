@@ -10,7 +10,7 @@ use saltern_wire::codec::{Encoded, decode};
 const MAGIC: [u8; 2] = *b"SJ";
 
 /// The size of a record's header: the magic bytes, the body's length and the checksum.
-const HEADER_BYTES: usize = 2 + 4 + 8;
+pub(crate) const HEADER_BYTES: usize = 2 + 4 + 8;
 
 /// Appends the encoded `body` to `out` as a record with its header.
 pub(crate) fn append(out: &mut Vec<u8>, body: &[u8]) {
@@ -21,27 +21,34 @@ pub(crate) fn append(out: &mut Vec<u8>, body: &[u8]) {
 }
 
 /// The result of parsing a file of records.
-pub(crate) struct Scan<T> {
-    /// The valid records, in order.
-    pub(crate) records: Vec<T>,
+pub(crate) struct Scan {
+    /// The number of valid records.
+    pub(crate) records: usize,
     /// Whether the file consists of valid records only.
     pub(crate) clean: bool,
     /// Whether the file has invalid bytes that a torn final write cannot explain.
     pub(crate) damaged: bool,
 }
 
-/// Parses all valid records in a file of records. After invalid bytes, searches for the next valid
-/// record. `body_bytes_max` is the size of the largest record that the file may have.
-pub(crate) fn scan<T: Encoded>(bytes: &[u8], body_bytes_max: usize) -> Scan<T> {
-    let mut result = Scan { records: Vec::new(), clean: true, damaged: false };
+/// Passes each valid record of a file to `visit`, in order. After invalid bytes, searches for the
+/// next valid record. `body_bytes_max` is the size of the largest record that the file may have.
+///
+/// The records are not collected, because a decoded event can be 70 times as large as its record.
+pub(crate) fn scan<T: Encoded>(
+    bytes: &[u8],
+    body_bytes_max: usize,
+    mut visit: impl FnMut(T),
+) -> Scan {
+    let mut result = Scan { records: 0, clean: true, damaged: false };
     let mut offset = 0;
     let mut valid_until = 0;
     while offset < bytes.len() {
-        match record_at(&bytes[offset..], body_bytes_max) {
+        match record_at::<T>(&bytes[offset..], body_bytes_max) {
             Some((record, len)) => {
                 // Invalid bytes before a valid record cannot be a torn final write.
                 result.damaged |= !result.clean;
-                result.records.push(record);
+                result.records += 1;
+                visit(record);
                 offset += len;
                 valid_until = offset;
             }

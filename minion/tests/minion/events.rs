@@ -262,6 +262,26 @@ async fn the_rate_limit_for_events_does_not_hold_up_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_event_that_the_masters_reject_does_not_hold_up_later_ones() {
+    let cluster = FakeCluster::new(&[1]);
+    let _master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
+    committed(&cluster, 1).await;
+    cluster.state().event_error = Some(CallError::Invalid("too new".into()));
+    minion.send_event(MinionEvent::new("rejected", json!(1))).await.expect("queued");
+    committed(&cluster, 2).await;
+
+    // The fake master has stored the event, which a real one would not have done.
+    cluster.state().events.pop();
+    cluster.state().event_error = None;
+    minion.send_event(MinionEvent::new("later", json!(2))).await.expect("queued");
+
+    assert_eq!(committed(&cluster, 2).await[1].tag, "later");
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_agent_refuses_reserved_tags_and_every_event_in_shadow_mode() {
     let cluster = FakeCluster::new(&[1]);
     let _master = cluster.master(1).await;
