@@ -375,6 +375,7 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
     sandbox.write(include_str!("../../trees/masters.txt"));
     sandbox.write(include_str!("../../trees/planned.txt"));
+    sandbox.write(include_str!("../../trees/events.txt"));
     let master_extra = format!(
         "{}salt_python: {}\nsalt_bridge_timeout_seconds: 120\n",
         std::fs::read_to_string(sandbox.path().join("master.yaml"))?,
@@ -419,6 +420,8 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
         0,
         &["\"minion-1\": true"],
     );
+
+    check_events_from_python(&check);
 
     // The `cursed` grain makes the tree's external pillar fail until the grain is deleted.
     check("run grains.append cursed twice; saltern minion show minion-1 | grep twice", 0, &[]);
@@ -556,4 +559,22 @@ async fn a_reaction_in_python_runs_once_on_the_master() -> anyhow::Result<()> {
         ["the calls that it returned were not carried out", "ran shop/calls shop/plain."];
     sandbox.assert_shell(&script, 0, &expected);
     Ok(())
+}
+
+/// Checks that custom modules and Python SLS files send their events through the minion, once each.
+fn check_events_from_python(check: &impl Fn(&str, i32, &[&str]) -> String) {
+    check("run news.tell salt/key", 1, &["this minion is not allowed to send events with the tag"]);
+    check("run state.apply news && run news.tell news/job", 0, &[]);
+
+    let watch = "timeout 100 saltern event watch --from 0.0 -o ndjson";
+    let output = check(&format!("{watch} --tag 'news/*' --count 3"), 0, &[]);
+    let events: Vec<serde_json::Value> =
+        output.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    let tags: Vec<_> = events.iter().filter_map(|event| event["tag"].as_str()).collect();
+    assert_eq!(tags, ["news/rendered", "news/state", "news/job"], "{output}");
+    assert_eq!(events[2]["data"]["id"], "minion-1");
+    let expected = serde_json::json!({"grains": {"rack": "r7"}, "text": "module"});
+    assert_eq!(events[2]["data"]["data"], expected);
+
+    check(&format!("{watch} --tag 'salt/state_result/*' --count 1"), 0, &["/minion-1/told"]);
 }
