@@ -36,10 +36,11 @@ impl Grant {
         let is_listed = self.urls.iter().any(|prefix| prefix == "*" || is_below(prefix, url));
 
         // The path and the user information of a URL often contain a password.
-        let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        let site = format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default());
-        self.require_listed(caller, is_listed, ("request this URL of", &site), ("urls", &self.urls))
+        // Viewers can read this message in the history of a rule.
+        let allowed: Vec<String> =
+            self.urls.iter().map(|prefix| format!("some of {}", site_of(prefix))).collect();
+        let site = site_of(url);
+        self.require_listed(caller, is_listed, ("request this URL of", &site), ("urls", &allowed))
     }
 
     /// Checks that this grant allows starting the runner `function`, such as `fileserver.update`.
@@ -112,6 +113,13 @@ impl Grant {
     }
 }
 
+/// Returns the scheme, the host and the port of `url`.
+fn site_of(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default())
+}
+
 fn any_glob_matches(patterns: &[String], text: &str) -> bool {
     patterns.iter().any(|pattern| Glob::new(pattern).matches(text))
 }
@@ -156,8 +164,8 @@ mod tests {
         let denied = grant.may_request_url("ci", "https://a:password@evil.org/secret");
         assert_eq!(
             denied.expect_err("another host").to_string(),
-            "ci is not allowed to request this URL of https://evil.org (allowed urls: \
-             https://example.com/hooks/); ask an admin to add it to those permissions"
+            "ci is not allowed to request this URL of https://evil.org (allowed urls: some of \
+             https://example.com); ask an admin to add it to those permissions"
         );
     }
 
