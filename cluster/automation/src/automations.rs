@@ -33,12 +33,18 @@ impl Automations {
         Self { context, waiting }
     }
 
-    /// Returns the progress of `automation`. Only the leader knows every reason for waiting.
-    ///
-    /// Fails if the tables cannot be read.
-    pub async fn status(&self, automation: &Automation) -> Result<AutomationStatus, ApiError> {
+    /// Returns the progress of `automation`, with the values of a rule with phases. Only the leader
+    /// knows every reason for waiting. If the tables cannot be read, that is given as the reason.
+    pub async fn status(&self, automation: &Automation) -> AutomationStatus {
         let waiting_for = self.waiting.lock().get(&automation.definition.id).cloned();
         status::status(&self.context, automation, waiting_for).await
+    }
+
+    /// Returns the same as [`Self::status`] without the values. It reads up to about 1,000 log
+    /// entries, so call it for many automations only on a blocking thread.
+    pub fn progress(&self, automation: &Automation) -> AutomationStatus {
+        let waiting_for = self.waiting.lock().get(&automation.definition.id).cloned();
+        status::progress(&self.context, automation, waiting_for)
     }
 
     /// Returns what the rule `definition` would have done about past events, oldest first. Nothing

@@ -275,49 +275,71 @@ groups:
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternReactorStopped
-        expr: max by (job, reason) (saltern_reactor_rules_paused{reason!="operator"}) > 0
+        expr: >-
+          max by (job, rule, reason) (saltern_reactor_rule_paused{reason!="operator"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: the cluster has paused reactor rules ({{ $labels.reason }})"
+          summary: >-
+            {{ $labels.job }}: the cluster has paused the rule {{ $labels.rule }}
+            ({{ $labels.reason }})
           description: >-
-            These rules do not react until you resume them. The reason is a loop, or a restore or
-            recovery. Run `saltern reactor list` to see the rules.
+            The rule does not react until you resume it. The reason is a loop, or a restore or
+            recovery.
+          runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternReactorPaused
+        expr: >-
+          max by (job, rule) (saltern_reactor_rule_paused{reason="operator"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 12h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the rule {{ $labels.rule }} has been paused for 12 hours"
+          description: >-
+            The events that wait for it are deleted after a day by default. Resume the rule, or
+            remove it from the definitions.
           runbook: ops/docs/runbook/reactor.md
 
       - alert: SalternReactorBehind
-        expr: min by (job) (saltern_reactor_lag_seconds) > 60
+        expr: >-
+          max by (job, rule) (saltern_reactor_lag_seconds
+          and on (job, instance) saltern_quorum_fresh == 1) > 60
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: a reactor rule is {{ $value | humanizeDuration }} behind"
+          summary: >-
+            {{ $labels.job }}: the rule {{ $labels.rule }} is {{ $value | humanizeDuration }} behind
           description: >-
-            Its reactions are late, and are lost if their events expire. Run `saltern reactor list`
-            to see the rule.
+            Its reactions are late, and are lost if their events expire. Run `saltern automation
+            show` to see what the rule waits for.
           runbook: ops/docs/runbook/reactor.md
 
       - alert: SalternReactorFailing
-        expr: max by (job) (saltern_reactor_rules_failing) > 0
+        expr: max by (job, rule) (saltern_reactor_rule_failing) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: reactor rules have failed ({{ $value }} affected)"
+          summary: "{{ $labels.job }}: the rule {{ $labels.rule }} has had a failure"
           description: >-
-            A reaction file could not be rendered, or an action could not be started. Run `saltern
-            doctor` to see the rules.
+            A reaction file could not be rendered, or an action failed. Run `saltern reactor
+            history` to see the reason.
           runbook: ops/docs/runbook/reactor.md
 
       - alert: SalternReactorGap
-        expr: max by (job) (delta(saltern_reactor_events_skipped{reason="gap"}[1h])) > 0
+        expr: >-
+          max by (job, rule) (increase(saltern_reactor_events_skipped_total{reason="gap"}[1h])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: a reactor rule has missed events"
+          summary: "{{ $labels.job }}: the rule {{ $labels.rule }} has missed events"
           description: >-
-            Events were deleted before a rule had read them, so their reactions will never run.
-            Run `saltern automation show` for each rule that has skipped events.
+            Events were deleted before the rule had read them, so their reactions will never run.
+            Do by hand what the rule would have done.
           runbook: ops/docs/runbook/reactor.md

@@ -436,67 +436,106 @@ tests:
                 minutes. Run `saltern doctor` to see the cause.
               runbook: ops/docs/runbook/files-lag.md
 
-  - name: the cluster has paused reactor rules
+  - name: the cluster has paused a rule, and a master without a quorum still reports another
     interval: 1m
     input_series:
-      - series: saltern_reactor_rules_paused{job="saltern", instance="m1", reason="loop"}
+      - series: saltern_reactor_rule_paused{job="saltern", instance="m1", rule="shop", reason="loop"}
         values: 0x5 1x30
+      - series: saltern_reactor_rule_paused{job="saltern", instance="m2", rule="other", reason="loop"}
+        values: 1x35
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x35
+      - series: saltern_quorum_fresh{job="saltern", instance="m2"}
+        values: 0x35
     alert_rule_test:
       - eval_time: 5m
         alertname: SalternReactorStopped
       - eval_time: 20m
         alertname: SalternReactorStopped
         exp_alerts:
-          - exp_labels: { severity: warning, job: saltern, reason: loop }
+          - exp_labels: { severity: warning, job: saltern, rule: shop, reason: loop }
             exp_annotations:
-              summary: "saltern: the cluster has paused reactor rules (loop)"
+              summary: "saltern: the cluster has paused the rule shop (loop)"
               description: >-
-                These rules do not react until you resume them. The reason is a loop, or a restore
-                or recovery. Run `saltern reactor list` to see the rules.
+                The rule does not react until you resume it. The reason is a loop, or a restore or
+                recovery.
               runbook: ops/docs/runbook/reactor.md
 
-  - name: a reactor rule is 2m 0s behind
+  - name: an operator has left a rule paused
+    interval: 5m
+    input_series:
+      - series: saltern_reactor_rule_paused{job="saltern", instance="m1", rule="shop", reason="operator"}
+        values: 1x160
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x160
+      - series: saltern_quorum_fresh{job="saltern", instance="m2"}
+        values: 0x160
+    alert_rule_test:
+      - eval_time: 11h
+        alertname: SalternReactorPaused
+      - eval_time: 13h
+        alertname: SalternReactorPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, rule: shop }
+            exp_annotations:
+              summary: "saltern: the rule shop has been paused for 12 hours"
+              description: >-
+                The events that wait for it are deleted after a day by default. Resume the rule, or
+                remove it from the definitions.
+              runbook: ops/docs/runbook/reactor.md
+
+  - name: one rule is behind, and a master without a quorum still reports another
     interval: 1m
     input_series:
-      - series: saltern_reactor_lag_seconds{job="saltern", instance="m1"}
+      - series: saltern_reactor_lag_seconds{job="saltern", instance="m1", rule="shop"}
         values: 120x30
+      - series: saltern_reactor_lag_seconds{job="saltern", instance="m1", rule="other"}
+        values: 0x30
+      - series: saltern_reactor_lag_seconds{job="saltern", instance="m2", rule="other"}
+        values: 120x30
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x30
+      - series: saltern_quorum_fresh{job="saltern", instance="m2"}
+        values: 0x30
     alert_rule_test:
       - eval_time: 4m
         alertname: SalternReactorBehind
       - eval_time: 10m
         alertname: SalternReactorBehind
         exp_alerts:
-          - exp_labels: { severity: warning, job: saltern }
+          - exp_labels: { severity: warning, job: saltern, rule: shop }
             exp_annotations:
-              summary: "saltern: a reactor rule is 2m 0s behind"
+              summary: "saltern: the rule shop is 2m 0s behind"
               description: >-
-                Its reactions are late, and are lost if their events expire. Run `saltern reactor
-                list` to see the rule.
+                Its reactions are late, and are lost if their events expire. Run `saltern automation
+                show` to see what the rule waits for.
               runbook: ops/docs/runbook/reactor.md
 
-  - name: reactor rules have failed
+  - name: one rule has had a failure
     interval: 1m
     input_series:
-      - series: saltern_reactor_rules_failing{job="saltern", instance="m1"}
+      - series: saltern_reactor_rule_failing{job="saltern", instance="m1", rule="shop"}
         values: 0x5 1x30
+      - series: saltern_reactor_rule_failing{job="saltern", instance="m1", rule="other"}
+        values: 0x35
     alert_rule_test:
       - eval_time: 5m
         alertname: SalternReactorFailing
       - eval_time: 10m
         alertname: SalternReactorFailing
         exp_alerts:
-          - exp_labels: { severity: warning, job: saltern }
+          - exp_labels: { severity: warning, job: saltern, rule: shop }
             exp_annotations:
-              summary: "saltern: reactor rules have failed (1 affected)"
+              summary: "saltern: the rule shop has had a failure"
               description: >-
-                A reaction file could not be rendered, or an action could not be started. Run
-                `saltern doctor` to see the rules.
+                A reaction file could not be rendered, or an action failed. Run `saltern reactor
+                history` to see the reason.
               runbook: ops/docs/runbook/reactor.md
 
-  - name: a reactor rule has missed events
+  - name: a rule has missed events
     interval: 1m
     input_series:
-      - series: saltern_reactor_events_skipped{job="saltern", instance="m1", reason="gap"}
+      - series: saltern_reactor_events_skipped_total{job="saltern", instance="m1", rule="shop", reason="gap"}
         values: 0x5 1x30
     alert_rule_test:
       - eval_time: 5m
@@ -504,10 +543,10 @@ tests:
       - eval_time: 10m
         alertname: SalternReactorGap
         exp_alerts:
-          - exp_labels: { severity: warning, job: saltern }
+          - exp_labels: { severity: warning, job: saltern, rule: shop }
             exp_annotations:
-              summary: "saltern: a reactor rule has missed events"
+              summary: "saltern: the rule shop has missed events"
               description: >-
-                Events were deleted before a rule had read them, so their reactions will never run.
-                Run `saltern automation show` for each rule that has skipped events.
+                Events were deleted before the rule had read them, so their reactions will never
+                run. Do by hand what the rule would have done.
               runbook: ops/docs/runbook/reactor.md

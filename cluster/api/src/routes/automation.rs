@@ -2,8 +2,8 @@
 //! reactions.
 //!
 //! A rule can react to the events of any minion and act on any other. Reading about rules therefore
-//! needs the permission to read all minions. Only admins may change or try a rule, because reaction
-//! files may hold passwords.
+//! needs the permission to read all minions. Only admins may change, try or export a rule, because
+//! reaction files and the URLs of a definition may hold passwords.
 
 use super::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
 use super::{Api, ApiResult};
@@ -23,6 +23,7 @@ use saltern_wire::api::reactor::{
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
+use saltern_wire::value::MASK;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,9 +42,13 @@ pub async fn list(
     _: Fresh,
 ) -> ApiResult<AutomationList> {
     operator.require_read_all(SUBJECT)?;
-    let version = api.consensus.tables().definitions_version();
-    let automations = views(&api).await;
-    Ok(api.answer(AutomationList { version, automations }))
+    api.read_unpinned(move |api, tables| {
+        let version = tables.definitions_version();
+        let rows = tables.automations().into_iter();
+        let automations = rows.map(|row| view(api.automations.progress(&row), row, &operator));
+        Ok(AutomationList { version, automations: automations.collect() })
+    })
+    .await
 }
 
 /// Handles `GET /v1/automations/{id}`: returns one automation with its progress.
@@ -54,17 +59,16 @@ pub async fn show(
     _: Fresh,
 ) -> ApiResult<AutomationView> {
     operator.require_read_all(SUBJECT)?;
-    let automation = find(api.consensus.tables(), &AutomationId(id))?;
-    Ok(api.answer(view(&api, automation).await))
+    let row = find(api.consensus.tables(), &AutomationId(id))?;
+
+    // The values of a rule with phases can take many pages of events to read.
+    let _permit = api.acquire_read_permit().await?;
+    let status = api.automations.status(&row).await;
+    Ok(api.answer(view(status, row, &operator)))
 }
 
 /// Handles `GET /v1/reactor/config`: returns the definitions in the format of a push.
-pub async fn export(
-    State(api): State<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
-    _: Fresh,
-) -> ApiResult<Value> {
-    operator.require_read_all(SUBJECT)?;
+pub async fn export(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Value> {
     api.read(|_, tables| Ok(automation::to_config(&pushed_definitions(tables)))).await
 }
 
@@ -233,24 +237,16 @@ pub async fn explain(
     .await
 }
 
-/// Returns all automations with their progress, sorted by name.
-pub(super) async fn views(api: &Api) -> Vec<AutomationView> {
-    let mut views = Vec::new();
-    for automation in api.consensus.tables().automations() {
-        views.push(view(api, automation).await);
+/// Combines `automation` with its progress, and removes the parts that may contain passwords: the
+/// arguments of a runner call, and the allowed URLs unless `operator` is an admin.
+fn view(
+    status: AutomationStatus,
+    mut automation: Automation,
+    operator: &Operator,
+) -> AutomationView {
+    if operator.role != Role::Admin {
+        automation.definition.grant.urls.fill(MASK.to_owned());
     }
-    views
-}
-
-/// Adds the progress to `automation`. Removes the arguments of a runner call, because they may
-/// contain passwords.
-async fn view(api: &Api, mut automation: Automation) -> AutomationView {
-    // One rule whose progress cannot be read must not hide the others, or the master's metrics.
-    let status = api.automations.status(&automation).await.unwrap_or_else(|error| {
-        let waiting_for = Some(format!("this master cannot read the progress: {error}"));
-        AutomationStatus { waiting_for, ..AutomationStatus::default() }
-    });
-
     if let DefinitionKind::Runner(started) = &mut automation.definition.kind {
         started.call.arguments.clear();
         started.call.keywords.clear();
@@ -271,8 +267,8 @@ async fn set_paused(
     let command = Command::Automation(AutomationCommand::SetPaused { id: id.clone(), paused });
     api.propose(operator, command, request_id).await?.applied?;
 
-    let automation = find(api.consensus.tables(), &id)?;
-    Ok(api.answer(view(api, automation).await))
+    let row = find(api.consensus.tables(), &id)?;
+    Ok(api.answer(view(api.automations.progress(&row), row, operator)))
 }
 
 /// Returns the automation `id`. Fails with `NotFound` if there is none.
@@ -411,6 +407,23 @@ mod tests {
         for limit in [0, 101] {
             let message = checked_limit(Some(limit), 100).expect_err("out of range").0.message;
             assert!(message.contains("is out of range; use a number from 1 to 100"), "{message}");
+        }
+    }
+
+    #[test]
+    fn only_admins_see_the_urls_that_a_rule_may_request() {
+        let allow = json!({"urls": ["https://chat.example/hooks/hunter2"]});
+        let definitions = rules(json!([{"a": {"files": ["salt://1"], "allow": allow}}]));
+        let row = json!({
+            "definition": definitions[0], "version": 1, "began": "1.0", "cursor": "1.0",
+            "counts": {"acted": 0, "failed": 0, "skipped": {}},
+        });
+
+        for (role, is_shown) in [(Role::Admin, true), (Role::Operator, false)] {
+            let row = serde_json::from_value(row.clone()).expect("an automation");
+            let operator = Operator { role, ..Operator::local_admin("ci") };
+            let shown = view(AutomationStatus::default(), row, &operator);
+            assert_eq!(format!("{shown:?}").contains("hunter2"), is_shown);
         }
     }
 

@@ -156,8 +156,7 @@ pub(super) fn routes() -> Vec<Route> {
             automation::retry,
             "Repeat the failed actions of a reaction",
         ),
-        Route::get("/v1/reactor/config", automation::export, "Get the definitions of automations")
-            .role(Viewer),
+        Route::get("/v1/reactor/config", automation::export, "Get the definitions of automations"),
         Route::post(
             "/v1/reactor/try",
             automation::try_rule,

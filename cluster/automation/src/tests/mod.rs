@@ -262,6 +262,6 @@ impl Driver {
     }
 
     async fn status(&self, row: &Automation) -> AutomationStatus {
-        self.automations.status(row).await.unwrap()
+        self.automations.status(row).await
     }
 }

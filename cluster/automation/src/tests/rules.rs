@@ -63,6 +63,19 @@ async fn a_rule_waits_out_passing_problems_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_that_is_too_long_to_count_is_marked_as_partial() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    *world.renderer.is_unavailable.lock() = true;
+    let driver = world.start();
+    for _ in 0..1_100 {
+        world.send("shop/order");
+    }
+
+    let status = driver.status(&world.row("shop")).await;
+    assert!(status.is_lag_partial && (1..1_100).contains(&status.lag_events), "{status:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rule_fills_its_share_of_jobs_and_then_waits() {
     let settings = Settings { open_jobs_max: 16, ..Settings::default() };
     let world = World::with_settings(&shop("shop/*", json!({ "files": "job.sls" })), settings);

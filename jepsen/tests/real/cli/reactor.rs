@@ -118,7 +118,7 @@ impl ReactorScenario {
         self.send("shop/minion-1/late")?;
         self.check("saltern automation show 'shop/*'", 0, &["paused by", "1 event, "])?;
         self.check("saltern cluster status", 0, &["before the waiting events expire"])?;
-        self.has_metric("saltern_reactor_rules_paused{reason=\"operator\"} 2")?;
+        self.has_metric("saltern_reactor_rule_paused{rule=\"other\",reason=\"operator\"} 1")?;
 
         self.check("saltern automation resume other", 0, &["active"])?;
         self.check("grep late ran", 1, &[])?;
@@ -135,7 +135,10 @@ impl ReactorScenario {
         self.shell.retry("saltern reactor history 'shop/*' | grep failed")?;
         self.check("saltern automation show 'shop/*'", 0, &["last failure"])?;
         self.check("saltern doctor --no-local || true", 0, &["the rule had a failure at"])?;
-        self.has_metric("saltern_reactor_rules_failing 1")?;
+        self.has_metric("saltern_reactor_rule_failing{rule=\"shop/*\"} 1")?;
+        self.has_metric("saltern_reactor_failures_total{rule=\"shop/*\"} 1")?;
+        self.has_metric("saltern_reactor_rule_failing{rule=\"other\"} 0")?;
+        self.has_metric("saltern_reactor_lag_seconds{rule=\"other\"} 0.0")?;
 
         let retry = format!("saltern reactor retry 'shop/*' {}", self.newest_event()?);
         self.push_reaction(&REACTION.replace("{{ tag.split('/')[1] }}", "minion-1"))?;
@@ -171,13 +174,18 @@ impl ReactorScenario {
 
         let viewer = as_token("viewer", "--role viewer")?;
         self.check(&format!("{viewer} event why {event}"), 0, &["opened job"])?;
-        for command in ["automation pause other", "reactor try other", "reactor retry other 1.0"] {
+        for command in [
+            "automation export",
+            "automation pause other",
+            "reactor try other",
+            "reactor retry other 1.0",
+        ] {
             self.check(&format!("{viewer} {command}"), 77, &["needs the role admin"])?;
         }
 
         // A tag may name any minion, so a restricted token does not see it in a job's cause.
         let narrow = as_token("narrow", "--role viewer --target minion-2")?;
-        for command in ["reactor list", "reactor history other", "automation export"] {
+        for command in ["reactor list", "reactor history other", "automation show other"] {
             self.check(&format!("{narrow} {command}"), 77, &["the reactor's rules"])?;
         }
         for verb in [format!("show {jid}"), "list".to_owned()] {

@@ -24,10 +24,12 @@ const METRIC_LIST_HEADER: &str = "\
 # Generated from a running master by jepsen/tests/real/members/monitoring.rs. Do not edit.
 ";
 
-/// The allowed metric labels. Each has a small set of values that is known in advance, so none is
-/// an id, a jid, a user or a path.
-const LABELS: [&str; 10] =
-    ["class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le"];
+/// The allowed metric labels. Each has a bounded set of values, so none is a minion id, a jid, a
+/// user or a path.
+const LABELS: [&str; 12] = [
+    "class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le",
+    "result", "rule",
+];
 
 /// Suffixes that a metric's name must not have, because Prometheus conventions call for base units
 /// (seconds, bytes and ratios).
@@ -72,6 +74,11 @@ async fn metrics_are_named_by_the_conventions(
         }
     };
     tokio::time::timeout(WAIT_TIMEOUT, first_backup).await.context("no backup was made")?;
+
+    // The metrics of rules need a rule.
+    let config = serde_json::json!({"reactor": [{"shop/*": ["salt://absent.sls"]}]});
+    let push = serde_json::json!({"config": config, "force": true});
+    test_cluster.cluster.client(0).post::<_, Value>("/v1/automations", &push).await?;
 
     // Collect each metric's type, under the name that a query would use.
     let text = wait_for_all_metrics(test_cluster).await?;

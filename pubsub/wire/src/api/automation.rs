@@ -15,9 +15,12 @@ pub const TRIAL_EVENTS_MAX: usize = 1_000;
 /// The progress of an automation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AutomationStatus {
-    /// The number of matching events that the automation has not handled yet. For a long backlog,
-    /// this is a lower bound.
+    /// The number of matching events that the automation has not handled yet.
     pub lag_events: u64,
+    /// Whether too many events follow the cursor to read them all. `lag_events` is then a lower
+    /// bound.
+    #[serde(default)]
+    pub is_lag_partial: bool,
     /// The age in milliseconds of the first of these events, or 0 if there is none.
     pub lag_ms: u64,
     /// The reason why the automation cannot continue, such as `waiting for a free job slot`.
@@ -35,7 +38,8 @@ pub struct PhaseStatus {
     pub name: String,
     /// The cluster time at which the phase began.
     pub since: LogicalTime,
-    /// The fresh numbers of each value, by sender.
+    /// The fresh numbers of each value, by sender. Only the request for one automation returns
+    /// them.
     pub values: BTreeMap<String, BTreeMap<String, f64>>,
 }
 

@@ -150,10 +150,16 @@ impl AutomationView {
 
     /// Describes the events that the automation has not handled yet, such as `3 events, 2 min`.
     pub fn lag_text(&self) -> String {
-        match self.status.lag_events {
-            0 => "none".to_owned(),
-            events => format!("{}, {}", plural(events, "event"), human_millis(self.status.lag_ms)),
+        let status = &self.status;
+        if status.lag_events == 0 {
+            // An active rule stores its cursor as soon as an event has to wait, so it has no lag
+            // beyond the events that were read. A paused rule may have.
+            let is_unknown = status.is_lag_partial && self.automation.paused.is_some();
+            return if is_unknown { "unknown" } else { "none" }.to_owned();
         }
+
+        let bound = if status.is_lag_partial { "at least " } else { "" };
+        format!("{bound}{}, {}", plural(status.lag_events, "event"), human_millis(status.lag_ms))
     }
 }
 

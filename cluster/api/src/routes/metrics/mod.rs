@@ -4,7 +4,8 @@
 //! from the modules that own them at each scrape. Only the API's request metrics are stored here.
 //!
 //! No label may have an unbounded set of values chosen by operators or minions. There are therefore
-//! no labels for minion ids, jids, users or paths.
+//! no labels for minion ids, jids, users or paths. Reactor rules have one, because only admins name
+//! them and their number is limited.
 
 mod backup;
 mod events;
@@ -17,6 +18,8 @@ mod reactor;
 mod regions;
 mod traffic;
 
+pub(super) use reactor::rule_lags;
+
 use crate::routes::Api;
 use axum::http::StatusCode;
 use procfs::process::Process;
@@ -27,8 +30,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
-use saltern_wire::api::reactor::AutomationView;
+use saltern_wire::automation::AutomationId;
 use saltern_wire::cast;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -83,9 +87,14 @@ impl Metrics {
     }
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
+    /// `lags` has the lag of each reactor rule, which takes too long to read here.
     ///
     /// Fails only if a metric cannot be encoded.
-    pub fn render(&self, api: &Api, automations: &[AutomationView]) -> Result<String, fmt::Error> {
+    pub fn render(
+        &self,
+        api: &Api,
+        lags: &BTreeMap<AutomationId, Duration>,
+    ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
             "api_requests",
@@ -112,7 +121,8 @@ impl Metrics {
         files::register(&mut registry, api);
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);
-        reactor::register(&mut registry, automations, api.consensus.now());
+        let automations = api.consensus.tables().automations();
+        reactor::register(&mut registry, &automations, lags, api.consensus.now());
 
         register_counter(
             &mut registry,

@@ -1,21 +1,38 @@
-//! Metrics of the reactor. They are totals over all rules, because operators choose the names of
-//! rules. `saltern reactor list` has the figures of each rule.
+//! Metrics of the reactor, with one series for each rule and for the automation `presence`.
 //!
-//! The totals come from the replicated state, so all masters report the same values. They are
-//! gauges, because they fall when a rule is deleted.
+//! The values come from the replicated state, so all masters that have caught up report the same.
+//! The counters begin when a rule is defined, and continue when a master restarts.
 
+use super::register_gauge;
+use crate::routes::Api;
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
-use saltern_wire::api::reactor::{AutomationView, is_failing, is_rule};
+use saltern_wire::LogicalTime;
+use saltern_wire::api::reactor::{is_failing, is_rule};
 use saltern_wire::automation::reaction::SkipReason;
-use saltern_wire::automation::{Automation, PauseReason};
-use saltern_wire::{LogicalTime, cast};
+use saltern_wire::automation::{Automation, AutomationId, DefinitionKind, PauseReason};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
-/// The metric label for the reason of a pause or of a skipped event.
+/// The time for which a scrape waits for the lags. Prometheus gives up after 10 s by default, and
+/// the other metrics matter most when the master is too busy to read.
+const LAGS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The metric label for the name of a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ReasonLabel {
+struct RuleLabel {
+    rule: String,
+}
+
+/// The metric labels for a rule, and the reason of its pause or of a skipped event.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ReasonLabels {
+    rule: String,
     reason: &'static str,
 }
 
@@ -29,67 +46,119 @@ const SKIP_REASONS: [(SkipReason, &str); 6] = [
     (SkipReason::Gap, "gap"),
 ];
 
-/// Registers the state of the rules among `automations`, and the totals of their work.
-pub(super) fn register(registry: &mut Registry, automations: &[AutomationView], now: LogicalTime) {
-    let views = automations.iter().filter(|view| is_rule(&view.automation.definition.kind));
-    let rules: Vec<&Automation> = views.clone().map(|view| &view.automation).collect();
-    let total = |count: &dyn Fn(&Automation) -> u64| {
-        cast::saturating::<i64>(rules.iter().map(|rule| count(rule)).sum::<u64>())
-    };
-
-    registry.register(
-        "reactor_rules",
-        "The number of reactor rules, including paused ones",
-        ConstGauge::new(total(&|_| 1)),
-    );
-    registry.register(
-        "reactor_rules_failing",
-        "The number of reactor rules that have had a failure in the last 15 minutes",
-        ConstGauge::new(total(&|rule| u64::from(is_failing(rule, now)))),
-    );
-
-    let paused = Family::<ReasonLabel, Gauge>::default();
-    for reason in ["operator", "loop", "restored"] {
-        let count = total(&|rule| u64::from(pause_label(rule) == Some(reason)));
-        paused.get_or_create(&ReasonLabel { reason }).set(count);
+/// Returns the age of the oldest unhandled event of each active rule. The map is empty if the
+/// events cannot be read within [`LAGS_TIMEOUT`].
+pub(crate) async fn rule_lags(api: &Arc<Api>) -> BTreeMap<AutomationId, Duration> {
+    let mut rules = api.consensus.tables().automations();
+    rules.retain(|row| is_rule(&row.definition.kind) && row.paused.is_none());
+    if rules.is_empty() {
+        return BTreeMap::new();
     }
-    registry.register(
-        "reactor_rules_paused",
-        "The number of paused reactor rules. The label `reason` is `operator`, `loop` or \
-         `restored`",
-        paused,
-    );
 
-    let active = views.filter(|view| view.automation.paused.is_none());
-    let lag_ms = active.map(|view| view.status.lag_ms).max().unwrap_or(0);
+    let reading = api.read_unpinned(move |api, _| {
+        let mut lags = BTreeMap::new();
+        for rule in rules {
+            let lag = Duration::from_millis(api.automations.progress(&rule).lag_ms);
+            lags.insert(rule.definition.id, lag);
+        }
+        Ok(lags)
+    });
+
+    match tokio::time::timeout(LAGS_TIMEOUT, reading).await {
+        Ok(Ok(answer)) => answer.0.value,
+        Ok(Err(_)) | Err(_) => BTreeMap::new(),
+    }
+}
+
+/// Registers the state, the lag and the totals of each definition among `automations`.
+pub(super) fn register(
+    registry: &mut Registry,
+    automations: &[Automation],
+    lags: &BTreeMap<AutomationId, Duration>,
+    now: LogicalTime,
+) {
+    let rules = automations.iter().filter(|row| is_rule(&row.definition.kind)).count();
+    let help = "The number of reactor rules, including paused ones";
+    register_gauge(registry, "reactor_rules", help, rules as u64);
+
+    let lag = Family::<RuleLabel, Gauge<f64, AtomicU64>>::default();
+    for (id, age) in lags {
+        lag.get_or_create(&RuleLabel { rule: id.to_string() }).set(age.as_secs_f64());
+    }
     registry.register_with_unit(
         "reactor_lag",
-        "The age of the oldest event that an active reactor rule has not handled yet, in seconds",
+        "The age of the oldest event that a reactor rule has not handled yet, in seconds. A paused \
+         rule has no series",
         Unit::Seconds,
-        ConstGauge::new(cast::saturating::<i64>(lag_ms / 1000)),
+        lag,
     );
+
+    // A runner call in progress is named after its jid, which must not become a label.
+    let is_definition =
+        |row: &&Automation| !matches!(row.definition.kind, DefinitionKind::Runner(_));
+    let definitions: Vec<&Automation> = automations.iter().filter(is_definition).collect();
+    register_states(registry, &definitions, now);
+    register_totals(registry, &definitions);
+}
+
+/// Registers whether each of `rules` is failing, and whether it is paused.
+fn register_states(registry: &mut Registry, rules: &[&Automation], now: LogicalTime) {
+    let failing = Family::<RuleLabel, Gauge>::default();
+    let paused = Family::<ReasonLabels, Gauge>::default();
+    for row in rules {
+        let rule = row.definition.id.to_string();
+        for reason in ["operator", "loop", "restored"] {
+            let labels = ReasonLabels { rule: rule.clone(), reason };
+            paused.get_or_create(&labels).set(i64::from(pause_label(row) == Some(reason)));
+        }
+        failing.get_or_create(&RuleLabel { rule }).set(i64::from(is_failing(row, now)));
+    }
+
+    registry.register(
+        "reactor_rule_failing",
+        "Whether a reactor rule has had a failure in the last 15 minutes (1) or not (0)",
+        failing,
+    );
+    registry.register(
+        "reactor_rule_paused",
+        "Whether a reactor rule is paused (1) or not (0). The label `reason` is `operator`, `loop` \
+         or `restored`",
+        paused,
+    );
+}
+
+/// Registers the totals of each of `rules`. Zeros are included, so that the first failure or gap is
+/// visible as an increase.
+fn register_totals(registry: &mut Registry, rules: &[&Automation]) {
+    let actions = Family::<RuleLabel, Counter>::default();
+    let failures = Family::<RuleLabel, Counter>::default();
+    let skipped = Family::<ReasonLabels, Counter>::default();
+    for row in rules {
+        let label = RuleLabel { rule: row.definition.id.to_string() };
+        actions.get_or_create(&label).inc_by(row.counts.acted);
+        failures.get_or_create(&label).inc_by(row.counts.failed);
+        for (skip, reason) in SKIP_REASONS {
+            let count = row.counts.skipped.get(&skip).copied().unwrap_or(0);
+            skipped.get_or_create(&ReasonLabels { rule: label.rule.clone(), reason }).inc_by(count);
+        }
+    }
 
     registry.register(
         "reactor_actions",
-        "The number of actions that the current reactor rules have carried out",
-        ConstGauge::new(total(&|rule| rule.counts.acted)),
+        "The number of actions that a reactor rule has carried out since it was defined",
+        actions,
     );
     registry.register(
         "reactor_failures",
-        "The number of actions and reaction files that have failed in the current reactor rules",
-        ConstGauge::new(total(&|rule| rule.counts.failed)),
+        "The number of actions and reaction files that have failed since a reactor rule was \
+         defined",
+        failures,
     );
-
-    let skipped = Family::<ReasonLabel, Gauge>::default();
-    for (skip, reason) in SKIP_REASONS {
-        let count = total(&|rule| rule.counts.skipped.get(&skip).copied().unwrap_or(0));
-        skipped.get_or_create(&ReasonLabel { reason }).set(count);
-    }
     registry.register(
         "reactor_events_skipped",
-        "The number of matching events that the current reactor rules have skipped. The label \
-         `reason` is `sender`, `once_within`, `max_age`, `own_cause`, `chain_too_long` or `gap`. A \
-         gap counts once, however many events were deleted",
+        "The number of matching events that a reactor rule has skipped since it was defined. The \
+         label `reason` is `sender`, `once_within`, `max_age`, `own_cause`, `chain_too_long` or \
+         `gap`. A gap counts once, however many events were deleted",
         skipped,
     );
 }

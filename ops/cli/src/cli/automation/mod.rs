@@ -145,7 +145,11 @@ pub enum ReactorCommand {
 impl AutomationCommand {
     /// Returns whether the command changes nothing.
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Self::Export | Self::List | Self::Show { .. })
+        match self {
+            Self::Export | Self::List | Self::Show { .. } => true,
+            Self::Push(arguments) => arguments.dry_run,
+            Self::Pause(_) | Self::Resume(_) => false,
+        }
     }
 }
 
@@ -275,7 +279,9 @@ async fn push(arguments: PushArguments, session: &mut Session) -> Result<(), Cli
     let config = read_config(&file)?;
     let mut request = PushAutomationsRequest { config, dry_run: !yes, based_on: None, force };
 
-    let response = session.client.post("/v1/automations", &request).await?;
+    // A dry run must not use up the operator's --request-id.
+    let request_id = yes.then(|| session.client.next_request_id());
+    let response = session.client.call("/v1/automations", &request, request_id).await?;
     let changes: AutomationChanges = session.unwrap_response(response)?;
     session.screen.show(&changes)?;
     for problem in &changes.problems {
@@ -359,7 +365,7 @@ async fn history(
 
 /// Prints what a rule would do about past events, and returns the exit code.
 async fn try_rule(request: &TryRuleRequest, session: &mut Session) -> Result<u8, CliError> {
-    let response = session.client.post("/v1/reactor/try", request).await?;
+    let response = session.client.call("/v1/reactor/try", request, None).await?;
     let trials: Vec<Trial> = session.unwrap_response(response)?;
     let would_fail =
         trials.iter().flat_map(|trial| &trial.actions).any(|action| action.error.is_some());
