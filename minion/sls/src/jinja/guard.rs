@@ -45,6 +45,8 @@ const SERIALIZERS: [&str; 7] = [
 pub(crate) struct EventGuard {
     /// The random start of every placeholder. A number and an `x` follow it.
     prefix: String,
+    /// The event's data.
+    data: Json,
     state: Mutex<GuardState>,
 }
 
@@ -107,17 +109,29 @@ fn own_text(value: Value) -> Value {
 }
 
 /// Returns whether `text` is a word: a string that is at most one scalar wherever it is printed in
-/// YAML, and that has no special meaning in a shell, a glob or a path.
+/// YAML, and that has no special meaning in a shell, a target or a path.
 fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric() || "_/".contains(first))
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_./@:+-".contains(c))
         && !text.ends_with(['@', ':', '+', '-'])
         && !text.contains("..")
         && text != KEYWORDS_MARK
+        && !selects_matcher(text)
+}
+
+/// Returns whether `text` begins like `E@.` or `G@os:Debian`, which match many minions in a
+/// compound target. Some of these prefixes can have a delimiter before the `@`.
+fn selects_matcher(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'A'..=b'Z', b'@', ..] | [b'G' | b'P' | b'I' | b'J', _, b'@', ..])
+}
+
+/// Returns whether a line of `text` after the first begins in the first column.
+fn has_unindented_line(text: &str) -> bool {
+    text.lines().skip(1).any(|line| !line.is_empty() && !line.starts_with(' '))
 }
 
 /// Returns the strings in `json` that are not words, including the keys of its maps.
-fn free_texts(json: &Json) -> Vec<&str> {
+pub(crate) fn free_texts(json: &Json) -> Vec<&str> {
     match json {
         Json::Null | Json::Bool(_) | Json::Number(_) => Vec::new(),
         Json::String(text) => Vec::from_iter((!is_word(text)).then_some(text.as_str())),
@@ -145,7 +159,8 @@ impl EventGuard {
     /// Creates the guard for an event. `seed` is a random number.
     pub(crate) fn new(tag: &str, data: &Json, seed: u64) -> Self {
         let state = GuardState { is_armed: has_collections(data), ..GuardState::default() };
-        let guard = Self { prefix: format!("event{seed:016x}v"), state: Mutex::new(state) };
+        let prefix = format!("event{seed:016x}v");
+        let guard = Self { prefix, data: data.clone(), state: Mutex::new(state) };
         guard.receive(&tag.into());
         guard.receive(data);
         guard
@@ -193,6 +208,11 @@ impl EventGuard {
         revealed + &text[copied_to..]
     }
 
+    /// Returns whether free text or a list has reached the template.
+    pub(crate) fn is_armed(&self) -> bool {
+        self.state.lock().is_armed
+    }
+
     /// Returns whether `text` contains a placeholder.
     pub(crate) fn has_placeholder(&self, text: &str) -> bool {
         text.contains(&self.prefix)
@@ -207,7 +227,7 @@ impl EventGuard {
     }
 
     /// Arms the guard if a filter, method or slice has turned the word `subject` into free text, as
-    /// `base64_decode` can.
+    /// `regex_replace` can.
     pub(super) fn track_derived(&self, subject: &Value, result: &Value) {
         let Some(word) = subject.as_str().filter(|text| is_word(text)) else { return };
 
@@ -243,7 +263,12 @@ impl EventGuard {
             return Ok(result);
         }
 
-        let value = match (name, to_json(&subject)) {
+        // In a block of YAML, even a key that is a word could begin a call of its own.
+        let json = to_json(&subject);
+        let is_sent = json == self.data || self.data.get("data") == Some(&json);
+        self.state.lock().is_armed |= is_sent && result.as_str().is_some_and(has_unindented_line);
+
+        let value = match (name, json) {
             ("yaml_dquote" | "yaml_squote", _) => python_str(&subject).into(),
             ("dict_to_sls_yaml_params", Json::Object(map)) => {
                 map.into_iter().map(|entry| Json::from_iter([entry])).collect()
@@ -315,8 +340,7 @@ impl EventGuard {
             let json = to_json(value);
             (is_own || free_texts(&json).is_empty()) && !self.has_placeholder(&json.to_string())
         };
-        let is_armed = self.state.lock().is_armed;
-        if !is_armed || arguments.all(is_safe) {
+        if !self.is_armed() || arguments.all(is_safe) {
             return Ok(());
         }
         Err(template_error(format!(
@@ -328,7 +352,7 @@ impl EventGuard {
     /// Returns the text that `{{ value }}` prints.
     fn print(&self, value: &Value) -> String {
         let text = printed(value);
-        if !self.state.lock().is_armed {
+        if !self.is_armed() {
             return text;
         }
 
@@ -343,7 +367,9 @@ impl EventGuard {
             }
             (_, Some(Provenance::Template)) => text,
             (_, Some(Provenance::Serialized(value))) => {
-                let is_plain = free_texts(&value).is_empty() && !self.has_placeholder(&text);
+                let is_plain = free_texts(&value).is_empty()
+                    && !self.has_placeholder(&text)
+                    && !has_unindented_line(&text);
                 if is_plain { text } else { self.hide(&text, Some(value)) }
             }
             (ValueKind::Seq | ValueKind::Iterable | ValueKind::Map, None) => {

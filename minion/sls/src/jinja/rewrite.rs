@@ -121,6 +121,29 @@ fn rewrite_next_tag(
     Ok(verbatim_len)
 }
 
+/// Returns the tokens of each tag in `source`, or `None` if a tag is malformed or is `raw`.
+pub(super) fn tokens_of_tags(source: &str) -> Option<Vec<Vec<&str>>> {
+    let mut tags: Vec<Vec<&str>> = Vec::new();
+    let mut rest = source;
+    while let Some(start) = rest.find('{') {
+        rest = &rest[start..];
+        let length = match rest.get(..2) {
+            Some("{#") => rest.find("#}")? + 2,
+            Some(open @ ("{{" | "{%")) => {
+                let tag = Tag::tokenize(rest, if open == "{{" { "}}" } else { "%}" }).ok()?;
+                if tag.keyword() == "raw" {
+                    return None;
+                }
+                tags.push(tag.tokens.iter().map(|token| token.text).collect());
+                tag.source.len()
+            }
+            _ => 1,
+        };
+        rest = &rest[length..];
+    }
+    Some(tags)
+}
+
 /// Returns the offset just after the first `{% endraw %}` tag in `text`, or `None` if there is
 /// none.
 fn end_of_raw(text: &str) -> Option<usize> {

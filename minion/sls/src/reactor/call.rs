@@ -3,7 +3,7 @@
 //! Everything here reads data that still has placeholders in the place of the event's free text.
 //! They are filled in last, when no name or keyword is left to be interpreted.
 
-use crate::jinja::{EventGuard, KEYWORDS_MARK};
+use crate::jinja::{EventGuard, KEYWORDS_MARK, free_texts};
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::automation::reaction::Request;
 use saltern_wire::automation::runner::{Client, RunnerCall};
@@ -87,6 +87,11 @@ impl Declaration {
             })?,
         };
         Ok(Self { order, name, options })
+    }
+
+    /// Returns whether the options contain a string that is not a word, from any source.
+    pub(super) fn has_free_text(&self) -> bool {
+        !free_texts(&Value::Object(self.options.clone())).is_empty()
     }
 
     /// Returns the request with the event's data filled in, and whether it contains free text.
@@ -180,13 +185,13 @@ fn take_target(options: &mut Map) -> Result<Target, String> {
     };
     let delimiter = options.shift_remove("delimiter").map(|delimiter| text_of(&delimiter));
 
+    // Salt also takes a compound target as a list, with which an event could supply operators.
     let target = options.shift_remove("tgt").unwrap_or_default();
     let items: Option<Vec<&str>> =
         target.as_array().and_then(|items| items.iter().map(Value::as_str).collect());
     let expression = match (target.as_str(), items) {
         (Some(expression), _) => expression.to_owned(),
         (None, Some(items)) if kind == TargetKind::List => items.join(","),
-        (None, Some(items)) if kind == TargetKind::Compound => items.join(" "),
         (None, _) => {
             return Err(format!(
                 "a local reaction needs a string as tgt, but got {target}; put the target in \

@@ -9,8 +9,8 @@ mod call;
 
 use crate::data::{Value, from_json, map_of, to_json};
 use crate::error::{Error, ErrorKind, Feature, SourceLocation};
-use crate::jinja::EventGuard;
-use crate::{BASE, Document, Renderer};
+use crate::jinja::{EventGuard, part_read_by};
+use crate::{BASE, Renderer};
 use call::{Declaration, UNORDERED};
 use saltern_wire::automation::reaction::{REACTION_ACTIONS_MAX, RenderedCall};
 use saltern_wire::{Map, Value as Json};
@@ -46,8 +46,9 @@ pub fn render(
     let source =
         source.ok_or_else(|| crate::jinja::missing_sls(environment, path, &start(path)))?;
 
-    let guard = Arc::new(EventGuard::new(trigger.tag, trigger.data, trigger.seed));
-    let event = [("tag", Value::from(trigger.tag)), ("data", from_json(trigger.data, false))];
+    let data = part_read_by(&source, trigger.data);
+    let guard = Arc::new(EventGuard::new(trigger.tag, &data, trigger.seed));
+    let event = [("tag", Value::from(trigger.tag)), ("data", from_json(&data, false))];
     let further =
         trigger.variables.iter().map(|(name, value)| (name.as_str(), from_json(value, false)));
     let variables = map_of(event.into_iter().chain(further));
@@ -56,7 +57,24 @@ pub fn render(
         .with_guard(Arc::clone(&guard))
         .render_document(environment, "", path, &source, &variables)
         .map_err(|error| explain(error, &guard))?;
-    parse(&document, &guard)
+    parse(to_json(&document.data), &guard, |keys| document.locate(keys), |_| false)
+}
+
+/// Parses the calls that the Python reaction file at `path` has `returned` for an event.
+///
+/// Nothing tracks where a program puts the event's `tag` and `data`. If those have free text or a
+/// list, every call with any free text is therefore untrusted.
+///
+/// Fails if `returned` is not a map, or has too many calls.
+pub fn parse_returned(
+    path: &str,
+    returned: Json,
+    tag: &str,
+    data: &Json,
+) -> Result<Vec<RenderedCall>, Error> {
+    let guard = EventGuard::new(tag, data, 0);
+    let is_suspect = |declaration: &Declaration| guard.is_armed() && declaration.has_free_text();
+    parse(returned, &guard, |_| start(path), is_suspect)
 }
 
 /// Returns the template that prints something exactly if the Jinja `expression` is true.
@@ -98,13 +116,20 @@ fn explain(error: Error, guard: &EventGuard) -> Error {
     Error { message, ..error }
 }
 
-/// Parses the calls of a rendered reaction file, and puts the event's data into them.
-fn parse(document: &Document, guard: &EventGuard) -> Result<Vec<RenderedCall>, Error> {
-    let entries = match guard.unfold(to_json(&document.data)) {
+/// Parses the calls in the `rendered` data of a reaction file, and puts the event's data into them.
+///
+/// `locate` finds the line of an ID. A call is untrusted if it has a placeholder or `is_suspect`.
+fn parse(
+    rendered: Json,
+    guard: &EventGuard,
+    locate: impl Fn(&[&str]) -> SourceLocation,
+    is_suspect: impl Fn(&Declaration) -> bool,
+) -> Result<Vec<RenderedCall>, Error> {
+    let entries = match guard.unfold(rendered) {
         Json::Object(entries) => entries,
         Json::Null => Map::new(),
         Json::Bool(_) | Json::Number(_) | Json::String(_) | Json::Array(_) => {
-            return Err(document.locate(&[]).error(
+            return Err(locate(&[]).error(
                 "the reaction file does not render to a dictionary; begin each call with an ID \
                  and a colon",
             ));
@@ -113,12 +138,13 @@ fn parse(document: &Document, guard: &EventGuard) -> Result<Vec<RenderedCall>, E
 
     let mut calls = Vec::new();
     for (id, body) in entries {
-        let location = document.locate(&[id.as_str()]);
+        let location = locate(&[id.as_str()]);
         let shown_id: String = guard.reveal(&id).chars().take(ID_CHARS_MAX).collect();
         for declaration in Declaration::all(&id, body) {
             let order = declaration.as_ref().map_or(UNORDERED, |valid| valid.order);
+            let suspect = declaration.as_ref().is_ok_and(&is_suspect);
             let parsed = declaration.and_then(|declaration| declaration.into_request(guard));
-            let untrusted = parsed.as_ref().is_ok_and(|(_, untrusted)| *untrusted);
+            let untrusted = parsed.as_ref().is_ok_and(|(_, untrusted)| *untrusted || suspect);
             let request = parsed
                 .map(|(request, _)| request)
                 .map_err(|message| location.error(guard.reveal(&message)).to_string());

@@ -9,4 +9,6 @@ orchestrate:
           tag: {{ tag }}
           data: {{ data | json }}
           sent: {{ data.data }}
+          block:
+            {{ data.data | yaml(False) }}
 short: runner.fileserver.update

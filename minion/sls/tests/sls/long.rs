@@ -1,6 +1,6 @@
 //! Compares reaction files with stock Salt's reactor.
 
-use super::reactions::{TAG, described, event, render_file};
+use super::reactions::{described, files_below, public_files, render_event, sample_events};
 use super::renderer;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,8 +9,10 @@ use std::process::Command;
 /// The directory of the scripts that install and run stock Salt.
 const SALT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt");
 
-/// Parts of the errors that this test expects. It has no masters, so templates can call no runner.
-const EXPECTED_ERRORS: [&str; 2] = ["returners are not available", "'saltutil.runner'"];
+/// Parts of the errors that this test expects: the options that Saltern refuses, and the functions
+/// that a template can call only on a real master.
+const EXPECTED_ERRORS: [&str; 3] =
+    ["does not support the option", "'saltutil.runner'", "'environ.get'"];
 
 /// Runs `command`, and returns its standard output. Panics if it fails.
 fn output_of(command: &mut Command) -> String {
@@ -20,47 +22,58 @@ fn output_of(command: &mut Command) -> String {
 }
 
 /// Compares the files in `tests/reactions`, and those of the public trees in the directory
-/// `SALTERN_REACTIONS`, if that is set.
+/// `SALTERN_REACTIONS`, if that is set. Prints the result for each file and event.
 #[test]
 fn reaction_files_give_the_same_calls_as_in_salt() {
-    let mut find = Command::new("find");
-    find.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reactions"));
-    find.args(std::env::var_os("SALTERN_REACTIONS")).args(["-path", "*react*/*.sls"]);
-
-    // A file in Python does its work while it is rendered, so Salt must not render it here.
-    let read = |path: &str| (path.to_owned(), std::fs::read_to_string(path).unwrap());
-    let mut sources: BTreeMap<String, String> = output_of(&mut find).lines().map(read).collect();
-    sources.retain(|_, source| !source.starts_with("#!py"));
-
+    // Files in Python are left out, because they do their work while Salt renders them.
+    let mut files = files_below(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reactions"));
+    files.extend(public_files());
     let python = output_of(&mut Command::new(format!("{SALT}/setup")));
-    let text = Value::from("hello");
-    let mut salt = Command::new(python.trim());
-    salt.args([format!("{SALT}/reactions"), TAG.into(), event(&text).to_string()]);
-    let expected: BTreeMap<String, Vec<Value>> =
-        serde_json::from_str(&output_of(salt.args(sources.keys()))).unwrap();
 
-    let mut compared = 0;
-    for (path, source) in &sources {
-        let calls = render_file(&renderer(&[("r.sls", source.as_str())]), "r.sls", &text);
-        let ids: BTreeSet<_> = calls.iter().flatten().map(|call| call.id.clone()).collect();
-        let requests: Result<Vec<_>, String> =
-            calls.and_then(|calls| calls.into_iter().map(|call| call.request).collect());
-        let ours: Vec<Value> = match requests {
-            Ok(requests) => requests.iter().map(described).collect(),
-            Err(message) => {
-                assert!(EXPECTED_ERRORS.iter().any(|part| message.contains(part)), "{message}");
-                println!("refused {path}: {message}");
-                continue;
-            }
-        };
+    let mut compared = BTreeSet::new();
+    let mut different = BTreeSet::new();
+    for (tag, data) in sample_events() {
+        let mut salt = Command::new(python.trim());
+        salt.args([format!("{SALT}/reactions"), tag.clone(), data.to_string()]);
+        salt.args(files.iter().map(|(path, _)| path));
+        let expected: BTreeMap<String, Vec<Value>> =
+            serde_json::from_str(&output_of(&mut salt)).unwrap();
 
-        // Salt keeps no order, and drops all but one function of a type under one ID.
-        let theirs = &expected[path];
-        assert!(theirs.iter().all(|call| ours.contains(call)), "{path}: {theirs:?} {ours:?}");
-        assert!(theirs.len() == ours.len() || ids.len() < ours.len(), "{path}: {ours:?}");
-        compared += 1;
+        for (path, source) in &files {
+            let theirs = &expected[path];
+            let verdict = match calls_of(source, &tag, &data) {
+                Ok(ours) if ours.is_empty() && theirs.is_empty() => "no calls".into(),
+                Ok(ours) if are_same(&ours, theirs) => {
+                    compared.insert(path);
+                    "same calls".into()
+                }
+                Err(message) if theirs.is_empty() => format!("fails in Salt too: {message}"),
+                Err(message) if EXPECTED_ERRORS.iter().any(|part| message.contains(part)) => {
+                    format!("refused: {message}")
+                }
+                ours => {
+                    different.insert(path);
+                    format!("DIFFERENT: {ours:?}, but in Salt {theirs:?}")
+                }
+            };
+            println!("{path} for {tag}: {verdict}");
+        }
     }
 
-    println!("{compared} of {} files give the same calls", sources.len());
-    assert!(compared >= 5);
+    println!("{} of {} files give the same calls", compared.len(), files.len());
+    assert!(different.is_empty() && compared.len() >= 5, "{different:?}");
+}
+
+/// Returns the ID and the description of each call that the file `source` makes for an event.
+fn calls_of(source: &str, tag: &str, data: &Value) -> Result<Vec<(String, Value)>, String> {
+    let calls = render_event(&renderer(&[("r.sls", source)]), "r.sls", tag, data)?;
+    calls.into_iter().map(|call| Ok((call.id, described(&call.request?)))).collect()
+}
+
+/// Returns whether Salt makes the same calls. It keeps no order, and drops all but one function of
+/// a type under one ID.
+fn are_same(ours: &[(String, Value)], theirs: &[Value]) -> bool {
+    let ids: BTreeSet<_> = ours.iter().map(|(id, _)| id).collect();
+    theirs.iter().all(|call| ours.iter().any(|(_, own)| own == call))
+        && (ids.len()..=ours.len()).contains(&theirs.len())
 }

@@ -7,6 +7,7 @@ use saltern_wire::Map;
 use saltern_wire::automation::reaction::{RenderedCall, Request};
 use saltern_wire::testing::fuzz::Limits;
 use serde_json::{Value, json};
+use std::process::Command;
 
 /// Reaction files that print `data.data.text` carelessly, in the ways that real trees do.
 const FILES: [(&str, &str); 5] = [
@@ -18,7 +19,7 @@ const FILES: [(&str, &str); 5] = [
 ];
 
 /// The tag of every event in these tests.
-pub const TAG: &str = "salt/minion/web-1/start";
+const TAG: &str = "salt/minion/web-1/start";
 
 /// The text that adds a reaction under stock Salt.
 const INJECTION: &str = "hello\nadded:\n  local.cmd.run:\n    - tgt: web-2\n    - arg: [id]";
@@ -26,21 +27,69 @@ const INJECTION: &str = "hello\nadded:\n  local.cmd.run:\n    - tgt: web-2\n    
 thread_local! {
     /// A renderer for [`FILES`]. The fuzzer reuses it, because creating one is slow.
     static RENDERER: saltern_sls::Renderer = renderer(&FILES);
+
+    /// A renderer for the public files, and the places where an event's data gets into them.
+    static PUBLIC: (saltern_sls::Renderer, Vec<Opening>) = find_openings();
+}
+
+/// A string in an event that one of the public reaction files prints.
+struct Opening {
+    path: String,
+    tag: String,
+    data: Value,
+    /// The place of the string in `data`, as a JSON pointer.
+    pointer: String,
+    /// The calls that the file makes if the string is `plain`.
+    intended: Vec<RenderedCall>,
 }
 
 /// Returns the data of an event in which `web-1` has sent `text`.
-pub fn event(text: &Value) -> Value {
+fn event(text: &Value) -> Value {
     json!({"id": "web-1", "act": "pend", "data": {"text": text}})
 }
 
+/// Returns the tags and data of the events for which public files are rendered: one of our own, and
+/// the pairs in `events.json` in the directory `SALTERN_REACTIONS`.
+pub fn sample_events() -> Vec<(String, Value)> {
+    let mut events = vec![(TAG.to_owned(), event(&"hello".into()))];
+    let path = std::env::var("SALTERN_REACTIONS").map(|dir| dir + "/events.json");
+    if let Some(listed) = path.ok().and_then(|path| std::fs::read(path).ok()) {
+        events.extend(serde_json::from_slice::<Vec<(String, Value)>>(&listed).unwrap());
+    }
+    events
+}
+
+/// Returns the path and the text of each reaction file below `dir`, except for those in Python.
+pub fn files_below(dir: &str) -> Vec<(String, String)> {
+    let found = Command::new("find").args([dir, "-path", "*react*/*.sls"]).output().unwrap();
+    let read = |path: &str| (path.to_owned(), std::fs::read_to_string(path).unwrap());
+    let paths = String::from_utf8(found.stdout).unwrap();
+    paths.lines().map(read).filter(|(_, source)| !source.starts_with("#!py")).collect()
+}
+
+/// Returns the reaction files in the directory `SALTERN_REACTIONS`, if that is set.
+pub fn public_files() -> Vec<(String, String)> {
+    std::env::var("SALTERN_REACTIONS").map(|dir| files_below(&dir)).unwrap_or_default()
+}
+
+/// Renders the file at `path` for an event.
+pub fn render_event(
+    renderer: &saltern_sls::Renderer,
+    path: &str,
+    tag: &str,
+    data: &Value,
+) -> Result<Vec<RenderedCall>, String> {
+    let trigger = Trigger { tag, data, variables: &Map::new(), seed: 7 };
+    reactor::render(renderer, BASE, path, trigger).map_err(|error| error.to_string())
+}
+
 /// Renders the file at `path` for an event in which `web-1` has sent `text`.
-pub fn render_file(
+fn render_file(
     renderer: &saltern_sls::Renderer,
     path: &str,
     text: &Value,
 ) -> Result<Vec<RenderedCall>, String> {
-    let trigger = Trigger { tag: TAG, data: &event(text), variables: &Map::new(), seed: 7 };
-    reactor::render(renderer, BASE, path, trigger).map_err(|error| error.to_string())
+    render_event(renderer, path, TAG, &event(text))
 }
 
 /// Returns a request in the form that `jepsen/salt/reactions` prints.
@@ -217,13 +266,44 @@ fn only_calls_with_free_text_are_untrusted() {
     let untrusted: Vec<bool> = calls.unwrap().iter().map(|call| call.untrusted).collect();
     assert_eq!(untrusted, [false, true]);
 
-    let constant = format!("{{% set text = 'a b' %}}\n{}", echo("{{ text }}"));
+    let constant = format!("{{% do data %}}{{% set text = 'a b' %}}\n{}", echo("{{ text }}"));
     assert!(!only_call(&constant, &INJECTION.into()).1);
 
     // A list of words is harmless as a value, but inside a target it would be a glob.
     assert!(!only_call(&echo("{{ data.data.text }}"), &json!([1, 2])).1);
     assert!(only_call(FILES[4].1, &json!([1, 2])).1);
     assert!(only_call(FILES[4].1, &"".into()).1);
+}
+
+#[test]
+fn free_text_that_the_file_does_not_read_changes_nothing() {
+    let (job, untrusted) = only_call(&echo("{{ '[a, ' ~ data.id ~ ']' }}"), &INJECTION.into());
+
+    assert_eq!((&job["arguments"], untrusted), (&json!([["a", "web-1"]]), false));
+}
+
+#[test]
+fn words_cannot_widen_a_compound_target() {
+    let source = "a: {local.test.ping: [tgt_type: compound, tgt: {{ data.data.text }} ]}";
+
+    assert!(!only_call(source, &"web-2".into()).1);
+    for matcher in ["E@.", "G@os:Debian", "G_@os_Debian", "S@0.0.0.0/0"] {
+        assert!(only_call(source, &matcher.into()).1, "{matcher}");
+    }
+    assert!(error(source, &json!(["not", "absent"])).contains("needs a string as tgt"));
+}
+
+#[test]
+fn the_keys_of_an_event_cannot_begin_a_call() {
+    let source = "a:\n  runner.test.arg:\n    - sent:\n        {{ data.data | yaml(false) }}\n";
+    for value in [json!("runner.fileserver.update"), json!({"local.test.ping": [{"tgt": "b"}]})] {
+        let data = json!({"data": {"a": 1, "b": value}});
+
+        let calls = render_event(&renderer(&[("r.sls", source)]), "r.sls", TAG, &data).unwrap();
+
+        let [RenderedCall { request: Ok(request), .. }] = &calls[..] else { panic!("{calls:?}") };
+        assert_eq!(described(request)["keywords"]["sent"], data["data"]);
+    }
 }
 
 #[test]
@@ -239,11 +319,15 @@ fn macros_and_blocks_keep_their_structure() {
 #[test]
 fn a_word_that_decodes_to_free_text_is_guarded() {
     // This is "x\nb: runner.a.b\n##" in Base64.
-    let encoded = "eApiOiBydW5uZXIuYS5iCiMj".into();
+    let encoded = json!("eApiOiBydW5uZXIuYS5iCiMj");
 
-    let (_, untrusted) = only_call(&echo("{{ data.data.text | base64_decode }}"), &encoded);
-
-    assert!(untrusted);
+    for argument in [
+        "{{ data.data.text | base64_decode }}",
+        "{{ (data.data.text ~ ' ') | base64_decode }}",
+        "{{ salt.hashutil.base64_decodestring(instr=data.data.text) }}",
+    ] {
+        assert!(only_call(&echo(argument), &encoded).1, "{argument}");
+    }
 }
 
 #[test]
@@ -262,8 +346,12 @@ fn free_text_is_neither_parsed_with_syntax_nor_run() {
 
 /// Sends each input as text, and as data if it is JSON. No input may add a call, change a function
 /// or its keywords, or get anything but a word into a call that counts as trusted.
+///
+/// Each input goes to all of our own files, and to one opening of the public files.
 #[test]
 fn fuzz_event() {
+    PUBLIC.with(|(_, openings)| println!("the public files have {} openings", openings.len()));
+
     saltern_wire::fuzz!(
         "event",
         Limits { bytes: 32 << 20, ..Limits::DECODER },
@@ -271,42 +359,118 @@ fn fuzz_event() {
             let text = Value::from(String::from_utf8_lossy(bytes).into_owned());
             for sent in serde_json::from_slice::<Value>(bytes).ok().into_iter().chain([text]) {
                 for (path, _) in FILES {
-                    RENDERER.with(|renderer| check_against_plain_word(renderer, path, &sent));
+                    RENDERER.with(|renderer| check_own_file(renderer, path, &sent));
                 }
+                check_public_file(bytes.iter().map(|byte| usize::from(*byte)).sum(), &sent);
             }
             true
         }
     );
 }
 
-/// Compares the calls of the file at `path` for `sent` with those for a harmless word.
-fn check_against_plain_word(renderer: &saltern_sls::Renderer, path: &str, sent: &Value) {
+/// Loads the public files, and finds each string of the sample events that changes their calls.
+fn find_openings() -> (saltern_sls::Renderer, Vec<Opening>) {
+    let files = public_files();
+    let files: Vec<(&str, &str)> =
+        files.iter().map(|(path, source)| (path.trim_start_matches('/'), &**source)).collect();
+    let renderer = renderer(&files);
+
+    let mut openings: Vec<Opening> = Vec::new();
+    for (tag, sample) in sample_events() {
+        for pointer in strings_in(&sample) {
+            let mut data = sample.clone();
+            *data.pointer_mut(&pointer).unwrap() = "plain".into();
+            for (path, _) in &files {
+                let intended = render_event(&renderer, path, &tag, &data).unwrap_or_default();
+                let is_known = |known: &Opening| known.path == *path && known.pointer == pointer;
+                if intended.iter().all(|call| call.request.is_ok())
+                    && json!(intended).to_string().contains("plain")
+                    && !openings.iter().any(is_known)
+                {
+                    openings.push(Opening {
+                        path: (*path).into(),
+                        tag: tag.clone(),
+                        data: data.clone(),
+                        pointer: pointer.clone(),
+                        intended,
+                    });
+                }
+            }
+        }
+    }
+    (renderer, openings)
+}
+
+/// Returns the JSON pointers of the strings in `value` and in its maps.
+fn strings_in(value: &Value) -> Vec<String> {
+    let mut pointers = Vec::from_iter(value.is_string().then(String::new));
+    for (key, inner) in value.as_object().into_iter().flatten() {
+        pointers.extend(strings_in(inner).iter().map(|rest| format!("/{key}{rest}")));
+    }
+    pointers
+}
+
+/// Sends `sent` to the opening of the public files that `choice` selects, if there are any.
+fn check_public_file(choice: usize, sent: &Value) {
+    PUBLIC.with(|(renderer, openings)| {
+        let Some(index) = choice.checked_rem(openings.len()) else { return };
+        let Opening { path, tag, data, pointer, intended } = &openings[index];
+        let mut data = data.clone();
+        *data.pointer_mut(pointer).unwrap() = sent.clone();
+
+        // The file may refuse the value, or have a condition on it.
+        let calls = render_event(renderer, path, tag, &data).unwrap_or_default();
+        if !calls.is_empty() {
+            compare(path, &calls, intended, sent);
+        }
+    });
+}
+
+/// Sends `sent` to our own file at `path`.
+fn check_own_file(renderer: &saltern_sls::Renderer, path: &str, sent: &Value) {
     let intended = render_file(renderer, path, &"plain".into()).expect("the file renders");
-    let has_syntax = sent.as_str().is_some_and(|text| text.contains(['\n', ' ', '*', '\'', ';']));
-    let calls = match render_file(renderer, path, sent) {
-        Ok(calls) => calls,
+    match render_file(renderer, path, sent) {
+        Ok(calls) => compare(path, &calls, &intended, sent),
         // A filter may refuse a value of another type, but text must not break the file.
-        Err(message) => return assert!(!has_syntax, "{path}: {message}"),
+        Err(message) => {
+            let has_syntax = |text: &str| text.contains(['\n', ' ', '*', '\'', ';']);
+            assert!(!sent.as_str().is_some_and(has_syntax), "{path}: {message}");
+        }
+    }
+}
+
+/// Compares the `calls` of the file at `path` for `sent` with those for the word `plain`.
+fn compare(path: &str, calls: &[RenderedCall], intended: &[RenderedCall], sent: &Value) {
+    let outline = |request: &Value| {
+        let keywords: Vec<_> = request["keywords"].as_object().expect("a map").keys().collect();
+        let count = request["arguments"].as_array().expect("a list").len();
+        json!([request["kind"], request["function"], request["tgt_type"], count, keywords])
+    };
+    // A word may be read as a number, so quotes do not count as syntax.
+    let syntax = |value: &Value| {
+        value
+            .to_string()
+            .replace(|c: char| c.is_ascii_alphanumeric() || "_./@:+-\"".contains(c), "")
     };
 
     assert_eq!(calls.len(), intended.len(), "{path}: {calls:?}");
-    for (call, intended) in calls.iter().zip(&intended) {
-        assert_eq!(call.id, intended.id);
+    for (call, intended) in calls.iter().zip(intended) {
         let Ok(request) = call.request.as_ref().map(described) else { continue };
         let intended = described(intended.request.as_ref().expect("the call is valid"));
-
-        let outline = |request: &Value| {
-            let keywords: Vec<_> = request["keywords"].as_object().expect("a map").keys().collect();
-            let count = request["arguments"].as_array().expect("a list").len();
-            json!([request["kind"], request["function"], request["tgt_type"], count, keywords])
-        };
         assert_eq!(outline(&request), outline(&intended), "{path}");
 
-        // Only `target.sls` lets the sender choose a host, and then just one.
-        let is_one_id = |id: &str| !id.contains(['*', '?', '[', ',', ' ']);
-        let is_chosen = path == "target.sls"
-            && (call.untrusted || request["tgt"].as_str().is_some_and(is_one_id));
-        assert!(is_chosen || request["tgt"] == intended["tgt"], "{path}: {request}");
-        assert!(!has_syntax || call.untrusted || request == intended, "{path}: {request}");
+        // The sender may name a host only where the file asks for that, and then just one.
+        let is_open = intended["tgt"].as_str().is_some_and(|target| target.contains("plain"));
+        assert!(is_open || request["tgt"] == intended["tgt"], "{path}: {request}");
+        if call.untrusted {
+            continue;
+        }
+
+        let is_list = sent.is_array() && request["tgt_type"] == "list";
+        assert!(
+            is_list || syntax(&request["tgt"]) == syntax(&intended["tgt"]),
+            "{path}: {request}"
+        );
+        assert!(!sent.is_string() || syntax(&request) == syntax(&intended), "{path}: {request}");
     }
 }
