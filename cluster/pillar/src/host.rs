@@ -304,7 +304,10 @@ impl RenderHost {
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
                 self.mine_get(&call, 1)
             }
-            _ if is_for_pillar(&call) => self.master.read_runner(call.clone(), Grant::viewer()),
+            _ if is_for_pillar(&call) => {
+                let read = self.master.read_runner(call.clone(), Grant::viewer());
+                read.map_err(|error| error.message)
+            }
 
             // A bridged function is run by Salt's own Python code. It is given an empty pillar.
             function if self.is_bridged(function) => {

@@ -18,6 +18,7 @@ use saltern_fileserver::Files;
 use saltern_sls::BASE;
 use saltern_store::Tables;
 use saltern_wire::access::Grant;
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::Source;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
@@ -131,8 +132,9 @@ impl PillarMaster {
     }
 
     /// Runs the reading runner or wheel function that a template's `call` asks for, under `grant`.
-    pub(crate) fn read_runner(&self, call: Invocation, grant: Grant) -> Result<Value, String> {
-        let call = runners::inner_call(call)?;
+    pub(crate) fn read_runner(&self, call: Invocation, grant: Grant) -> Result<Value, ApiError> {
+        let invalid = |message: String| ApiError::new(ApiErrorCode::Invalid, message);
+        let call = runners::inner_call(call).map_err(invalid)?;
         let client = call.client;
         let function = call.function.clone();
 
@@ -146,7 +148,9 @@ impl PillarMaster {
         });
 
         let value = result.ok_or_else(|| {
-            format!("{function} did not answer the template in time; check `saltern status`")
+            invalid(format!(
+                "{function} did not answer the template in time; check `saltern status`"
+            ))
         })??;
         Ok(runners::wrap_result(client, &function, value))
     }

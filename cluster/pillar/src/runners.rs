@@ -4,6 +4,7 @@
 
 use futures::future::BoxFuture;
 use saltern_wire::access::Grant;
+use saltern_wire::api::ApiError;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
@@ -20,8 +21,9 @@ const FOR_PILLAR: [&str; 4] = ["manage.", "test.", "cache.grains", "key.list"];
 pub trait ReadingRunners: Send + Sync {
     /// Runs `call`, and returns the part of its result that `grant` may see.
     ///
-    /// Fails with a message for the template's author if the function does more than read.
-    fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, String>>;
+    /// Fails with a message for the template's author if the function does more than read, and with
+    /// `Busy` or `NoQuorum` if a later attempt may succeed.
+    fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, ApiError>>;
 }
 
 /// Returns whether a pillar template may make the `saltutil.runner` or `saltutil.wheel` `call`.

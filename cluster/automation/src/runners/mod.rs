@@ -343,11 +343,11 @@ impl ReadingRunners for ForTemplates {
         &self,
         call: RunnerCall,
         grant: Grant,
-    ) -> futures::future::BoxFuture<'static, Result<Value, String>> {
+    ) -> futures::future::BoxFuture<'static, Result<Value, ApiError>> {
         let runners = self.0.upgrade().map(Runners);
         Box::pin(async move {
-            let runners = runners.ok_or_else(|| starting().message)?;
-            runners.read_value(&call, "the template", grant).await.map_err(|error| error.message)
+            let runners = runners.ok_or_else(starting)?;
+            runners.read_value(&call, "the template", grant).await
         })
     }
 }

@@ -11,11 +11,12 @@ use crate::worker::{MASTER_ID, MasterAccess, MasterResponse, TreeVersion, Worker
 use saltern_sls::Tree;
 use saltern_sls::data::fnmatch;
 use saltern_wire::access::Grant;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::io::draw;
 use saltern_wire::{Map, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The directory in which Salt's documentation keeps reaction files. It is the root of the reactor
 /// tree.
@@ -43,6 +44,8 @@ pub(super) struct ReactionHost {
     grant: Option<Grant>,
     /// The snapshots to search, by [`TreeVersion::name`].
     snapshots: BTreeMap<String, Vec<Arc<Snapshot>>>,
+    /// The error of a runner that failed for a reason that may pass.
+    passing_failure: OnceLock<String>,
 }
 
 impl FileReference {
@@ -103,7 +106,7 @@ impl ReactionHost {
             });
             snapshots.insert(version.name(), opened.collect::<Result<Vec<_>, _>>()?);
         }
-        Ok(Self { master, grant, snapshots })
+        Ok(Self { master, grant, snapshots, passing_failure: OnceLock::new() })
     }
 
     /// Returns the files that `reference` names, sorted by path. Fails if there is none.
@@ -133,8 +136,11 @@ impl ReactionHost {
         if files.is_empty() { Err(reference.missing()) } else { Ok(files) }
     }
 
-    /// Fails if a read from a repository has failed, so that no result can be trusted.
+    /// Fails if this master could not read a file or run a runner, so that no result is final.
     pub(super) fn require_intact(&self) -> Result<(), RenderError> {
+        if let Some(message) = self.passing_failure.get() {
+            return Err(RenderError::Later(message.clone()));
+        }
         if self.snapshots.values().flatten().any(|snapshot| snapshot.is_damaged()) {
             return Err(RenderError::Later(
                 "this master cannot read its copy of the reaction files; it will fetch them again"
@@ -204,7 +210,12 @@ impl MasterAccess for ReactionHost {
             }
             (WorkerRequest::Has(function), Some(_)) if is_runner(&function) => true.into(),
             (WorkerRequest::Call(call), Some(grant)) if is_runner(&call.function) => {
-                self.master.read_runner(call, grant.clone())?
+                self.master.read_runner(call, grant.clone()).map_err(|error| {
+                    if matches!(error.code, ApiErrorCode::Busy | ApiErrorCode::NoQuorum) {
+                        self.passing_failure.get_or_init(|| error.message.clone());
+                    }
+                    error.message
+                })?
             }
             (request @ (WorkerRequest::Has(_) | WorkerRequest::Call(_)), Some(_)) => {
                 return self.handle_as_pillar(request);

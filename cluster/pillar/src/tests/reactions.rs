@@ -6,6 +6,7 @@ use crate::reactions::PYTHON_REACTION;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_wire::access::Grant;
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::{RenderedFile, Request};
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::event::Event;
@@ -18,7 +19,10 @@ use std::sync::Arc;
 struct EchoRunners;
 
 impl ReadingRunners for EchoRunners {
-    fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, String>> {
+    fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, ApiError>> {
+        if call.function == "test.busy" {
+            return std::future::ready(Err(ApiError::new(ApiErrorCode::Busy, "starting"))).boxed();
+        }
         if call.function == "test.sleep" {
             return std::future::pending().boxed();
         }
@@ -145,6 +149,20 @@ async fn templates_call_runners_under_their_grant() {
         let message = fixture.react_with(&printing(expression)).await.calls.unwrap_err();
         assert!(message.contains(expected), "{message}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_runner_is_not_blamed_on_the_file() {
+    let fixture = Fixture::start().await;
+    fixture.pillars.set_runners(Arc::new(EchoRunners));
+    let source = printing("salt.saltutil.runner('test.busy')");
+    fixture.cluster.push(TreeKind::Reactor, "base", &[("a.sls", source.as_str())]).await;
+
+    let reactions = fixture.pillars.reactions();
+    let events = [event(json!({}))];
+    let result = reactions.render(&["a.sls".into()], &events, &Grant::admin(), &Map::new()).await;
+
+    assert_eq!(result.unwrap_err().0, "starting");
 }
 
 #[tokio::test(start_paused = true)]
