@@ -1,4 +1,5 @@
-//! A restore pauses the reactor, and repeats no reaction that ran after the backup was taken.
+//! A restore pauses the reactor, and repeats no reaction that ran after the backup was taken. The
+//! rule `behind` shows that the backup includes the reactor tree.
 
 use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
@@ -7,7 +8,7 @@ use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
 const RULES: &str = "\
 reactor:
   - active/*: {name: active, files: [salt://note.sls]}
-  - behind/*: {name: behind, files: [salt://note.sls]}
+  - behind/*: {name: behind, files: [/srv/reactor/note.sls]}
 ";
 
 /// A reaction file that appends the event's tag to `$LAB/ran`.
@@ -32,6 +33,7 @@ async fn a_restore_pauses_all_rules_and_repeats_no_reaction() -> anyhow::Result<
     std::fs::write(lab.join("tree/note.sls"), NOTE.replace("LAB", &lab.to_string_lossy()))?;
     std::fs::write(lab.join("rules.yaml"), RULES)?;
     shell.retry("saltern files push $LAB/tree")?;
+    shell.retry("saltern files push --reactor $LAB/tree")?;
     shell.retry("saltern automation push $LAB/rules.yaml --yes")?;
     react("active/before")?;
 
