@@ -5,12 +5,14 @@
 
 use crate::context::{Blocked, Context};
 use crate::filter::cause_of;
+use saltern_pillar::reactions::PYTHON_REACTION;
+use saltern_sls::reactor::parse_returned;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::reaction::{
     ActionSource, REACTION_ACTIONS_MAX, RenderedFile, Request,
 };
-use saltern_wire::automation::runner::{Client, RunnerAction, RunnerCall};
+use saltern_wire::automation::runner::{Client, RunnerAction, RunnerCall, StartedRunner};
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::{Definition, DefinitionKind};
 use saltern_wire::crypto::Fingerprint;
@@ -18,7 +20,8 @@ use saltern_wire::event::{Event, Origin};
 use saltern_wire::io::draw;
 use saltern_wire::job::Job;
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
-use saltern_wire::{Map, MinionId, RequestId};
+use saltern_wire::value::check_depth;
+use saltern_wire::{Map, MinionId, RequestId, Value};
 
 /// The maximum size of the actions in one step. The rest of the log entry is left for the step's
 /// memory, its causes and error messages.
@@ -128,6 +131,47 @@ pub(crate) async fn plan(
     Ok(actions)
 }
 
+/// Plans the actions for the calls that the reaction file in Python, which `started` has run, has
+/// `returned`. The inner error says why none of them can be carried out.
+pub(crate) async fn plan_returned(
+    context: &Context,
+    started: &StartedRunner,
+    returned: Value,
+) -> Result<Result<Vec<(ActionSource, Action)>, String>, Blocked> {
+    let keyword = |name: &str| started.call.keywords.get(name).unwrap_or(&Value::Null);
+    let file = keyword("file").as_str().unwrap_or_default();
+    let tag = keyword("tag").as_str().unwrap_or_default();
+    let mut rendered = match parse_returned(file, returned, tag, keyword("data")) {
+        Ok(rendered) if rendered.is_empty() => return Ok(Ok(Vec::new())),
+        Ok(rendered) => rendered,
+        Err(error) => return Ok(Err(error.to_string())),
+    };
+
+    let tables = context.tables();
+    let origin = match &started.cause {
+        Some(cause) => tables.automation(&cause.rule).zip(tables.event(cause.event)?),
+        None => None,
+    };
+    let Some((rule, event)) = origin else {
+        return Ok(Err(format!(
+            "{file} has run, but its rule or its event has since been deleted; make the calls \
+             that it returned by hand"
+        )));
+    };
+
+    for call in &mut rendered {
+        // A retry must not mistake a failed call for the file's own, and run the file again.
+        call.id.insert_str(0, "run/");
+        if matches!(&call.request, Ok(Request::Runner(call)) if call.function == PYTHON_REACTION) {
+            call.request =
+                Err("one reaction file in Python cannot run another; list both in the rule".into());
+        }
+    }
+
+    let calls = calls_of(vec![RenderedFile { file: file.into(), calls: Ok(rendered) }]);
+    plan(context, &rule.definition, &event, calls).await.map(Ok)
+}
+
 fn trusts_data(definition: &Definition) -> bool {
     match &definition.kind {
         DefinitionKind::Rule(rule) => rule.trust_data,
@@ -197,6 +241,10 @@ fn plan_runner(
     event: &Event,
     call: RunnerCall,
 ) -> Action {
+    if let Err(error) = check_depth(call.arguments.iter().chain(call.keywords.values())) {
+        return fail(error.to_string());
+    }
+
     let jid = context.jobs.new_jid();
     match crate::runners::plan(context.tables(), &call, &definition.grant, key_of(event)) {
         Ok(work) => Action::Runner(Box::new(RunnerAction { jid, call, work })),

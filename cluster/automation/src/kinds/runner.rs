@@ -12,10 +12,12 @@
 //! call, and forgets the number first. After a restart the number is gone, so even the same master
 //! does not call again.
 
-use super::{Blocked, Kind, Next, step_from};
+use super::{Blocked, Kind, Next, WAITING_FOR_SLOTS, step_from};
 use crate::context::Context;
+use crate::reaction;
 use crate::runners::OutsideCall;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::reaction::ActionSource;
@@ -107,7 +109,7 @@ impl RunnerKind {
             }
             let unknown = "the result is unknown, because the master that made the call has not \
                            reported back; check whether the call took effect before you repeat it";
-            return Ok(Next::Step(final_step(row, Err(unknown.into()))));
+            return Ok(Next::Step(final_step(row, Vec::new(), Err(unknown.into()))));
         };
 
         let result = if now > claim.start_by {
@@ -158,7 +160,9 @@ impl RunnerKind {
     ) -> Next {
         for _ in 0..REPORT_ATTEMPTS {
             let Some(row) = context.tables().automation(&row.definition.id) else { break };
-            if propose(context, final_step(&row, result.clone())).await.is_ok() {
+            if let Ok(step) = finish(context, &row, result.clone()).await
+                && propose(context, step).await.is_ok()
+            {
                 break;
             }
             tokio::time::sleep(REPORT_PAUSE).await;
@@ -192,7 +196,7 @@ impl Kind for RunnerKind {
             }
         };
         self.result = Some(result.clone());
-        Ok(Next::Step(final_step(row, result)))
+        finish(context, row, result).await.map(Next::Step)
     }
 }
 
@@ -212,16 +216,52 @@ async fn propose(context: &Context, step: Step) -> Result<(), Blocked> {
     applied.map(drop).map_err(|error| Blocked(error.to_string()))
 }
 
-/// Returns the step that reports `result` and ends the automation.
-fn final_step(row: &Automation, result: Result<Value, String>) -> Step {
+/// Returns the step that ends the call with `result`. The result of a reaction file in Python is
+/// the calls that it asks for, and the same step carries them out.
+async fn finish(
+    context: &Context,
+    row: &Automation,
+    result: Result<Value, String>,
+) -> Result<Step, Blocked> {
+    match (&row.definition.kind, result) {
+        (DefinitionKind::Runner(started), Ok(returned))
+            if started.call.function == PYTHON_REACTION =>
+        {
+            let actions = match reaction::plan_returned(context, started, returned).await? {
+                Ok(actions) => actions,
+                Err(message) => return Ok(final_step(row, Vec::new(), Err(message))),
+            };
+            if started.cause.as_ref().is_some_and(|cause| lacks_slots(context, cause, &actions)) {
+                return Err(Blocked(WAITING_FOR_SLOTS.into()));
+            }
+            Ok(final_step(row, actions, Ok(true.into())))
+        }
+        (_, result) => Ok(final_step(row, Vec::new(), result)),
+    }
+}
+
+/// Returns whether the jobs among `actions` must wait for the share of the rule in `cause`.
+fn lacks_slots(context: &Context, cause: &Cause, actions: &[(ActionSource, Action)]) -> bool {
+    let tables = context.tables();
+    let jobs = actions.iter().filter(|(_, action)| matches!(action, Action::OpenJob { .. }));
+    let jobs = jobs.count() as u64;
+    jobs > tables.free_job_slots(&cause.rule) && jobs <= tables.job_slots_max()
+}
+
+/// Returns the step that carries out `actions`, reports `result` and ends the automation.
+fn final_step(
+    row: &Automation,
+    mut actions: Vec<(ActionSource, Action)>,
+    result: Result<Value, String>,
+) -> Step {
     let cause = Cause {
         event: Cursor::default(),
         tag: String::new(),
         rule: row.definition.id.clone(),
         earlier_rules: Vec::new(),
     };
-    let finish = (ActionSource::default(), Action::FinishRunner(storable(result)));
-    let decision = Decision { cause, skipped: None, actions: vec![finish] };
+    actions.push((ActionSource::default(), Action::FinishRunner(storable(result))));
+    let decision = Decision { cause, skipped: None, actions };
     Step { decisions: vec![decision], ..step_from(row) }
 }
 

@@ -2,6 +2,7 @@
 
 mod operators;
 mod phases;
+mod python;
 mod rules;
 mod runners;
 
@@ -39,6 +40,7 @@ use tokio_util::task::TaskTracker;
 /// - `job.sls` opens a job for `data.tgt`, or else for web-1. It is empty if `data.ignore` is set.
 /// - `broken.sls` fails until it is repaired, and then does the same.
 /// - `echo.sls` sends the event `shop/echo`.
+/// - `python.sls` is a file in Python.
 ///
 /// The condition `load` is true if a number in `load` is above 4. Any other condition fails.
 #[derive(Default)]
@@ -66,6 +68,11 @@ impl FakeRenderer {
     fn render_file(&self, file: &str, event: &Event, variables: &Map) -> RenderedFile {
         let calls = match file {
             "broken.sls" if !*self.is_repaired.lock() => Err("line 1: syntax error".to_owned()),
+            "python.sls" => {
+                let keywords = json!({ "file": file, "tag": event.tag, "data": event.data });
+                let call = json!({ "function": "reactor.python", "keywords": keywords });
+                Ok(vec![runner_call(call, false)])
+            }
             "echo.sls" => {
                 let call = json!({ "function": "event.send", "arguments": ["shop/echo"] });
                 Ok(vec![runner_call(call, false)])

@@ -13,7 +13,7 @@ mod host;
 use crate::error::RenderError;
 use crate::handle::{Pillars, RENDER_THREAD, STACK_BYTES};
 use crate::master::{PillarMaster, REACTION_TIMEOUT_SECONDS};
-use crate::worker::{Calls, MASTER_ID, MasterResponse, ReactionTask, WorkerRequest, WorkerTask};
+use crate::worker::{Calls, MASTER_ID, ReactionTask, WorkerRequest, WorkerTask};
 use host::{FileReference, ReactionFile, ReactionHost};
 use saltern_sls::data::{from_json, pack};
 use saltern_sls::reactor::{condition_template, too_many_calls};
@@ -123,10 +123,10 @@ impl Reactions {
     }
 
     /// Runs the reaction file in Python that a call of [`PYTHON_REACTION`] names, in stock Salt.
-    /// Returns an empty map.
+    /// Returns the data that its `run()` returned, which describes the calls that it asks for.
     ///
-    /// Fails unless `salt_bridge` and `pillar_host_access` are set, if the file raises an
-    /// exception, and if it returns calls, which nothing would carry out.
+    /// Fails unless `salt_bridge` and `pillar_host_access` are set, and if the file raises an
+    /// exception.
     pub async fn run_python(&self, call: &RunnerCall) -> Result<Value, String> {
         let keyword = |name: &str| call.keywords.get(name).cloned().unwrap_or_default();
         let file = keyword("file").as_str().unwrap_or_default().to_owned();
@@ -362,15 +362,7 @@ fn run_python_file(
         source: String::from_utf8_lossy(&file.source).into_owned(),
         data: Box::new(data),
     })?;
-
-    if matches!(&response, MasterResponse::Value(Value::Object(calls)) if !calls.is_empty()) {
-        return Err(format!(
-            "{} has run, but the calls that it returned were not carried out; write calls in a \
-             reaction file in Jinja and YAML",
-            file.reference.name
-        ));
-    }
-    Ok(json!({}))
+    Ok(response.into_value())
 }
 
 /// Returns the names of the reaction files of an automation, and its conditions.

@@ -153,7 +153,7 @@ impl Encoded for FromWorker {
 }
 
 impl MasterResponse {
-    pub(super) fn into_value(self) -> Value {
+    pub(crate) fn into_value(self) -> Value {
         if let Self::Value(value) = self { value } else { Value::Null }
     }
 

@@ -125,9 +125,9 @@ fn selects_matcher(text: &str) -> bool {
     matches!(text.as_bytes(), [b'A'..=b'Z', b'@', ..] | [b'G' | b'P' | b'I' | b'J', _, b'@', ..])
 }
 
-/// Returns whether a line of `text` after the first begins in the first column.
-fn has_unindented_line(text: &str) -> bool {
-    text.lines().skip(1).any(|line| !line.is_empty() && !line.starts_with(' '))
+/// Returns whether `text` has several lines. Their indentation decides where they end up in YAML.
+fn has_several_lines(text: &str) -> bool {
+    text.trim_end().contains('\n')
 }
 
 /// Returns the strings in `json` that are not words, including the keys of its maps.
@@ -266,7 +266,7 @@ impl EventGuard {
         // In a block of YAML, even a key that is a word could begin a call of its own.
         let json = to_json(&subject);
         let is_sent = json == self.data || self.data.get("data") == Some(&json);
-        self.state.lock().is_armed |= is_sent && result.as_str().is_some_and(has_unindented_line);
+        self.state.lock().is_armed |= is_sent && result.as_str().is_some_and(has_several_lines);
 
         let value = match (name, json) {
             ("yaml_dquote" | "yaml_squote", _) => python_str(&subject).into(),
@@ -369,7 +369,7 @@ impl EventGuard {
             (_, Some(Provenance::Serialized(value))) => {
                 let is_plain = free_texts(&value).is_empty()
                     && !self.has_placeholder(&text)
-                    && !has_unindented_line(&text);
+                    && !has_several_lines(&text);
                 if is_plain { text } else { self.hide(&text, Some(value)) }
             }
             (ValueKind::Seq | ValueKind::Iterable | ValueKind::Map, None) => {

@@ -296,8 +296,9 @@ fn words_cannot_widen_a_compound_target() {
 #[test]
 fn the_keys_of_an_event_cannot_begin_a_call() {
     let source = "a:\n  runner.test.arg:\n    - sent:\n        {{ data.data | yaml(false) }}\n";
-    for value in [json!("runner.fileserver.update"), json!({"local.test.ping": [{"tgt": "b"}]})] {
-        let data = json!({"data": {"a": 1, "b": value}});
+    let job = json!({"local.test.ping": [{"tgt": "b"}]});
+    for sent in [json!({"a": 1, "b": "runner.fileserver.update"}), json!({"a": job})] {
+        let data = json!({"data": sent});
 
         let calls = render_event(&renderer(&[("r.sls", source)]), "r.sls", TAG, &data).unwrap();
 

@@ -57,12 +57,14 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
     let mut row = fenced_row(tx, step)?;
 
     // A runner call ends with its result. Its other steps only change its memory.
-    if let DefinitionKind::Runner(started) = &row.automation.definition.kind {
-        for (_, action) in step.decisions.iter().flat_map(|decision| &decision.actions) {
-            if let Action::FinishRunner(result) = action {
-                return Ok(runner::finish(tx, started, result.clone())?);
-            }
+    if let DefinitionKind::Runner(started) = &row.automation.definition.kind
+        && let Some(decision) = step.decisions.last()
+        && let [returned @ .., (_, Action::FinishRunner(result))] = decision.actions.as_slice()
+    {
+        if let Some(cause) = started.cause.as_ref().filter(|_| !returned.is_empty()) {
+            perform_returned(tx, cause, returned)?;
         }
+        return Ok(runner::finish(tx, started, result.clone())?);
     }
 
     let reactions: Vec<&Actions> =
@@ -134,6 +136,30 @@ pub(super) fn retry(
     Ok(())
 }
 
+/// Carries out the `actions` that a reaction file in Python has returned, as a part of the reaction
+/// in `cause` and under its rule's grant.
+///
+/// Fails if the rule has been deleted, and with `Limit` if the actions may succeed later. They do
+/// not wait for the rule's share of runner calls, which the waiting files could hold for ever.
+fn perform_returned(
+    tx: &mut Transaction<'_>,
+    cause: &Cause,
+    actions: &Actions,
+) -> Result<(), ApplyError> {
+    let mut row = super::defined_row(tx.index, &cause.rule)?;
+    check_jobs_and_ids(tx, &cause.rule, &[actions])?;
+
+    let outcomes = perform_all(tx, &mut row, cause, actions)?;
+    if let Some(mut record) = automation::record(&tx.overlay, cause.event, &cause.rule)? {
+        record.actions.extend(outcomes);
+        history::put_record(tx, &record)?;
+    }
+
+    // The rule keeps its version, so that a step that is on its way stays valid.
+    automation::put(&mut tx.overlay, &mut tx.index.automations, row);
+    Ok(())
+}
+
 /// Returns a copy of the row from which `step` was computed.
 ///
 /// Fails with `Conflict` if that row has been changed, paused or deleted.
@@ -160,6 +186,20 @@ fn check_resources(
     id: &AutomationId,
     reactions: &[&Actions],
 ) -> Result<(), ApplyError> {
+    let runners = check_jobs_and_ids(tx, id, reactions)?;
+    if runners > 0 && runners > shares::free_runner_slots(tx.index, id) {
+        return Err(runner::too_many_runners(&format!("rule {id}")).into());
+    }
+    Ok(())
+}
+
+/// Does the checks of [`check_resources`] except for the share of runner calls, and returns the
+/// number of runner calls that the `reactions` start.
+fn check_jobs_and_ids(
+    tx: &Transaction<'_>,
+    id: &AutomationId,
+    reactions: &[&Actions],
+) -> Result<u64, ApplyError> {
     let action_count: usize = reactions.iter().map(|actions| actions.len()).sum();
     if action_count.max(reactions.len()) > STEP_ACTIONS_MAX {
         return Err(CommandError::Invalid(format!(
@@ -214,10 +254,7 @@ fn check_resources(
         ))
         .into());
     }
-    if runners > 0 && runners > shares::free_runner_slots(tx.index, id) {
-        return Err(runner::too_many_runners(&format!("rule {id}")).into());
-    }
-    Ok(())
+    Ok(runners)
 }
 
 /// Returns whether the leader would get the same `error` if it built `job` again. A job gets the

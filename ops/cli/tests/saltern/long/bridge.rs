@@ -538,7 +538,8 @@ async fn a_reaction_in_python_runs_once_on_the_master() -> anyhow::Result<()> {
         "#!py",
         "def run():",
         &format!("    with open('{}', 'a') as file: print(tag, file=file)", ran.display()),
-        "    return {'a': 'runner.test.arg'} if tag == 'shop/calls' else {}",
+        &format!("    job = [{{'tgt': '*'}}, {{'arg': ['echo job >> {}']}}]", ran.display()),
+        "    return {'a': {'local.cmd.run': job}} if tag == 'shop/calls' else {}",
     ]
     .join("\n");
     std::fs::create_dir(sandbox.path().join("reactor"))?;
@@ -550,14 +551,12 @@ async fn a_reaction_in_python_runs_once_on_the_master() -> anyhow::Result<()> {
          saltern automation push rules.yaml --yes && \
          saltern event send shop/plain && saltern event send shop/calls && \
          for _ in $(seq 240); do \
-           saltern reactor history 'shop/*' | grep 'has run' && grep -q plain ran && break; \
+           grep -qs job ran && grep -q plain ran && break; \
            sleep 1; \
-         done; echo \"ran $(sort ran | xargs).\"",
+         done; saltern reactor history 'shop/*'; echo \"ran $(sort ran | xargs).\"",
         cluster.fleet.masters[0].socket().display()
     );
-    let expected =
-        ["the calls that it returned were not carried out", "ran shop/calls shop/plain."];
-    sandbox.assert_shell(&script, 0, &expected);
+    sandbox.assert_shell(&script, 0, &["local.cmd.run", "ran job shop/calls shop/plain."]);
     Ok(())
 }
 
