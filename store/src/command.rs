@@ -432,6 +432,9 @@ pub enum AutomationCommand {
         /// The actions to run, each with its place in a reaction file.
         actions: Vec<(ActionSource, Action)>,
     },
+    /// Moves the cursors of rules past events that do not concern them. Each item has a rule's
+    /// name, the version of its row and its new cursor. An item with an old version is ignored.
+    MoveCursors(Vec<(AutomationId, u64, saltern_wire::event::Cursor)>),
 }
 
 /// A command that freezes or unfreezes minions.

@@ -119,6 +119,7 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => SpaceLevel::Full,
         Command::Automation(
             AutomationCommand::Step(_)
+            | AutomationCommand::MoveCursors(_)
             | AutomationCommand::Run(_)
             | AutomationCommand::Retry { .. },
         ) => SpaceLevel::Low,

@@ -102,7 +102,9 @@ fn is_routine(command: &Command) -> bool {
         Command::Event(_) => false,
         // An admin has granted what a step does, and its reactions have their own history. A step
         // audits its changes of keys and its outside calls itself.
-        Command::Automation(command) => matches!(command, AutomationCommand::Step(_)),
+        Command::Automation(command) => {
+            matches!(command, AutomationCommand::Step(_) | AutomationCommand::MoveCursors(_))
+        }
         Command::Files(_) => false,
         Command::Pillar(_) | Command::Freeze(_) => false,
         Command::Key(_)

@@ -648,3 +648,22 @@ fn a_rule_leaves_runner_calls_to_other_rules_and_to_operators() {
     let by_operator = world.call("test.sleep", "1", RunnerWork::Start);
     world.run(AutomationCommand::Run(by_operator)).unwrap();
 }
+
+#[test]
+fn a_cursor_moves_without_a_step_only_forwards_and_only_at_its_version() {
+    let mut world = World::new(&json!({}));
+    let version = world.row().version;
+    let move_to = |revision: u64| {
+        let deleted = (AutomationId("deleted".into()), version, event(revision));
+        AutomationCommand::MoveCursors(vec![deleted, (shop(), version, event(revision))])
+    };
+
+    world.run(move_to(500)).unwrap();
+    world.run(move_to(400)).unwrap();
+    assert_eq!((world.row().cursor, world.row().version), (event(500), version));
+
+    world.set_paused(true);
+    world.run(move_to(600)).unwrap();
+    assert_eq!(world.row().cursor, event(500));
+    assert_eq!(last_audit_entry(&world).1, "automation.pause");
+}

@@ -61,6 +61,7 @@ pub(super) fn apply(
         AutomationCommand::Push { definitions, based_on } => push(tx, definitions, *based_on)?,
         AutomationCommand::SetPaused { id, paused } => set_paused(tx, id, *paused, &actor.name)?,
         AutomationCommand::Step(step) => step::apply(tx, step)?,
+        AutomationCommand::MoveCursors(moves) => move_cursors(tx, moves),
         AutomationCommand::Retry { id, cause, actions } => step::retry(tx, id, cause, actions)?,
         AutomationCommand::Run(action) => {
             reply = Reply::Runner(runner::run_for(tx, actor, action)?)
@@ -84,6 +85,7 @@ pub(super) fn authorize(
         AutomationCommand::Push { .. }
         | AutomationCommand::SetPaused { .. }
         | AutomationCommand::Step(_)
+        | AutomationCommand::MoveCursors(_)
         | AutomationCommand::Retry { .. } => granted.require(actor_name, Role::Admin),
     }
 }
@@ -98,6 +100,9 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
         AutomationCommand::SetPaused { id, paused: true } => ("automation.pause", id.to_string()),
         AutomationCommand::SetPaused { id, paused: false } => ("automation.resume", id.to_string()),
         AutomationCommand::Step(step) => ("automation.step", step.id.to_string()),
+        AutomationCommand::MoveCursors(moves) => {
+            ("automation.step", format!("{} rules", moves.len()))
+        }
         AutomationCommand::Retry { id, cause, .. } => {
             ("reactor.retry", format!("{id} for event {}", cause.event))
         }
@@ -201,6 +206,20 @@ fn set_paused(
 
     store_new_version(tx, row);
     Ok(())
+}
+
+/// Moves each cursor whose row is still at the given version. The version stays, because a step
+/// that is on its way handles none of the events that the cursor passes, and so remains valid.
+fn move_cursors(tx: &mut Transaction<'_>, moves: &[(AutomationId, u64, Cursor)]) {
+    for (id, version, cursor) in moves {
+        if let Some(mut row) = tx.index.automations.rows.get(id).cloned()
+            && row.automation.version == *version
+            && row.automation.cursor < *cursor
+        {
+            row.automation.cursor = *cursor;
+            automation::put(&mut tx.overlay, &mut tx.index.automations, row);
+        }
+    }
 }
 
 /// Returns a copy of the row of the definition `id`. Fails if there is no such definition.
