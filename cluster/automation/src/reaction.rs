@@ -59,6 +59,11 @@ pub(crate) async fn render(
 fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
     let mut calls = Vec::new();
     for RenderedFile { file, calls: rendered } in files {
+        // No further file can act, and a glob may match more files than a step can report.
+        if calls.len() > REACTION_ACTIONS_MAX {
+            break;
+        }
+
         let rendered = rendered.and_then(|rendered| {
             if calls.len() + rendered.len() <= REACTION_ACTIONS_MAX {
                 return Ok(rendered);
@@ -87,13 +92,16 @@ fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
 
 /// Returns the function of `request` as a reaction file names it, such as `local.state.apply`.
 fn function_name(request: &Request) -> String {
-    match request {
-        Request::Job(job) => format!("local.{}", job.function),
+    let (client, function) = match request {
+        Request::Job(job) => ("local", job.function.as_str()),
         Request::Runner(call) => match call.client {
-            Client::Runner => format!("runner.{}", call.function),
-            Client::Wheel => format!("wheel.{}", call.function),
+            Client::Runner => ("runner", call.function.as_str()),
+            Client::Wheel => ("wheel", call.function.as_str()),
         },
-    }
+    };
+
+    // The name may come from an event's data, and must not outgrow the step that reports it.
+    format!("{client}.{function:.128}")
 }
 
 /// Plans the actions for all `calls` of the reaction to `event`. They fit into one step.
