@@ -15,11 +15,17 @@ reactor:
 reactor_phases:
   grow:
     values:
-      load: {tag: load, from: 'minion-*', key: 'data:now', fresh: 1h, at_least: 2}
+      load: {tag: 'salt/beacon/*/load/', from: 'minion-*', key: 'data:1m', fresh: 1h}
+      links: {tag: shop/connections, from: 'minion-*', key: 'data:count', fresh: 1h}
     phases:
-      calm: [{when: 'load|select("gt", 4)|list|length >= 2', for: 1s, do: 'salt://grow.sls',
-              to: growing}]
-      growing: [{event: grown, from: minion-2, to: cooling}]
+      calm:
+        - when: 'load|select("gt", 4)|list|length >= 3 and links|sum > 2000'
+          for: 1s
+          do: salt://grow.sls
+          to: growing
+      growing:
+        - {event: 'salt/minion/minion-*/start', to: cooling}
+        - {after: 1h, do: 'salt://note.sls', to: calm}
       cooling: [{after: 1s, do: 'salt://note.sls', to: done}]
       done: [{event: reset, to: calm}]
 "#;
@@ -32,7 +38,7 @@ fn echo_again(minion: &str) -> String {
     )
 }
 
-/// A cluster of three masters and two minions. Reactions append lines to the file `ran`.
+/// A cluster of three masters and three minions. Reactions append lines to the file `ran`.
 struct Scenario {
     test_cluster: RealCluster,
     shell: Shell,
@@ -41,18 +47,18 @@ struct Scenario {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loops_broken_files_and_floods_are_bounded_and_phases_outlive_the_leader()
 -> anyhow::Result<()> {
-    let test_cluster = RealCluster::start(3, 2).await?;
+    let test_cluster = RealCluster::start(3, 3).await?;
     let mut scenario = Scenario { shell: Shell::of(&test_cluster)?, test_cluster };
     scenario.push()?;
 
     scenario.a_rule_that_triggers_itself_stops()?;
     scenario.a_broken_file_fails_alone()?;
-    scenario.one_number_is_not_enough()?;
+    scenario.two_busy_servers_are_not_enough()?;
     scenario.a_flood_holds_up_no_other_minion()?;
     scenario.phases_act_once_across_leaders().await?;
 
     let ran = scenario.run("sort ran")?;
-    let expected = ["broken", "flood", "grow 16", "healthy/after-flood", "salt/reactor/grow/due"];
+    let expected = ["broken", "flood", "grow 2400", "healthy/after-flood", "salt/reactor/grow/due"];
     assert_eq!(ran.lines().collect::<Vec<_>>(), expected);
     Ok(())
 }
@@ -71,7 +77,7 @@ impl Scenario {
             ("recursive", echo_again("minion-2")),
             ("broken", "{{ data.missing.deeper }}\n".to_owned()),
             ("note", append("{{ tag }}")),
-            ("grow", append("grow {{ load|sum }}")),
+            ("grow", append("grow {{ links|sum }}")),
         ] {
             std::fs::write(lab.join(format!("tree/{name}.sls")), text)?;
         }
@@ -98,10 +104,13 @@ impl Scenario {
         Ok(())
     }
 
-    fn one_number_is_not_enough(&self) -> anyhow::Result<()> {
-        self.call("minion-1", "event.send load now=7")?;
-        self.wait_for("saltern automation show grow | grep 'load = .*minion-1'")?;
-        self.wait_for("saltern automation show grow | grep 'calm, since'").map(drop)
+    fn two_busy_servers_are_not_enough(&self) -> anyhow::Result<()> {
+        for (minion, load) in [("minion-1", 7), ("minion-2", 9), ("minion-3", 1)] {
+            self.call(minion, &format!("event.send salt/beacon/{minion}/load/ '{{1m: {load}}}'"))?;
+            self.call(minion, "event.send shop/connections count=800")?;
+            self.wait_for(&format!("saltern automation show grow | grep 'links = .*{minion}'"))?;
+        }
+        Ok(())
     }
 
     fn a_flood_holds_up_no_other_minion(&self) -> anyhow::Result<()> {
@@ -120,13 +129,19 @@ impl Scenario {
     }
 
     async fn phases_act_once_across_leaders(&mut self) -> anyhow::Result<()> {
-        // The second number arrives under another leader, which has to rebuild the first.
+        self.wait_for("saltern automation show grow | grep 'calm, since'")?;
+
+        // The third high load arrives under another leader, which has to rebuild the other numbers.
         let leader = self.test_cluster.leader(0).await?;
         self.test_cluster.kill_master(leader)?;
-        self.call("minion-2", "event.send load now=9")?;
+        self.call("minion-3", "event.send salt/beacon/minion-3/load/ '{1m: 5}'")?;
+        self.wait_for("grep -x 'grow 2400' ran")?;
+        self.wait_for("saltern automation show grow | grep 'growing, since'")?;
 
-        self.wait_for("grep -x 'grow 16' ran")?;
-        self.call("minion-2", "event.send grown")?;
+        // A restarted minion stands in for the new server.
+        let fleet = &mut self.test_cluster.cluster.fleet;
+        fleet.minions[2].process.take().context("minion-3 is running")?.kill();
+        fleet.start_minion(2)?;
         self.wait_for("saltern automation show grow | grep 'done, since'")?;
         self.wait_for("grep -x salt/reactor/grow/due ran").map(drop)
     }
