@@ -40,11 +40,16 @@ impl Automations {
         status::status(&self.context, automation, waiting_for).await
     }
 
-    /// Returns the same as [`Self::status`] without the values. It reads up to about 1,000 log
-    /// entries, so call it for many automations only on a blocking thread.
-    pub fn progress(&self, automation: &Automation) -> AutomationStatus {
-        let waiting_for = self.waiting.lock().get(&automation.definition.id).cloned();
-        status::progress(&self.context, automation, waiting_for)
+    /// Returns the same as [`Self::status`] for each of `automations`, without the values. It may
+    /// read many events, so call it on a blocking thread.
+    pub fn progress(&self, automations: &[Automation]) -> Vec<AutomationStatus> {
+        let starts = status::backlog_starts(self.context.tables(), automations);
+        let progress = |row: &Automation| {
+            let id = &row.definition.id;
+            let waiting_for = self.waiting.lock().get(id).cloned();
+            status::progress(&self.context, row, starts.get(id).copied(), waiting_for)
+        };
+        automations.iter().map(progress).collect()
     }
 
     /// Returns what the rule `definition` would have done about past events, oldest first. Nothing

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   applied entries ─▶ supervisor ─ starts and wakes ─▶ one task for each active row:
-//!                                                       read the row ─▶ Kind::next ─▶ propose
+//!                      and dispatcher                   read the row ─▶ Kind::next ─▶ propose
 //! ```
 //!
 //! Each row has one step under way at most, and rows do not wait for each other. Nothing here is
@@ -10,15 +10,17 @@
 //! that step and the new leader's.
 
 use crate::context::{Blocked, Context};
-use crate::kinds::phases::PhasesKind;
+use crate::dispatch::Dispatcher;
+use crate::kinds::phases::{PhasesKind, value_tags};
 use crate::kinds::presence::PresenceKind;
 use crate::kinds::rule::RuleKind;
-use crate::kinds::{Kind, Next};
+use crate::kinds::{Kind, Next, awaited_tags};
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::period;
 use saltern_store::AppliedEntry;
 use saltern_store::command::{AutomationCommand, Command, Effect};
+use saltern_wire::automation::step::STEP_ACTIONS_MAX;
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
 use saltern_wire::fault_point;
@@ -27,7 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinSet;
 
 /// The first pause of an automation that cannot continue. It doubles with each further attempt.
@@ -36,9 +38,8 @@ const RETRY_FIRST: Duration = Duration::from_millis(10);
 /// The longest pause of an automation that cannot continue.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// The number of the supervisor's periodic checks after which it compares its tasks with all rows,
-/// in case it has missed an effect. That is every ten seconds.
-const SWEEP_EVERY: u32 = 20;
+/// The time between two occasions on which the positions of idle rules are stored.
+const CURSORS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The number of changed rows by which the supervisor may fall behind before it reads all rows.
 const EFFECTS_WAITING_MAX: usize = 1024;
@@ -48,15 +49,26 @@ pub(crate) type Waiting = Arc<Mutex<BTreeMap<AutomationId, String>>>;
 
 type Entries = broadcast::Receiver<Arc<AppliedEntry>>;
 
+/// The state that the supervisor shares with the tasks of the rows.
+#[derive(Default)]
+struct Shared {
+    dispatcher: Mutex<Dispatcher>,
+    /// The signal that a task waits for events that the dispatcher has already passed.
+    fell_behind: Notify,
+}
+
 /// The task that starts and wakes the tasks of the rows.
 pub(crate) struct Supervisor {
     context: Arc<Context>,
     waiting: Waiting,
-    /// The signal that wakes each running task when its row has changed.
+    shared: Arc<Shared>,
+    /// The signal that wakes each running task, for a matching event or a change of its row.
     rows: BTreeMap<AutomationId, Arc<Notify>>,
     tasks: JoinSet<AutomationId>,
-    /// The log index of the newest event, whose change wakes every task.
-    newest_event: watch::Sender<u64>,
+    /// The task that stores the positions of idle rules.
+    storing_cursors: JoinSet<()>,
+    /// Whether a row may lack its task, because this master did not lead when it was due to start.
+    lacks_tasks: bool,
     /// The log index that was applied at the start or at the last snapshot installation. Only a
     /// planted bug uses it.
     started_at: u64,
@@ -68,49 +80,58 @@ impl Supervisor {
             started_at: context.replica.revision().0,
             context,
             waiting,
+            shared: Arc::default(),
             rows: BTreeMap::new(),
             tasks: JoinSet::new(),
-            newest_event: watch::Sender::new(0),
+            storing_cursors: JoinSet::new(),
+            lacks_tasks: true,
         }
     }
 
     /// Runs until the future is dropped, which also ends the tasks of the rows.
     pub(crate) async fn run(mut self) {
         let context = Arc::clone(&self.context);
+        let shared = Arc::clone(&self.shared);
         let is_relevant = |effect: &Effect| {
             matches!(effect, Effect::Automation { .. } | Effect::SnapshotInstalled)
         };
         let mut changes = context.replica.subscribe_to(is_relevant, EFFECTS_WAITING_MAX);
         let mut entries: Option<Entries> = None;
-        let mut was_leader = false;
-        let mut round: u32 = 0;
+        let mut store_cursors_at = context.io.clock.monotonic() + CURSORS_INTERVAL;
         let mut check = Box::pin(tokio::time::sleep(Duration::ZERO));
 
         loop {
-            // Follow every entry only while there are tasks, so that other masters pay nothing.
-            if self.rows.is_empty() {
+            // Follow every entry only while rules run here, so that other masters pay nothing.
+            if shared.dispatcher.lock().is_empty() {
                 entries = None;
             } else if entries.is_none() {
                 entries = Some(context.replica.subscribe());
             }
-            let newest = context.tables().newest_event();
-            self.newest_event.send_if_modified(|known| std::mem::replace(known, newest) != newest);
+
+            let has_more_events = self.dispatch();
+            if has_more_events {
+                tokio::task::yield_now().await;
+            }
 
             tokio::select! {
                 biased;
                 () = &mut check => {
                     check.set(period::next(&*context.io.clock, period::IDLE));
-                    round = round.wrapping_add(1);
-                    let is_leader = context.is_leader();
-                    if is_leader != was_leader || round.is_multiple_of(SWEEP_EVERY) {
+                    if self.lacks_tasks || !context.is_leader() {
                         self.sweep();
                     }
-                    was_leader = is_leader;
+
+                    let now = context.io.clock.monotonic();
+                    if now >= store_cursors_at {
+                        store_cursors_at = now + CURSORS_INTERVAL;
+                        self.store_cursors();
+                    }
                 }
                 Some(ended) = self.tasks.join_next() => match ended {
                     // The row may have been resumed or defined again while its task ended.
                     Ok(id) => {
                         self.rows.remove(&id);
+                        shared.dispatcher.lock().remove(&id);
                         self.start_or_wake(&id);
                     }
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -122,8 +143,47 @@ impl Supervisor {
                     Err(RecvError::Closed) => return,
                 },
                 () = next_entry(&mut entries) => {}
+                () = shared.fell_behind.notified() => {}
+                () = std::future::ready(()), if has_more_events => {}
             }
         }
+    }
+
+    /// Wakes the rules that the next events may concern. Returns whether more events are unread.
+    fn dispatch(&self) -> bool {
+        let tables = self.context.tables();
+        let mut dispatcher = self.shared.dispatcher.lock();
+        for id in dispatcher.advance(tables) {
+            if let Some(wake) = self.rows.get(&id) {
+                wake.notify_one();
+            }
+        }
+        dispatcher.has_work(tables)
+    }
+
+    /// Moves the cursors of the rules that have passed events since their last step. Otherwise a
+    /// new leader would read those events again, or would report a gap once they are deleted.
+    fn store_cursors(&mut self) {
+        let tables = self.context.tables();
+        let newest = Cursor::after_entry(tables.newest_event());
+        let mut moves = self.shared.dispatcher.lock().positions();
+        moves.retain(|(id, version, position)| {
+            let row = tables.automation(id);
+            row.is_some_and(|row| row.version == *version && row.cursor < newest.min(*position))
+        });
+        if moves.is_empty() {
+            return;
+        }
+
+        let context = Arc::clone(&self.context);
+        self.storing_cursors = JoinSet::new();
+        self.storing_cursors.spawn(async move {
+            for part in moves.chunks(STEP_ACTIONS_MAX) {
+                // A failure needs no handling, because the next occasion moves the same cursors.
+                let command = Command::Automation(AutomationCommand::MoveCursors(part.to_vec()));
+                let _ = context.replica.propose(ProposeRequest::control(command)).await;
+            }
+        });
     }
 
     fn handle_entry(&mut self, entry: &AppliedEntry) {
@@ -139,8 +199,9 @@ impl Supervisor {
 
     /// Makes every task look at its row again, and starts the missing tasks.
     fn sweep(&mut self) {
-        self.rows.values().for_each(|changed| changed.notify_one());
-        if self.context.is_leader() {
+        self.rows.values().for_each(|wake| wake.notify_one());
+        self.lacks_tasks = !self.context.is_leader();
+        if !self.lacks_tasks {
             for row in self.context.tables().automations() {
                 self.start_or_wake(&row.definition.id);
             }
@@ -148,20 +209,32 @@ impl Supervisor {
     }
 
     fn start_or_wake(&mut self, id: &AutomationId) {
-        if let Some(changed) = self.rows.get(id) {
-            changed.notify_one();
+        if let Some(wake) = self.rows.get(id) {
+            wake.notify_one();
             return;
         }
-
+        if !self.context.is_leader() {
+            self.lacks_tasks = true;
+            return;
+        }
         let Some(row) = active_row(&self.context, id) else { return };
-        let changed = Arc::new(Notify::new());
-        self.rows.insert(id.clone(), Arc::clone(&changed));
+
+        let mut patterns = awaited_tags(&row.definition);
+        if let DefinitionKind::Phases(rule) = &row.definition.kind {
+            patterns.extend(value_tags(rule));
+        }
+        if !patterns.is_empty() {
+            self.shared.dispatcher.lock().add(self.context.tables(), id, patterns);
+        }
+
+        let wake = Arc::new(Notify::new());
+        self.rows.insert(id.clone(), Arc::clone(&wake));
         let task = RowTask {
             context: Arc::clone(&self.context),
             waiting: Arc::clone(&self.waiting),
+            shared: Arc::clone(&self.shared),
             kind: self.kind_of(&row),
-            changed,
-            newest_event: self.newest_event.subscribe(),
+            wake,
         };
         self.tasks.spawn(task.run(row));
     }
@@ -169,8 +242,9 @@ impl Supervisor {
     fn kind_of(&self, row: &Automation) -> Box<dyn Kind> {
         match &row.definition.kind {
             DefinitionKind::Rule(rule) if planted::is(Planted::EventsFromMemory) => {
-                let position = Cursor::after_entry(self.started_at);
-                Box::new(RuleKind::new(rule.clone()).skipping_to(position))
+                let mut kind = RuleKind::new(rule.clone());
+                kind.pass(Cursor::after_entry(self.started_at));
+                Box::new(kind)
             }
             DefinitionKind::Rule(rule) => Box::new(RuleKind::new(rule.clone())),
             DefinitionKind::Phases(rule) => Box::new(PhasesKind::new(rule.clone())),
@@ -191,11 +265,8 @@ async fn next_entry(entries: &mut Option<Entries>) {
     std::future::pending().await
 }
 
-/// Returns the row `id` if this master should drive it.
+/// Returns the row `id`, unless it is paused.
 fn active_row(context: &Context, id: &AutomationId) -> Option<Automation> {
-    if !context.is_leader() {
-        return None;
-    }
     context.tables().automation(id).filter(|row| row.paused.is_none())
 }
 
@@ -203,9 +274,9 @@ fn active_row(context: &Context, id: &AutomationId) -> Option<Automation> {
 struct RowTask {
     context: Arc<Context>,
     waiting: Waiting,
+    shared: Arc<Shared>,
     kind: Box<dyn Kind>,
-    changed: Arc<Notify>,
-    newest_event: watch::Receiver<u64>,
+    wake: Arc<Notify>,
 }
 
 impl RowTask {
@@ -215,11 +286,16 @@ impl RowTask {
         let id = first.definition.id.clone();
         let mut retry_after = RETRY_FIRST;
 
-        while let Some(row) = active_row(&self.context, &id)
+        // A new leader starts all rules at once, and the dispatcher reads their events only once.
+        if self.kind.position(&first).is_some() {
+            self.idle(&first, None).await;
+        }
+
+        while self.context.is_leader()
+            && let Some(row) = active_row(&self.context, &id)
             && row.definition == first.definition
             && row.began == first.began
         {
-            self.newest_event.mark_unchanged();
             let outcome = match self.kind.next(&self.context, &row).await {
                 Ok(Next::Step(step)) => {
                     commit(&self.context, &row, step).await.map(|()| Some(Duration::ZERO))
@@ -232,7 +308,7 @@ impl RowTask {
                 Ok(wake_after) => {
                     self.waiting.lock().remove(&id);
                     retry_after = RETRY_FIRST;
-                    self.idle(wake_after).await;
+                    self.idle(&row, wake_after).await;
                 }
                 Err(Blocked(reason)) => {
                     // Short waits are routine in a burst. Log a wait once it has lasted.
@@ -250,10 +326,20 @@ impl RowTask {
         id
     }
 
-    /// Waits for a new event, a change of the row, or the end of `wake_after`.
-    async fn idle(&mut self, wake_after: Option<Duration>) {
+    /// Waits for a matching event, a change of `row`, or the end of `wake_after`.
+    async fn idle(&mut self, row: &Automation, wake_after: Option<Duration>) {
         if wake_after == Some(Duration::ZERO) {
             return tokio::task::yield_now().await;
+        }
+
+        let id = &row.definition.id;
+        let position = self.kind.position(row);
+        if let Some(position) = position {
+            let mut dispatcher = self.shared.dispatcher.lock();
+            dispatcher.wait(id, row.version, position);
+            if dispatcher.is_behind(id) {
+                self.shared.fell_behind.notify_one();
+            }
         }
 
         let timeout = async {
@@ -266,8 +352,12 @@ impl RowTask {
         tokio::select! {
             biased;
             () = timeout => {}
-            () = self.changed.notified() => {}
-            Ok(()) = self.newest_event.changed() => {}
+            () = self.wake.notified() => {}
+        }
+
+        if position.is_some() {
+            let passed = self.shared.dispatcher.lock().end_wait(id);
+            self.kind.pass(passed);
         }
     }
 }

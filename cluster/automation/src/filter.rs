@@ -26,12 +26,20 @@ const OLD_START_TAG: &str = "minion_start";
 pub(crate) struct TagPattern {
     glob: Glob,
     matches_old_start_tag: bool,
+    prefix: String,
 }
 
 impl TagPattern {
     pub(crate) fn new(pattern: &str) -> Self {
         let glob = Glob::new(pattern);
-        Self { matches_old_start_tag: glob.matches(OLD_START_TAG), glob }
+        let matches_old_start_tag = glob.matches(OLD_START_TAG);
+        let literal = pattern.split(['*', '?', '[']).next().filter(|_| !matches_old_start_tag);
+        Self { glob, matches_old_start_tag, prefix: literal.unwrap_or_default().to_owned() }
+    }
+
+    /// Returns a text with which every matching tag begins.
+    pub(crate) fn prefix(&self) -> &str {
+        &self.prefix
     }
 
     /// Returns whether the pattern matches `tag`. A start event also matches under its old tag.

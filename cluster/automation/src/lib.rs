@@ -5,6 +5,8 @@
 //! machine applies a step only if the row is unchanged ([`saltern_wire::automation`]).
 //!
 //! ```text
+//!   dispatch                      which rules a new event may concern
+//!      ▼
 //!   driver ─▶ kinds ─▶ filter     which events a rule hears, and which it skips
 //!      │        └────▶ reaction   rendered calls become signed jobs and runner calls
 //!      └─▶ propose
@@ -15,6 +17,7 @@
 
 mod automations;
 mod context;
+mod dispatch;
 mod driver;
 mod explain;
 mod filter;

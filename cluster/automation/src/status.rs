@@ -1,20 +1,24 @@
 //! Works out the progress of an automation from the tables, so that every master can report it.
 
 use crate::context::{Blocked, Context};
+use crate::dispatch::Dispatcher;
 use crate::filter::TagPattern;
 use crate::kinds::phases::values::Values;
 use crate::kinds::phases::{Exits, Position};
-use crate::kinds::{WAITING_FOR_SLOTS, read_page};
+use crate::kinds::{WAITING_FOR_SLOTS, awaited_tags, read_page};
 use saltern_store::Tables;
 use saltern_wire::api::automation::{AutomationStatus, PhaseStatus};
 use saltern_wire::automation::definition::PhasedRule;
-use saltern_wire::automation::{Automation, DefinitionKind};
+use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_wire::event::{Cursor, Event};
 use saltern_wire::{LogicalTime, cast};
 use std::collections::BTreeMap;
 
-/// The maximum number of pages of events that are read to count a rule's backlog. Each scrape of
-/// the metrics does so for every rule.
+/// The maximum number of pages of events that are read, for all rules together, to find the first
+/// event of each backlog.
+const SEARCH_PAGES_MAX: usize = 256;
+
+/// The maximum number of pages of events that are read to count one rule's backlog.
 const BACKLOG_PAGES_MAX: usize = 4;
 
 /// The events that a rule has not handled yet.
@@ -33,7 +37,8 @@ pub(crate) async fn status(
     row: &Automation,
     waiting_for: Option<String>,
 ) -> AutomationStatus {
-    let mut status = progress(context, row, waiting_for);
+    let start = backlog_starts(context.tables(), std::slice::from_ref(row)).pop_first();
+    let mut status = progress(context, row, start.map(|(_, start)| start), waiting_for);
     if let (DefinitionKind::Phases(rule), Some(phase)) = (&row.definition.kind, &mut status.phase) {
         match Values::current(context.tables(), rule, context.replica.now()).await {
             Ok(values) => phase.values = values.by_sender(),
@@ -43,20 +48,57 @@ pub(crate) async fn status(
     status
 }
 
-/// Returns the same as [`status`] without the values, which take much longer to read.
+/// Returns the position at which the backlog of each of `rows` may begin. A rule is missing if the
+/// search has ended before finding a matching event or the newest one.
+///
+/// The cursor of an idle rule is up to a minute old, so those events are read once for all rules.
+pub(crate) fn backlog_starts(
+    tables: &Tables,
+    rows: &[Automation],
+) -> BTreeMap<AutomationId, Cursor> {
+    let mut starts = BTreeMap::new();
+
+    // A rule that has been paused for long must not use up the pages of the active ones.
+    for is_paused in [false, true] {
+        let mut dispatcher = Dispatcher::default();
+        for row in rows.iter().filter(|row| row.paused.is_some() == is_paused) {
+            let patterns = awaited_tags(&row.definition);
+            if !patterns.is_empty() {
+                dispatcher.add(tables, &row.definition.id, patterns);
+                dispatcher.wait(&row.definition.id, row.version, row.cursor);
+            }
+        }
+
+        for _ in 0..SEARCH_PAGES_MAX {
+            if !dispatcher.has_work(tables) {
+                break;
+            }
+            dispatcher.advance(tables);
+        }
+
+        let positions = dispatcher.positions().into_iter();
+        let found = positions.filter(|(id, _, _)| !dispatcher.is_behind(id));
+        starts.extend(found.map(|(id, _, position)| (id, position)));
+    }
+    starts
+}
+
+/// Returns the same as [`status`] without the values, which take much longer to read. `start` is
+/// the row's entry in [`backlog_starts`].
 pub(crate) fn progress(
     context: &Context,
     row: &Automation,
+    start: Option<Cursor>,
     mut waiting_for: Option<String>,
 ) -> AutomationStatus {
     let tables = context.tables();
     let progress = match &row.definition.kind {
         DefinitionKind::Rule(rule) => {
             let pattern = TagPattern::new(&rule.tag);
-            let backlog = backlog(tables, row.cursor, &|tag| pattern.matches(tag), |_| Ok(true));
+            let backlog = backlog(tables, start, &|tag| pattern.matches(tag), |_| Ok(true));
             backlog.map(|backlog| (backlog, None))
         }
-        DefinitionKind::Phases(rule) => phase_progress(tables, row, rule),
+        DefinitionKind::Phases(rule) => phase_progress(tables, row, rule, start),
         DefinitionKind::Presence | DefinitionKind::Runner(_) => Ok((Backlog::default(), None)),
     };
 
@@ -82,6 +124,7 @@ fn phase_progress(
     tables: &Tables,
     row: &Automation,
     rule: &PhasedRule,
+    start: Option<Cursor>,
 ) -> Result<(Backlog, Option<PhaseStatus>), Blocked> {
     let id = &row.definition.id;
     let Some(position) = Position::load(tables, id, rule)? else {
@@ -93,17 +136,18 @@ fn phase_progress(
 
     let exits = Exits::new(tables, id, rule, position)?;
     let ends_phase = |event: &Event| Ok(exits.find(tables, event)?.is_some());
-    Ok((backlog(tables, row.cursor, &|tag| exits.wants(tag), ends_phase)?, Some(phase)))
+    Ok((backlog(tables, start, &|tag| exits.wants(tag), ends_phase)?, Some(phase)))
 }
 
-/// Counts the events after `cursor` whose tags are `wanted` and that `count`.
+/// Counts the events after `start` whose tags are `wanted` and that `count`.
 fn backlog(
     tables: &Tables,
-    mut cursor: Cursor,
+    start: Option<Cursor>,
     wanted: &dyn Fn(&str) -> bool,
     counts: impl Fn(&Event) -> Result<bool, Blocked>,
 ) -> Result<Backlog, Blocked> {
     let mut backlog = Backlog::default();
+    let Some(mut cursor) = start else { return Ok(Backlog { is_partial: true, ..backlog }) };
     for _ in 0..BACKLOG_PAGES_MAX {
         let (page, is_last) = read_page(tables, cursor, wanted)?;
         for event in &page.events {

@@ -12,7 +12,7 @@ use crate::reaction::{self, Call};
 use saltern_store::Tables;
 use saltern_wire::api::automation::{TRIAL_EVENTS_MAX, Trial, TrialAction};
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::definition::{PhasedRule, Rule, Trigger};
+use saltern_wire::automation::definition::{PhasedRule, Rule};
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::{Definition, DefinitionKind};
@@ -113,13 +113,7 @@ async fn try_phases(
     limit: usize,
 ) -> Result<Vec<Trial>, ApiError> {
     let tables = context.tables();
-    let mut patterns: Vec<TagPattern> =
-        rule.values.values().map(|source| TagPattern::new(&source.tag)).collect();
-    for transition in rule.phases.iter().flat_map(|phase| &phase.transitions) {
-        if let Trigger::Event { tag, .. } = &transition.trigger {
-            patterns.push(TagPattern::new(tag));
-        }
-    }
+    let patterns: Vec<_> = phases::value_tags(rule).chain(phases::event_tags(rule)).collect();
 
     // Most of these events only update a value, so `limit` counts the changes of phase instead.
     let events = search(tables, &patterns, after, TRIAL_EVENTS_MAX).await?;

@@ -44,8 +44,9 @@ pub async fn list(
     operator.require_read_all(SUBJECT)?;
     api.read_unpinned(move |api, tables| {
         let version = tables.definitions_version();
-        let rows = tables.automations().into_iter();
-        let automations = rows.map(|row| view(api.automations.progress(&row), row, &operator));
+        let rows = tables.automations();
+        let statuses = api.automations.progress(&rows).into_iter();
+        let automations = statuses.zip(rows).map(|(status, row)| view(status, row, &operator));
         Ok(AutomationList { version, automations: automations.collect() })
     })
     .await
@@ -268,7 +269,8 @@ async fn set_paused(
     api.propose(operator, command, request_id).await?.applied?;
 
     let row = find(api.consensus.tables(), &id)?;
-    Ok(api.answer(view(api.automations.progress(&row), row, operator)))
+    let status = api.automations.progress(std::slice::from_ref(&row)).pop().unwrap_or_default();
+    Ok(api.answer(view(status, row, operator)))
 }
 
 /// Returns the automation `id`. Fails with `NotFound` if there is none.

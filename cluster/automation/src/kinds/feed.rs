@@ -1,8 +1,8 @@
 //! Reads the events after an automation's cursor.
 //!
 //! Most events match no rule, and a log entry for each of them would multiply the cluster's writes.
-//! A feed therefore remembers how far it has read, and stores that position once a minute at most.
-//! A new leader reads the events since then again, and finds again that none of them matches.
+//! A feed therefore remembers how far it has read, and the driver stores that position once a
+//! minute. A new leader reads the events since then again, and finds that none of them matches.
 
 use super::step::skip;
 use super::{Blocked, Next, step_from};
@@ -11,14 +11,10 @@ use saltern_store::view::events::EventPage;
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::{Automation, Step};
 use saltern_wire::event::{Cause, Cursor};
-use std::time::Duration;
 
 /// The maximum number of log entries whose events are read at once. It bounds the time for which
 /// reading occupies a thread of the runtime.
 pub(crate) const PAGE_ENTRIES: usize = 256;
-
-/// The minimum time between a step and a later one that only moves the cursor.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Reads one page of the events after `after` whose tags are `wanted`. Also returns whether the
 /// page reaches the newest event.
@@ -46,8 +42,6 @@ pub(super) fn just_before(event: Cursor) -> Cursor {
 pub(super) struct Feed {
     /// The position up to which no event needs a decision. It may be ahead of the row's cursor.
     passed: Cursor,
-    /// The row's version, and the monotonic time at which this feed first saw it.
-    version: (u64, Duration),
 }
 
 impl Feed {
@@ -64,23 +58,6 @@ impl Feed {
     /// Returns a step that only moves the cursor to the feed's position.
     pub(super) fn checkpoint(&self, row: &Automation) -> Step {
         Step { cursor: self.position(row), ..step_from(row) }
-    }
-
-    /// Returns what an automation does when it has read all events at the monotonic time `now`.
-    pub(super) fn rest(&mut self, tables: &Tables, row: &Automation, now: Duration) -> Next {
-        if self.version.0 != row.version {
-            self.version = (row.version, now);
-        }
-
-        if Cursor::after_entry(tables.newest_event()) <= row.cursor || self.passed <= row.cursor {
-            return Next::Idle { wake_after: None };
-        }
-
-        let remaining = (self.version.1 + CHECKPOINT_INTERVAL).saturating_sub(now);
-        if remaining.is_zero() {
-            return Next::Step(self.checkpoint(row));
-        }
-        Next::Idle { wake_after: Some(remaining) }
     }
 
     /// Returns what an automation does when it cannot handle its next event. A cursor that is far

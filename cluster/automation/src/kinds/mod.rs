@@ -15,7 +15,9 @@ pub(crate) use feed::{PAGE_ENTRIES, read_page};
 pub(crate) use step::WAITING_FOR_SLOTS;
 
 use crate::context::Context;
-use saltern_wire::automation::{Automation, Step};
+use crate::filter::TagPattern;
+use saltern_wire::automation::{Automation, Definition, DefinitionKind, Step};
+use saltern_wire::event::Cursor;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ use std::time::Duration;
 pub(crate) enum Next {
     /// Proposes this step.
     Step(Step),
-    /// Waits for a new event, a change of the row, or the end of `wake_after`.
+    /// Waits for a matching event, a change of the row, or the end of `wake_after`.
     Idle { wake_after: Option<Duration> },
 }
 
@@ -35,6 +37,28 @@ pub(crate) trait Kind: Send {
     /// Computes what the automation does next. The driver calls this again after every proposal,
     /// whatever its outcome, and cancels it only when the master stops.
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked>;
+
+    /// Returns the position after which a matching event needs another call of [`Self::next`].
+    /// Returns `None` if the automation reads no events, or does not know its position yet.
+    fn position(&self, _row: &Automation) -> Option<Cursor> {
+        None
+    }
+
+    /// Notes that no event between [`Self::position`] and `position` matches.
+    fn pass(&mut self, _position: Cursor) {}
+}
+
+/// Returns patterns that match at least the tags to which `definition` may react.
+pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
+    match &definition.kind {
+        DefinitionKind::Rule(rule) => vec![TagPattern::new(&rule.tag)],
+        DefinitionKind::Phases(rule) => {
+            // A `?` stands in for each character of the rule's name that is special in a glob.
+            let due_tag = phases::due_tag(&definition.id).replace(['*', '['], "?");
+            phases::event_tags(rule).chain([TagPattern::new(&due_tag)]).collect()
+        }
+        DefinitionKind::Presence | DefinitionKind::Runner(_) => Vec::new(),
+    }
 }
 
 /// Returns a step from `row` that changes nothing.

@@ -6,15 +6,17 @@ use super::feed::{Feed, just_before, read_page, skip_gap};
 use super::step::{StepBuilder, skip};
 use super::{Blocked, Kind, Next};
 use crate::context::Context;
-use crate::filter::{EventFilter, cause_of, sender_name, skip_reason};
+use crate::filter::{EventFilter, TagPattern, cause_of, sender_name, skip_reason};
 use crate::reaction::{self, Call};
 use saltern_store::Tables;
+use saltern_store::view::events::EventPage;
 use saltern_wire::automation::definition::Rule;
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::step::Decision;
 use saltern_wire::automation::{Automation, Step};
 use saltern_wire::event::{Cursor, Event};
 use saltern_wire::{LogicalTime, Map, Value, cast};
+use std::cell::Cell;
 use std::time::Duration;
 
 /// The number of events in a rule's first batch, before it is known how fast its files render.
@@ -59,6 +61,14 @@ impl Kind for RuleKind {
         }
         Ok(next)
     }
+
+    fn position(&self, row: &Automation) -> Option<Cursor> {
+        Some(self.feed.position(row))
+    }
+
+    fn pass(&mut self, position: Cursor) {
+        self.feed.pass(position);
+    }
 }
 
 impl RuleKind {
@@ -72,12 +82,6 @@ impl RuleKind {
         }
     }
 
-    /// Makes the rule ignore the events up to `position`, which only a planted bug asks for.
-    pub(crate) fn skipping_to(mut self, position: Cursor) -> Self {
-        self.feed.pass(position);
-        self
-    }
-
     async fn handle_events(
         &mut self,
         context: &Context,
@@ -85,32 +89,25 @@ impl RuleKind {
     ) -> Result<Next, Blocked> {
         let tables = context.tables();
         let filter = EventFilter::new(tables, &self.rule.tag, self.rule.from.as_ref())?;
-        let (page, is_last) =
-            read_page(tables, self.feed.position(row), &|tag| filter.tag.matches(tag))?;
+
+        // Load and render no more events than are likely to get a job slot.
+        let mut builder = StepBuilder::new(tables, row);
+        let count = cast::saturating::<usize>(builder.free_slots()).clamp(1, self.batch_size);
+        let (page, is_whole) = read_batch(tables, self.feed.position(row), &filter.tag, count)?;
         if let Some(gap) = page.gap {
             return Ok(Next::Step(skip_gap(row, gap)));
         }
 
         let Some(first) = page.events.first() else {
             self.feed.pass(page.next);
-            if !is_last {
-                return Ok(Next::Idle { wake_after: Some(Duration::ZERO) });
-            }
-            return Ok(self.feed.rest(tables, row, context.io.clock.monotonic()));
+            return Ok(Next::Idle { wake_after: None });
         };
         self.feed.pass(just_before(first.cursor()));
 
-        // Render no more events than are likely to get a job slot.
-        let mut builder = StepBuilder::new(tables, row);
-        let count = cast::saturating::<usize>(builder.free_slots()).clamp(1, self.batch_size);
-        let batch = &page.events[..count.min(page.events.len())];
-
         // If an event has to wait, the decisions before it still count.
-        match self.decide(context, row, &filter, batch, &mut builder).await {
+        match self.decide(context, row, &filter, &page.events, &mut builder).await {
             Err(blocked) if builder.step.decisions.is_empty() => self.feed.wait(row, blocked),
-            Ok(()) if batch.len() == page.events.len() => {
-                Ok(Next::Step(Step { cursor: page.next, ..builder.step }))
-            }
+            Ok(()) if is_whole => Ok(Next::Step(Step { cursor: page.next, ..builder.step })),
             Ok(()) | Err(_) => Ok(Next::Step(builder.step)),
         }
     }
@@ -240,6 +237,21 @@ impl RuleKind {
         }
         Ok(())
     }
+}
+
+/// Reads the first `count` events that match `pattern` in the page after `after`. Also returns
+/// whether those are all matching events of the page.
+fn read_batch(
+    tables: &Tables,
+    after: Cursor,
+    pattern: &TagPattern,
+    count: usize,
+) -> Result<(EventPage, bool), Blocked> {
+    let matching = Cell::new(0_usize);
+    let (page, _) = read_page(tables, after, &|tag| {
+        pattern.matches(tag) && matching.replace(matching.get() + 1) < count
+    })?;
+    Ok((page, matching.get() <= count))
 }
 
 /// Returns whether a reaction at the time `last` still prevents another one at the time `now`.

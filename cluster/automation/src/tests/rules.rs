@@ -1,7 +1,9 @@
 //! Tests of reactor rules and of presence events.
 
 use super::*;
+use crate::dispatch::Dispatcher;
 use crate::filter::{EventFilter, TagPattern, exceeded_limit};
+use crate::kinds::awaited_tags;
 use crate::reaction;
 use saltern_consensus::handle::ProposeError;
 use saltern_wire::automation::step::Action;
@@ -91,21 +93,83 @@ async fn a_rule_fills_its_share_of_jobs_and_then_waits() {
     assert_eq!(status.lag_events, (20 - slots) as u64);
 }
 
+/// Returns a world with 1,000 rules. The rule `rN` awaits the tags `shop/N/*`.
+fn world_with_many_rules() -> World {
+    let rule = |number: u32| {
+        let tag = format!("shop/{number}/*");
+        json!({ tag: { "name": format!("r{number}"), "files": "job.sls" } })
+    };
+    let rules: Vec<Value> = (0..1_000).map(rule).collect();
+    World::new(&json!({ "reactor": rules }))
+}
+
 #[tokio::test(start_paused = true)]
-async fn events_that_match_no_rule_cost_one_entry_a_minute_and_idleness_none() {
-    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+async fn many_rules_write_nothing_when_idle_and_share_the_entries_that_move_their_cursors() {
+    let world = world_with_many_rules();
     let _driver = world.start();
-    pass(300).await;
+    pass(305).await;
     assert!(world.replica.proposed_commands().is_empty());
 
     let mut last = Cursor::default();
-    for _ in 0..50 {
+    for _ in 0..30 {
         last = world.send("other");
         pass(1).await;
     }
     pass(600).await;
-    assert_eq!(world.replica.proposed_commands().len(), 2);
-    assert!(world.row("shop").cursor >= last);
+    assert_eq!(world.replica.proposed_commands().len(), 4, "each entry moves 256 cursors");
+    assert!(world.replica.tables().automations().iter().all(|row| row.cursor >= last));
+
+    let event = world.send("shop/17/order");
+    pass(1).await;
+    assert_eq!(world.causes(), [event]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_wakes_only_the_rules_that_match_it_even_if_they_are_behind() {
+    let world = world_with_many_rules();
+    let tables = world.replica.tables();
+    for _ in 0..1_500 {
+        world.send("other");
+    }
+    let old = world.send("shop/5/order");
+
+    let rows = tables.automations();
+    let mut dispatcher = Dispatcher::default();
+    for row in &rows {
+        dispatcher.add(tables, &row.definition.id, awaited_tags(&row.definition));
+        dispatcher.wait(&row.definition.id, row.version, row.cursor);
+    }
+
+    // A new event does not wait for the readers that are behind, and those share six pages.
+    dispatcher.end_wait(&id("r7"));
+    dispatcher.wait(&id("r7"), 0, Cursor::after_entry(old.revision));
+    world.send("shop/7/order");
+    assert_eq!(dispatcher.advance(tables), [id("r7")]);
+    let woken: Vec<_> = (0..5).flat_map(|_| dispatcher.advance(tables)).collect();
+    assert_eq!(woken, [id("r5")]);
+    assert!(!dispatcher.has_work(tables));
+    assert!(dispatcher.end_wait(&id("r5")) < old);
+
+    let new = world.send("shop/50/order");
+    assert_eq!(dispatcher.advance(tables), [id("r50")]);
+    assert!(dispatcher.end_wait(&id("r50")) < new && dispatcher.end_wait(&id("r51")) > new);
+
+    let statuses = world.start().automations.progress(&rows);
+    assert_eq!(statuses.iter().map(|status| status.lag_events).sum::<u64>(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_continues_at_once_after_its_leader_was_out_of_contact_for_a_moment() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    let _driver = world.start();
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+
+    world.replica.set_quorum(false, Duration::from_secs(1));
+    let event = world.send("shop/order");
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    world.replica.set_quorum(true, Duration::ZERO);
+    pass(1).await;
+    assert_eq!(world.causes(), [event]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,6 +264,7 @@ fn a_start_event_also_matches_under_its_old_tag() {
     let start = event_from("web-1", "salt/minion/web-1/start");
     let old = TagPattern::new("minion_start");
     assert!(old.matches(&start.tag) && !old.matches("salt/minion/web-1/refresh"));
+    assert!(start.tag.starts_with(old.prefix()));
     assert_eq!(old.for_template(&start).data["tag"], "minion_start");
     assert_eq!(TagPattern::new("*").for_template(&start), start);
 }
@@ -301,6 +366,9 @@ async fn a_reaction_always_fits_into_one_log_entry() {
     let messages = errors(&world, &event, vec![many.clone(), many]).await;
     assert_eq!(messages.len(), 41);
     assert!(messages[40].contains("this file brings the reaction above the limit of 64 actions"));
+
+    let files = vec![vec![job_call("web-1", &Value::Null, false)]; 300];
+    assert_eq!(errors(&world, &event, files).await.len(), 65);
 
     let large = job_call("web-1", &"x".repeat(200_000).into(), false);
     let messages = errors(&world, &event, vec![vec![large; 2]]).await;

@@ -57,9 +57,9 @@ pub(crate) async fn rule_lags(api: &Arc<Api>) -> BTreeMap<AutomationId, Duration
 
     let reading = api.read_unpinned(move |api, _| {
         let mut lags = BTreeMap::new();
-        for rule in rules {
-            let lag = Duration::from_millis(api.automations.progress(&rule).lag_ms);
-            lags.insert(rule.definition.id, lag);
+        let statuses = api.automations.progress(&rules);
+        for (rule, status) in rules.into_iter().zip(statuses) {
+            lags.insert(rule.definition.id, Duration::from_millis(status.lag_ms));
         }
         Ok(lags)
     });

@@ -14,14 +14,14 @@ use super::feed::{Feed, just_before, read_page, skip_gap};
 use super::step::{StepBuilder, skip, without_event};
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
-use crate::filter::{EventFilter, cause_of, exceeded_limit};
+use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_limit};
 use crate::reaction::{self, Call};
 use saltern_store::Tables;
 use saltern_wire::automation::definition::{PhasedRule, Transition, Trigger};
 use saltern_wire::automation::reaction::ActionSource;
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{Automation, AutomationId, Definition, Step};
-use saltern_wire::event::{Event, Origin};
+use saltern_wire::event::{Cursor, Event, Origin};
 use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -83,6 +83,20 @@ impl Position {
 /// Returns the tag of the event in which the rule `id` says that a `when` or `after` is due.
 pub(crate) fn due_tag(id: &AutomationId) -> String {
     format!("salt/reactor/{id}/due")
+}
+
+/// Returns the pattern of each `event` in the transitions of `rule`.
+pub(crate) fn event_tags(rule: &PhasedRule) -> impl Iterator<Item = TagPattern> {
+    let transitions = rule.phases.iter().flat_map(|phase| &phase.transitions);
+    transitions.filter_map(|transition| match &transition.trigger {
+        Trigger::Event { tag, .. } => Some(TagPattern::new(tag)),
+        Trigger::When { .. } | Trigger::After { .. } => None,
+    })
+}
+
+/// Returns the pattern of each value of `rule`.
+pub(crate) fn value_tags(rule: &PhasedRule) -> impl Iterator<Item = TagPattern> {
+    rule.values.values().map(|source| TagPattern::new(&source.tag))
 }
 
 /// The events that end one stay in a phase.
@@ -177,14 +191,37 @@ pub(crate) struct PhasesKind {
 #[async_trait::async_trait]
 impl Kind for PhasesKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
+        let Some(position) = Position::load(context.tables(), &row.definition.id, &self.rule)?
+        else {
+            let Some(first) = self.rule.phases.first() else {
+                return Ok(Next::Idle { wake_after: None });
+            };
+            let mut step = step_from(row);
+            enter(&mut step, &first.name, context.replica.now());
+            return Ok(Next::Step(step));
+        };
+
         let mut values = match self.values.take() {
             Some(values) => values,
             None => Values::recent(context.tables(), &self.rule, context.replica.now())?,
         };
 
-        let next = self.advance(context, row, &mut values).await;
+        let next = self.advance(context, row, position, &mut values).await;
         self.values = Some(values);
         next
+    }
+
+    fn position(&self, row: &Automation) -> Option<Cursor> {
+        let values = self.values.as_ref()?;
+        let position = self.feed.position(row);
+        Some(if self.rule.values.is_empty() { position } else { position.min(values.position) })
+    }
+
+    fn pass(&mut self, position: Cursor) {
+        self.feed.pass(position);
+        if let Some(values) = &mut self.values {
+            values.position = values.position.max(position);
+        }
     }
 }
 
@@ -198,20 +235,12 @@ impl PhasesKind {
         &mut self,
         context: &Context,
         row: &Automation,
+        position: Position,
         values: &mut Values,
     ) -> Result<Next, Blocked> {
         let tables = context.tables();
         let id = &row.definition.id;
         let read_on = Next::Idle { wake_after: Some(Duration::ZERO) };
-
-        let Some(position) = Position::load(tables, id, &self.rule)? else {
-            let Some(first) = self.rule.phases.first() else {
-                return Ok(Next::Idle { wake_after: None });
-            };
-            let mut step = step_from(row);
-            enter(&mut step, &first.name, context.replica.now());
-            return Ok(Next::Step(step));
-        };
 
         if !values.catch_up(tables, &self.rule).await? {
             return Ok(read_on);
@@ -273,13 +302,7 @@ impl PhasesKind {
             return Ok(Next::Step(step));
         }
 
-        Ok(match self.feed.rest(context.tables(), row, context.io.clock.monotonic()) {
-            Next::Step(step) => Next::Step(step),
-            Next::Idle { wake_after } => {
-                let next_check = check.again_at.map(|time| time.since(now));
-                Next::Idle { wake_after: wake_after.into_iter().chain(next_check).min() }
-            }
-        })
+        Ok(Next::Idle { wake_after: check.again_at.map(|time| time.since(now)) })
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Values {
     /// The samples of each value, by sender.
     samples: BTreeMap<String, BTreeMap<String, Sample>>,
     /// The position up to which the events have been read.
-    position: Cursor,
+    pub(super) position: Cursor,
 }
 
 /// Compiles the filter of each of the rule's values, in the order of their names.
