@@ -35,6 +35,9 @@ const DEFAULT_LIMIT: usize = 20;
 /// The subject of the error for a caller that may not read all minions.
 const SUBJECT: &str = "the reactor's rules";
 
+/// The text that replaces an error message for a caller who is not an admin.
+const HIDDEN_FAILURE: &str = "only admins can see the reason, because it may quote a reaction file";
+
 /// Handles `GET /v1/automations`: returns all automations with their progress.
 pub async fn list(
     State(api): State<Arc<Api>>,
@@ -161,7 +164,7 @@ pub async fn history(
             find(tables, &id)?;
         }
         for record in &mut records {
-            hide_return_values(record, &operator);
+            hide_results(record, &operator);
         }
         Ok(records)
     })
@@ -231,7 +234,7 @@ pub async fn explain(
 
         let mut rules = api.automations.explain(cursor)?;
         for record in rules.iter_mut().filter_map(|explanation| explanation.record.as_mut()) {
-            hide_return_values(record, &operator);
+            hide_results(record, &operator);
         }
         Ok(EventReport { event, rules: Some(rules) })
     })
@@ -239,7 +242,8 @@ pub async fn explain(
 }
 
 /// Combines `automation` with its progress, and removes the parts that may contain passwords: the
-/// arguments of a runner call, and the allowed URLs unless `operator` is an admin.
+/// arguments of a runner call and, unless `operator` is an admin, the allowed URLs and the last
+/// error message.
 fn view(
     status: AutomationStatus,
     mut automation: Automation,
@@ -247,6 +251,9 @@ fn view(
 ) -> AutomationView {
     if operator.role != Role::Admin {
         automation.definition.grant.urls.fill(MASK.to_owned());
+        if let Some(error) = &mut automation.last_error {
+            HIDDEN_FAILURE.clone_into(&mut error.message);
+        }
     }
     if let DefinitionKind::Runner(started) = &mut automation.definition.kind {
         started.call.arguments.clear();
@@ -353,15 +360,17 @@ fn checked_limit(requested: Option<usize>, max: usize) -> Result<usize, HttpErro
     Err(HttpError::new(ApiErrorCode::Invalid, message))
 }
 
-/// Removes the return values of runners from `record` unless `operator` is an admin. A rule may
-/// call runners whose results the operator could not get otherwise.
-fn hide_return_values(record: &mut ReactionRecord, operator: &Operator) {
+/// Removes the return values of runners and the error messages from `record`, unless `operator` is
+/// an admin. A rule may call runners whose results the operator could not get otherwise.
+fn hide_results(record: &mut ReactionRecord, operator: &Operator) {
     if operator.role == Role::Admin {
         return;
     }
     for action in &mut record.actions {
-        if let ActionOutcome::Returned { value, .. } = &mut action.outcome {
-            *value = Value::Null;
+        match &mut action.outcome {
+            ActionOutcome::Returned { value, .. } => *value = Value::Null,
+            ActionOutcome::Failed(message) => HIDDEN_FAILURE.clone_into(message),
+            ActionOutcome::Opened(_) | ActionOutcome::Started(_) | ActionOutcome::Sent => {}
         }
     }
 }
@@ -413,12 +422,13 @@ mod tests {
     }
 
     #[test]
-    fn only_admins_see_the_urls_that_a_rule_may_request() {
+    fn only_admins_see_the_urls_and_the_last_error_of_a_rule() {
         let allow = json!({"urls": ["https://chat.example/hooks/hunter2"]});
         let definitions = rules(json!([{"a": {"files": ["salt://1"], "allow": allow}}]));
         let row = json!({
             "definition": definitions[0], "version": 1, "began": "1.0", "cursor": "1.0",
             "counts": {"acted": 0, "failed": 0, "skipped": {}},
+            "last_error": {"time": 0, "event": "7.0", "message": "hunter2 is not a list"},
         });
 
         for (role, is_shown) in [(Role::Admin, true), (Role::Operator, false)] {
@@ -430,16 +440,19 @@ mod tests {
     }
 
     #[test]
-    fn only_admins_see_what_a_runner_returned() {
+    fn only_admins_see_what_a_runner_returned_and_why_an_action_failed() {
         let outcome = json!({"returned": {"jid": "20261123180000000001", "value": "hunter2"}});
         let record = json!({
             "rule": "a", "event": "7.0", "tag": "a", "time": 0,
-            "actions": [{"source": {"file": "a.sls"}, "outcome": outcome}],
+            "actions": [
+                {"source": {"file": "a.sls"}, "outcome": outcome},
+                {"source": {"file": "b.sls"}, "outcome": {"failed": "hunter2 is not a list"}},
+            ],
         });
 
         for (role, is_shown) in [(Role::Admin, true), (Role::Operator, false)] {
             let mut record = serde_json::from_value(record.clone()).expect("a record");
-            hide_return_values(&mut record, &Operator { role, ..Operator::local_admin("ci") });
+            hide_results(&mut record, &Operator { role, ..Operator::local_admin("ci") });
             assert_eq!(format!("{record:?}").contains("hunter2"), is_shown);
         }
     }
