@@ -263,10 +263,7 @@ pub struct Cursor {
 
 /// The error for text that is not a valid cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "invalid event id {0:?}; specify the id of an event, for example 4711.0, or omit it to \
-     receive only new events"
-)]
+#[error("invalid event id {0:?}; specify the id of an event, for example 4711.0")]
 pub struct CursorError(String);
 
 impl Cursor {

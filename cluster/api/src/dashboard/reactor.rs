@@ -303,7 +303,7 @@ fn reactions(rule: &AutomationId, records: &[ReactionRecord], now: LogicalTime) 
         @for record in records {
             tr {
                 th scope="row" { (event_link(record.event)) }
-                td { (code(&record.tag)) }
+                td class="tag" { (code(&record.tag)) }
                 td class="wide" { (timestamp_with_age(record.time, now)) }
                 td { (outcomes(record)) }
             }

@@ -134,6 +134,7 @@ impl ReactorScenario {
         self.send("shop/absent/retried")?;
         self.shell.retry("saltern reactor history 'shop/*' | grep failed")?;
         self.check("saltern automation show 'shop/*'", 0, &["last failure"])?;
+        self.run("saltern reactor list | grep '^shop/.* active, failing'")?;
         self.check("saltern doctor --no-local || true", 0, &["the rule had a failure at"])?;
         self.has_metric("saltern_reactor_rule_failing{rule=\"shop/*\"} 1")?;
         self.has_metric("saltern_reactor_failures_total{rule=\"shop/*\"} 1")?;
@@ -173,6 +174,9 @@ impl ReactorScenario {
         };
 
         let viewer = as_token("viewer", "--role viewer")?;
+        for command in ["reactor history 'shop/*'", "automation show 'shop/*'"] {
+            self.check(&format!("{viewer} {command}"), 0, &["only admins can see the reason"])?;
+        }
         self.check(&format!("{viewer} event why {event}"), 0, &["opened job"])?;
         for command in [
             "automation export",
@@ -213,7 +217,16 @@ impl ReactorScenario {
             browser.press("Enter")?;
             browser.wait_for(next_page)?;
         }
-        Ok(())
+
+        // The page of an event can retry its failed reaction.
+        self.push_reaction(REACTION)?;
+        self.send("shop/absent/web")?;
+        self.shell.retry("saltern reactor history 'shop/*' | grep shop/absent/web")?;
+        self.push_reaction(&REACTION.replace("{{ tag.split('/')[1] }}", "minion-1"))?;
+        browser.open(&format!("{}/ui/events/{}", self.address(), self.newest_event()?))?;
+        browser.tab_to("main form button")?;
+        browser.press("Enter")?;
+        self.shell.retry("grep -x shop/absent/web $LAB/ran").map(drop)
     }
 
     fn push_reaction(&self, text: &str) -> anyhow::Result<()> {

@@ -339,8 +339,8 @@ impl Exit<'_> {
             tag: format!("salt/reactor/{}/phase", definition.id),
             data: json!({ "from": self.from, "to": self.transition.to }),
         };
-        let source =
-            ActionSource { function: Some("change of phase".into()), ..ActionSource::default() };
+        let change = format!("change of phase from {} to {}", self.from, self.transition.to);
+        let source = ActionSource { function: Some(change), ..ActionSource::default() };
         actions.push((source, announcement));
 
         builder.push(Decision { cause, skipped: None, actions })?;

@@ -10,16 +10,16 @@ use crate::output::style::sanitize;
 use crate::output::{Format, text};
 use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage};
 use saltern_client::{query, segment};
-use saltern_wire::Value;
 use saltern_wire::api::automation::Trial;
 use saltern_wire::api::reactor::{
-    AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
-    RetryReactionRequest, TryRuleRequest, is_rule,
+    AutomationChanges, AutomationList, EventReport, PushAutomationsRequest, RetryReactionRequest,
+    TryRuleRequest, is_rule,
 };
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::event::Cursor;
 use saltern_wire::text::plural;
+use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -173,12 +173,13 @@ pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8
             session.screen.show(&config)?;
         }
         AutomationCommand::List => {
-            let automations = AutomationsPage(fetch_all(session).await?);
+            let automations = fetch_all(session).await?;
             session.screen.show_list(&automations, NO_RULES)?;
         }
         AutomationCommand::Show { name } => {
             let response = session.client.get(&path(&name, ""), "").await?;
-            let automation = AutomationPage(session.unwrap_response(response)?);
+            let now = response.as_of;
+            let automation = AutomationPage(session.unwrap_response(response)?, now);
             session.screen.show(&automation)?;
         }
         AutomationCommand::Pause(selection) => set_paused(selection, true, session).await?,
@@ -194,8 +195,8 @@ pub async fn run_reactor(command: ReactorCommand, session: &mut Session) -> Resu
     match command {
         ReactorCommand::List => {
             let mut rules = fetch_all(session).await?;
-            rules.retain(|view| is_rule(&view.automation.definition.kind));
-            session.screen.show_list(&AutomationsPage(rules), NO_RULES)?;
+            rules.0.retain(|view| is_rule(&view.automation.definition.kind));
+            session.screen.show_list(&rules, NO_RULES)?;
             Ok(0)
         }
         ReactorCommand::History { rule, before, limit } => {
@@ -249,9 +250,10 @@ fn path(name: &str, suffix: &str) -> String {
 }
 
 /// Fetches all automations, sorted by name.
-async fn fetch_all(session: &mut Session) -> Result<Vec<AutomationView>, CliError> {
+async fn fetch_all(session: &mut Session) -> Result<AutomationsPage, CliError> {
     let response = session.client.get::<AutomationList>("/v1/automations", "").await?;
-    Ok(session.unwrap_response(response)?.automations)
+    let now = response.as_of;
+    Ok(AutomationsPage(session.unwrap_response(response)?.automations, now))
 }
 
 /// Reads a YAML file of definitions. The masters check its content.
@@ -322,7 +324,7 @@ async fn set_paused(
     if all {
         // A master that lags could miss a rule, which would then keep running.
         session.client.set_consistent(true);
-        for view in fetch_all(session).await? {
+        for view in fetch_all(session).await?.0 {
             if view.is_pushed() && view.automation.paused.is_some() != paused {
                 names.push(view.id().to_string());
             }
@@ -330,14 +332,15 @@ async fn set_paused(
     }
 
     let suffix = if paused { "/pause" } else { "/resume" };
-    let mut changed = Vec::new();
+    let mut changed = AutomationsPage(Vec::new(), LogicalTime::ZERO);
     for name in names {
         let response = session.client.post(&path(&name, suffix), &json!({})).await?;
-        changed.push(session.unwrap_response(response)?);
+        changed.1 = response.as_of;
+        changed.0.push(session.unwrap_response(response)?);
     }
 
     let if_empty = if paused { "No automation is active." } else { "No automation is paused." };
-    Ok(session.screen.show_list(&AutomationsPage(changed), if_empty)?)
+    Ok(session.screen.show_list(&changed, if_empty)?)
 }
 
 /// Prints one page of the reactions of `rule`, with a hint on how to get the next page.

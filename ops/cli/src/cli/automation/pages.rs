@@ -6,15 +6,15 @@ use crate::output::style::{self, BAD, HEAD, KEY, PLAIN, TEXT};
 use crate::output::table::Table;
 use crate::output::{Printable, document, yaml};
 use anstyle::Style;
-use saltern_wire::Value;
 use saltern_wire::api::automation::{Trial, TrialAction};
 use saltern_wire::api::reactor::{
-    AutomationChange, AutomationChanges, AutomationView, EventReport, failure_text, kind_word,
-    outcome_text, skip_text, source_text,
+    AutomationChange, AutomationChanges, AutomationView, EventReport, failure_text, is_failing,
+    kind_word, outcome_text, skip_text, source_text,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord, Request};
 use saltern_wire::automation::to_config;
 use saltern_wire::freeze::name_some;
+use saltern_wire::{LogicalTime, Value};
 use similar::{ChangeTag, TextDiff};
 
 /// The headings of a table of reactions.
@@ -88,8 +88,8 @@ fn change_word(change: &AutomationChange) -> &'static str {
     }
 }
 
-/// A list of automations.
-pub(super) struct AutomationsPage(pub(super) Vec<AutomationView>);
+/// A list of automations, and the cluster time at which it was read.
+pub(super) struct AutomationsPage(pub(super) Vec<AutomationView>, pub(super) LogicalTime);
 
 impl Printable for AutomationsPage {
     fn document(&self) -> Value {
@@ -105,18 +105,30 @@ impl Printable for AutomationsPage {
     }
 
     fn table(&self) -> Table {
-        automations_table(&self.0)
+        automations_table(&self.0, self.1)
     }
 }
 
-fn automations_table(views: &[AutomationView]) -> Table {
+/// Describes the state of an automation at the time `now`, such as `active, failing`.
+fn state_text(view: &AutomationView, now: LogicalTime) -> String {
+    let mut text = view.state_text();
+    if view.is_behind() {
+        text += ", behind";
+    }
+    if is_failing(&view.automation, now) {
+        text += ", failing";
+    }
+    text
+}
+
+fn automations_table(views: &[AutomationView], now: LogicalTime) -> Table {
     let mut table = Table::new(&["NAME", "KIND", "STATE", "LAG", "ACTIONS", "FAILED", "SKIPPED"]);
     for view in views {
         let counts = &view.automation.counts;
         table.row([
             view.id().to_string(),
             kind_word(&view.automation.definition.kind).to_owned(),
-            view.state_text(),
+            state_text(view, now),
             view.lag_text(),
             counts.acted.to_string(),
             counts.failed.to_string(),
@@ -126,8 +138,8 @@ fn automations_table(views: &[AutomationView]) -> Table {
     table
 }
 
-/// The output of `automation show`.
-pub(super) struct AutomationPage(pub(super) AutomationView);
+/// The output of `automation show`, and the cluster time at which it was read.
+pub(super) struct AutomationPage(pub(super) AutomationView, pub(super) LogicalTime);
 
 impl Printable for AutomationPage {
     fn document(&self) -> Value {
@@ -142,7 +154,7 @@ impl Printable for AutomationPage {
             out += &line(1, PLAIN, &format!("{name:14}{value}"));
         };
 
-        fact("state", view.state_text());
+        fact("state", state_text(view, self.1));
         if let Some(waiting_for) = &view.status.waiting_for {
             fact("reason", waiting_for.clone());
         }
@@ -180,7 +192,7 @@ impl Printable for AutomationPage {
     }
 
     fn table(&self) -> Table {
-        automations_table(std::slice::from_ref(&self.0))
+        automations_table(std::slice::from_ref(&self.0), self.1)
     }
 }
 
@@ -280,7 +292,7 @@ impl Printable for TrialsPage {
         let mut out = String::new();
         for trial in &self.0 {
             let event = &trial.event;
-            out += &line(0, KEY, &format!("{}  {}  {}", event.cursor(), event.time, event.tag));
+            out += &line(0, KEY, &format!("{}  {}  {}", event_id(trial), event.time, event.tag));
             if let Some(summary) = trial_summary(trial) {
                 out += &line(1, PLAIN, &summary);
             }
@@ -301,7 +313,7 @@ impl Printable for TrialsPage {
         for trial in &self.0 {
             let event = &trial.event;
             let mut row = |action: String, outcome: String| {
-                let id = event.cursor().to_string();
+                let id = event_id(trial);
                 table.row([id, event.time.to_string(), event.tag.clone(), action, outcome]);
             };
 
@@ -313,6 +325,14 @@ impl Printable for TrialsPage {
             }
         }
         table
+    }
+}
+
+/// Returns the id of a trial's event, or `-` for an event that the rule would have sent itself.
+fn event_id(trial: &Trial) -> String {
+    match trial.event.cursor() {
+        id if id.revision == 0 => "-".to_owned(),
+        id => id.to_string(),
     }
 }
 
