@@ -55,7 +55,7 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
     let tables = std::sync::Arc::clone(machine.tables());
     let reclaimed = machine.disk_work().run(move || tables.reclaim()).await.unwrap_or(Ok(false))?;
     if reclaimed {
-        tracing::debug!("reclaimed the disk space of expired jobs");
+        tracing::debug!("reclaimed the disk space of expired jobs and events");
     }
 
     consensus.group().reclaim_log().await?;

@@ -14,8 +14,10 @@
 
 use super::{Batch, Direction, Key, KeyRange, Kv, Op, RowVisitor, Table, WritePressure};
 use crate::error::StoreError;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
 use parking_lot::{RwLock, RwLockReadGuard};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,7 +40,10 @@ pub(super) struct WriteBack {
 #[derive(Default)]
 struct Cache {
     /// The newest value of each cached row, by table. `None` marks a deleted row.
-    tables: BTreeMap<Table, HashMap<Key, Option<Vec<u8>>>>,
+    ///
+    /// The rows stay in the order of their insertion, so a table that only grows at its end, such as
+    /// that of events, costs nothing to sort.
+    tables: BTreeMap<Table, IndexMap<Key, Option<Vec<u8>>, RandomState>>,
     /// The total size of the cached keys and values, in bytes.
     bytes: usize,
     /// The error of a failed engine write. If set, some rows are in neither the cache nor the
@@ -83,7 +88,7 @@ impl Cache {
         let mut batch = Batch::default();
         for (table, rows) in &mut self.tables {
             // The engine inserts rows faster when they are sorted.
-            let mut rows: Vec<_> = rows.drain().collect();
+            let mut rows: Vec<_> = rows.drain(..).collect();
             rows.sort_unstable_by(|(first, _), (second, _)| first.cmp(second));
 
             for (key, value) in rows {

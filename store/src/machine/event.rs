@@ -15,7 +15,7 @@ use super::{ApplyError, Transaction, retention};
 use crate::command::{CommandError, Effect, EventCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::table::event::{self, EventsRow, StoredEvent};
+use crate::table::event::{self, EventsRow, KeyEvent, StoredEvent};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
 use saltern_wire::batch::EndReason;
@@ -79,7 +79,7 @@ pub(super) fn sender_name(tx: &Transaction<'_>, actor: Option<&Actor>) -> String
 ///
 /// Fails only on a storage error.
 pub(super) fn record(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    let mut events = Vec::new();
+    let mut events = Vec::with_capacity(tx.effects.len());
     for (position, effect) in tx.effects.iter().enumerate() {
         let first = events.len();
         push_events(&mut events, tx.index, effect);
@@ -90,6 +90,8 @@ pub(super) fn record(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
             for event in &mut events[first..] {
                 if let StoredEvent::Full(event) = event {
                     event.cause.get_or_insert_with(|| cause.clone());
+                } else if let StoredEvent::Key(event) = event {
+                    event.cause = Some(cause.clone());
                 }
             }
         }
@@ -175,15 +177,9 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
         }
         Effect::Event(event) => events.push(StoredEvent::Full(event.clone())),
         Effect::Key { record, deleted } => push_key_events(events, record, *deleted),
-        Effect::Facts { minion } => {
-            let tag = format!("salt/minion/{minion}/refresh");
-            let origin = Origin::Minion(minion.clone());
-            events.push(StoredEvent::Full(sent(tag, json!({ "id": minion }), origin)));
-        }
+        Effect::Facts { minion } => events.push(StoredEvent::Refreshed(minion.clone())),
         Effect::Mine { minion, functions } => {
-            let data = json!({ "id": minion, "functions": functions });
-            let origin = Origin::Minion(minion.clone());
-            events.push(StoredEvent::Full(sent(format!("salt/mine/{minion}"), data, origin)));
+            events.push(StoredEvent::Mine(minion.clone(), functions.clone()));
         }
         Effect::MasterList { master_list } => {
             let Ok(master_list) = master_list.decode_unverified() else { return };
@@ -226,7 +222,7 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
 /// Appends the events for a changed minion key.
 ///
 /// As in Salt, `salt/key` reports what was done to a key, and `salt/auth` reports the answer that
-/// its minion gets. The minion is their origin, because it chose the id.
+/// its minion gets.
 fn push_key_events(events: &mut Vec<StoredEvent>, record: &KeyRecord, deleted: bool) {
     let (act, tags): (&str, &[&str]) = match record.state {
         _ if deleted => ("delete", &["salt/key"]),
@@ -238,17 +234,14 @@ fn push_key_events(events: &mut Vec<StoredEvent>, record: &KeyRecord, deleted: b
     };
 
     for tag in tags {
-        let is_turned_away = *tag == "salt/auth" && matches!(act, "reject" | "denied");
-        let data = json!({
-            "id": record.minion,
-            "act": act,
-            "result": !is_turned_away,
-            "pub": record.public_key,
-            "finger": record.fingerprint(),
-            "user": record.decided_by.as_ref().filter(|_| record.cloned.is_none() && !deleted),
-        });
-        let origin = Origin::Minion(record.minion.clone());
-        events.push(StoredEvent::Full(sent((*tag).to_owned(), data, origin)));
+        events.push(StoredEvent::Key(Box::new(KeyEvent {
+            auth: *tag == "salt/auth",
+            act: act.to_owned(),
+            id: record.minion.clone(),
+            key: record.public_key,
+            user: record.decided_by.clone().filter(|_| record.cloned.is_none() && !deleted),
+            cause: None,
+        })));
     }
 }
 

@@ -9,15 +9,17 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
-use saltern_wire::event::{Cursor, SentEvent};
-use saltern_wire::{JobId, LogicalTime, Ordinal};
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::event::{Cause, Cursor, SentEvent};
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
 
 /// The estimated space that a row takes in addition to its value, in bytes.
 const ROW_OVERHEAD: u64 = 32;
 
-/// One event of a row. The serialized names are short, because nearly every log entry has a row.
+/// One event of a row. Nearly every log entry has a row, so the serialized names are short, and the
+/// tags and the data of frequent events are only built when they are read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum StoredEvent {
     /// The job was opened.
@@ -35,9 +37,34 @@ pub(crate) enum StoredEvent {
     /// Any other event about the job. It has the job's cause.
     #[serde(rename = "j")]
     OfJob(#[serde(with = "jid_bytes")] JobId, Box<SentEvent>),
+    /// The minion's grains or labels have changed.
+    #[serde(rename = "g")]
+    Refreshed(MinionId),
+    /// The minion's mine values for these functions have changed.
+    #[serde(rename = "m")]
+    Mine(MinionId, Vec<String>),
+    /// A minion's key has changed.
+    #[serde(rename = "k")]
+    Key(Box<KeyEvent>),
     /// An event that is stored in full.
     #[serde(rename = "e")]
     Full(Box<SentEvent>),
+}
+
+/// An event about a minion's key. One log entry can have thousands of them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct KeyEvent {
+    /// Whether the tag is `salt/auth`. Otherwise it is `salt/key`.
+    pub(crate) auth: bool,
+    /// Salt's word for the change, such as `accept`.
+    pub(crate) act: String,
+    pub(crate) id: MinionId,
+    pub(crate) key: PublicKey,
+    /// The operator or the policy that decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<Cause>,
 }
 
 /// The events of one log entry, in order. A stored row has at least one.

@@ -1,4 +1,4 @@
-//! Frees the disk space of purged jobs.
+//! Frees the disk space of purged jobs and events.
 //!
 //! Retention ([`crate::machine`]) deletes a range of jobs by writing a tombstone. The bytes stay in
 //! the engine's files until those files are compacted. Compaction is a separate call because it is
@@ -8,7 +8,7 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, KeyRange, Kv, Table};
 use crate::table::job::{self, PurgedJobRange, TABLES_BY_JID, widen};
-use crate::table::{self, timeline};
+use crate::table::{self, event, timeline};
 use crate::tables::Tables;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ pub(crate) struct PendingReclaim {
     freed: PurgedJobRange,
     /// Whether space has been reclaimed at least once since the database was opened.
     has_run: bool,
+    /// The log index up to which the space of purged events has been reclaimed.
+    events_upto: u64,
 }
 
 impl PendingReclaim {
@@ -43,22 +45,35 @@ impl PendingReclaim {
         let freed = self.freed.take();
         Ok(freed.map(|(first, last)| job::span(first, last)))
     }
+
+    /// Takes the key range of the events up to the log index `purged`, or returns `None` if the
+    /// last call has already covered them.
+    fn take_events(&mut self, purged: u64) -> Option<KeyRange> {
+        let reclaimed = std::mem::replace(&mut self.events_upto, purged);
+        (reclaimed < purged).then(|| event::span(reclaimed, purged))
+    }
 }
 
 impl Tables {
-    /// Compacts the tables to free the disk space of the jobs that were purged since the last call.
-    /// The first call after a start also covers jobs that an earlier process purged.
+    /// Compacts the tables to free the disk space of the jobs and events that were purged since the
+    /// last call. The first call after a start also covers those that an earlier process purged.
     ///
     /// Returns whether there was a range to compact. This can block for seconds.
     ///
     /// Fails if the engine cannot read or compact the tables.
     pub fn reclaim(&self) -> Result<bool, StoreError> {
-        let (kv, span) = {
+        let (kv, jobs, events) = {
             let live = self.live();
-            let span = live.pending_reclaim.lock().take(&live.kv)?;
-            (live.kv.clone(), span)
+            let mut pending = live.pending_reclaim.lock();
+            let jobs = pending.take(&live.kv)?;
+            let events = pending.take_events(live.index.events.purged.last.revision);
+            (live.kv.clone(), jobs, events)
         };
-        let Some(span) = span else { return Ok(false) };
+        if let Some(span) = &events {
+            kv.compact(Table::Events, span)?;
+        }
+
+        let Some(span) = jobs else { return Ok(events.is_some()) };
         for table in TABLES_BY_JID {
             kv.compact(table, &span)?;
         }

@@ -8,7 +8,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Table};
-use crate::table::event::{self, StoredEvent};
+use crate::table::event::{self, KeyEvent, StoredEvent};
 use crate::table::overlay::Read;
 use crate::table::{job, returns};
 use crate::tables::{LiveInstance, Tables};
@@ -292,6 +292,15 @@ impl<'a> Reader<'a> {
                 event.data = sent.data.clone();
                 event.cause = self.cause_of(*jid)?;
             }
+            StoredEvent::Refreshed(minion) => {
+                event.data = json!({ "id": minion });
+                event.origin = Origin::Minion(minion.clone());
+            }
+            StoredEvent::Mine(minion, functions) => {
+                event.data = json!({ "id": minion, "functions": functions });
+                event.origin = Origin::Minion(minion.clone());
+            }
+            StoredEvent::Key(change) => fill_key(&mut event, change),
             StoredEvent::Full(sent) => {
                 let age_micros = sent.age_ms.saturating_mul(1000);
                 let sent_micros = time.unix_micros().saturating_sub(age_micros);
@@ -321,6 +330,10 @@ impl<'a> Reader<'a> {
                 format!("salt/job/{}/ret/{}", record.jid, record.minion).into()
             }
             StoredEvent::Done(jid) => format!("salt/job/{jid}/done").into(),
+            StoredEvent::Refreshed(minion) => format!("salt/minion/{minion}/refresh").into(),
+            StoredEvent::Mine(minion, _) => format!("salt/mine/{minion}").into(),
+            StoredEvent::Key(change) if change.auth => "salt/auth".into(),
+            StoredEvent::Key(_) => "salt/key".into(),
             StoredEvent::OfJob(_, sent) | StoredEvent::Full(sent) => sent.tag.as_str().into(),
         }
     }
@@ -425,6 +438,21 @@ impl<'a> Reader<'a> {
         }
         Ok(self.last_job.as_ref().and_then(|(_, job)| job.as_ref()))
     }
+}
+
+/// Completes the event `salt/key` or `salt/auth`. The minion is its origin, because it chose the id.
+fn fill_key(event: &mut Event, change: &KeyEvent) {
+    let is_turned_away = change.auth && matches!(change.act.as_str(), "reject" | "denied");
+    event.data = json!({
+        "id": change.id,
+        "act": change.act,
+        "result": !is_turned_away,
+        "pub": change.key,
+        "finger": change.key.fingerprint(),
+        "user": change.user,
+    });
+    event.origin = Origin::Minion(change.id.clone());
+    event.cause = change.cause.clone();
 }
 
 /// Returns a job's arguments as Salt's events list them: the keywords follow in a marked mapping.

@@ -155,6 +155,13 @@ fn the_stored_events_stay_within_their_size_limit() {
     let retained = read_all(&replica.tables, deleted_upto);
     assert!((30..=34).contains(&retained.len()), "{}", retained.len());
     assert_eq!(tags(&retained).last(), Some(&"n/99"));
+
+    // The space of deleted events is reclaimed, also if no job was deleted.
+    while replica.tables.reclaim().unwrap() {}
+    for _ in 0..5 {
+        replica.run(send("more", json!({ "text": "x".repeat(30_000) }))).unwrap();
+    }
+    assert!(replica.tables.reclaim().unwrap());
 }
 
 #[test]
