@@ -74,8 +74,14 @@ pub enum WebhookError {
     #[error("invalid kind of webhook {0:?}; use github, gitlab or bearer")]
     Kind(String),
     /// The tag prefix ends with a slash, or looks like a glob.
-    #[error("invalid tag prefix {0:?}; write a tag such as `ci/build`, without `*` or a final `/`")]
+    #[error("invalid tag prefix {0:?}; write a tag such as `salt/ci`, without `*` or a final `/`")]
     Prefix(String),
+    /// Minions may send the tags with this prefix.
+    #[error(
+        "any minion could imitate events with the tag prefix {0:?}; choose one that begins with \
+         `salt/`, such as `salt/ci`"
+    )]
+    Unprotected(String),
     /// The tag prefix is not a tag that a webhook may send.
     #[error(transparent)]
     Tag(#[from] EventError),
@@ -128,13 +134,24 @@ pub fn check_name(name: &str) -> Result<(), WebhookError> {
     Err(WebhookError::Name(name.chars().take(80).collect()))
 }
 
-/// Checks the tag prefix of a webhook. Fails if it is malformed or reserved for the cluster.
+/// Checks the tag prefix of a webhook.
+///
+/// Fails if it is malformed or reserved for the cluster, or if minions may send it.
 pub fn check_tag_prefix(prefix: &str) -> Result<(), WebhookError> {
     check_custom_tag(prefix)?;
     if prefix.ends_with('/') || prefix.contains('*') {
         return Err(WebhookError::Prefix(prefix.to_owned()));
     }
+    if !prefix.starts_with("salt/") {
+        return Err(WebhookError::Unprotected(prefix.to_owned()));
+    }
     Ok(())
+}
+
+/// Returns whether two webhooks with these tag prefixes could send the same tag.
+pub fn prefixes_overlap(first: &str, second: &str) -> bool {
+    let mut segments = first.split('/').zip(second.split('/'));
+    segments.all(|(first, second)| first == second)
 }
 
 /// Checks the secret of a webhook. Fails if it is too short or cannot be sent in a header.
@@ -155,7 +172,9 @@ mod tests {
         for (result, expected) in [
             (check_name("a/b"), "invalid webhook name \"a/b\"; use 1 to 64 characters"),
             (check_name(""), "invalid webhook name"),
-            (check_tag_prefix("ci/*"), "write a tag such as `ci/build`, without `*` or a final"),
+            (check_tag_prefix("ci/*"), "write a tag such as `salt/ci`, without `*` or a final"),
+            (check_tag_prefix("ci"), "any minion could imitate events with the tag prefix"),
+            (check_tag_prefix("salt"), "choose one that begins with `salt/`"),
             (check_tag_prefix("ci/"), "invalid tag prefix \"ci/\""),
             (check_tag_prefix("salt/job"), "is reserved for events of the cluster"),
             (check_secret("short"), "invalid webhook secret; use 16 to 256 printable ASCII"),

@@ -12,7 +12,7 @@ use saltern_wire::Value;
 use saltern_wire::access::Actor;
 use saltern_wire::event::{Cursor, Origin, check_custom_tag};
 use saltern_wire::value::check_depth;
-use saltern_wire::webhook::{WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix};
+use saltern_wire::webhook::{WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap};
 
 /// Applies a command that creates or deletes a webhook, or sends an event for one.
 ///
@@ -89,7 +89,20 @@ fn create(
         .into());
     }
 
-    match webhook::get(&tx.overlay, &name)? {
+    // The sender of one webhook must not be able to imitate another.
+    let all = webhook::all(&tx.overlay)?;
+    let prefix = &row.webhook.tag_prefix;
+    let mut others = all.iter().map(|stored| &stored.webhook).filter(|other| other.name != name);
+    if let Some(other) = others.find(|other| prefixes_overlap(&other.tag_prefix, prefix)) {
+        return Err(CommandError::Conflict(format!(
+            "the tag prefix {prefix} overlaps {} of webhook {}, so one sender could imitate the \
+             other; choose another prefix with --tag-prefix",
+            other.tag_prefix, other.name
+        ))
+        .into());
+    }
+
+    match all.iter().find(|stored| stored.webhook.name == name) {
         Some(before) if replace => {
             row.delivery_ids = before.delivery_ids;
             row.webhook.events = before.webhook.events;
@@ -103,7 +116,7 @@ fn create(
             ))
             .into());
         }
-        None if webhook::all(&tx.overlay)?.len() >= WEBHOOKS_MAX => {
+        None if all.len() >= WEBHOOKS_MAX => {
             return Err(CommandError::Limit(format!(
                 "the cluster has reached the limit of {WEBHOOKS_MAX} webhooks; delete unused ones \
                  with `saltern webhook delete`"

@@ -50,10 +50,14 @@ fn tags(events: &[Event]) -> Vec<&str> {
 }
 
 fn create_webhook(name: &str, epoch: u64, replace: bool) -> Command {
+    create_with_prefix(name, &format!("salt/{name}"), epoch, replace)
+}
+
+fn create_with_prefix(name: &str, tag_prefix: &str, epoch: u64, replace: bool) -> Command {
     Command::Webhook(WebhookCommand::Create {
         name: name.into(),
         kind: WebhookKind::Bearer,
-        tag_prefix: "ci".into(),
+        tag_prefix: tag_prefix.into(),
         secret: SealedValue { epoch, key: public_key("data", 0), bytes: vec![1] },
         replace,
     })
@@ -188,7 +192,7 @@ fn a_webhook_remembers_its_newest_delivery_ids() {
     let mut replica = bootstrapped(&TestStorage::memory());
     replica.run(create_webhook("ci", 0, false)).unwrap();
     let (first, _) = receipt(replica.run(deliver(replica.tables.applied_index(), "first")));
-    assert_eq!(replica.tables.event(first).unwrap().unwrap().tag, "ci/build");
+    assert_eq!(replica.tables.event(first).unwrap().unwrap().tag, "salt/ci/build");
 
     // A new secret does not make an old delivery new.
     replica.run(create_webhook("ci", 0, true)).unwrap();
@@ -218,6 +222,8 @@ fn refused_commands_of_webhooks_name_their_remedy() {
         (create_webhook("ci", 0, false), "already exists; choose another name, or pass --replace"),
         (create_webhook("ci", 7, true), "key was rotated at the same time; run the command again"),
         (create_webhook("cd", 0, false), "webhooks; delete unused ones with `saltern webhook"),
+        (create_with_prefix("cd", "salt/ci/cd", 0, false), "so one sender could imitate the other"),
+        (create_with_prefix("ci", "salt/hook-1", 0, true), "overlaps salt/hook-1 of webhook hook-1"),
         (deliver(1, "a"), "was replaced while the request was on its way; send it again"),
         (delete, "webhook cd not found; see `saltern webhook list`"),
     ] {

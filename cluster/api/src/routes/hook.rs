@@ -23,13 +23,15 @@ use saltern_consensus::admission::budget::FairBudget;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::pki::secrets::{DataKeys, SecretError};
-use saltern_store::command::Command;
+use saltern_store::command::{Command, Proposal};
 use saltern_store::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::event::EventReceipt;
+use saltern_wire::codec::encode_as;
 use saltern_wire::event::check_custom_tag;
 use saltern_wire::io::draw;
+use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
 use saltern_wire::value::check_depth;
 use saltern_wire::webhook::{BODY_BYTES_MAX, WebhookKind, check_name};
 use saltern_wire::{Map, RequestId, Value};
@@ -43,9 +45,13 @@ use zeroize::Zeroizing;
 /// take at most 32 MiB.
 const REQUESTS_MAX: usize = 128;
 
-/// The parts of names that mark a header or a URL parameter as a possible credential.
-const CREDENTIAL_WORDS: [&str; 7] =
-    ["auth", "cookie", "key", "password", "secret", "signature", "token"];
+/// The maximum size of an event's data in a log entry, in bytes. It can exceed that of the body,
+/// because a short number or an invalid character grows when it is stored.
+const DATA_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 4 * 3;
+
+/// The endings of words that mark a header or a URL parameter as a possible credential.
+const CREDENTIAL_WORDS: [&str; 8] =
+    ["auth", "authorization", "cookie", "key", "password", "secret", "signature", "token"];
 
 /// The limit on the requests of webhooks, and their counts.
 pub(super) struct Hooks {
@@ -100,9 +106,13 @@ pub(super) fn open_secret(
     api: &Api,
     stored: &StoredWebhook,
 ) -> Result<Zeroizing<String>, HttpError> {
-    let keys = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
-        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
-    keys.open(&stored.sealed_secret()).map_err(|_: SecretError| unreadable(&stored.webhook.name))
+    let opened = load_keys(api)?.open(&stored.sealed_secret());
+    opened.map_err(|_: SecretError| unreadable(&stored.webhook.name))
+}
+
+fn load_keys(api: &Api) -> Result<DataKeys, HttpError> {
+    DataKeys::load(api.consensus.tables(), &api.credentials.ring)
+        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))
 }
 
 /// Authenticates `request`, and proposes its event.
@@ -118,9 +128,7 @@ async fn deliver(api: &Api, client: Client, request: Request) -> Result<EventRec
     let (stored, body) = authenticate(api, name, &parts, body).await?;
 
     // Check what the state machine would refuse, so that such a request takes no log entry.
-    let suffix = percent_decode_str(rest.trim_end_matches('/')).decode_utf8_lossy().into_owned();
-    let tag = format!("{}/{suffix}", stored.webhook.tag_prefix);
-    check_custom_tag(tag.trim_end_matches('/')).map_err(invalid)?;
+    let suffix = tag_suffix(&stored.webhook.tag_prefix, rest)?;
     let data = event_data(&parts.headers, parts.uri.query().unwrap_or_default(), &body)?;
 
     let command = WebhookCommand::Deliver {
@@ -150,12 +158,12 @@ async fn authenticate(
 
     // Another master may just have created or replaced the webhook.
     let mut stored = find_authentic(api, name, &parts.headers, &body)?;
-    if stored.is_none() && api.authenticator.try_catch_up().await {
+    if stored.is_err() && api.authenticator.try_catch_up().await {
         stored = find_authentic(api, name, &parts.headers, &body)?;
     }
 
     let sender = Operator { role: Role::Viewer, ..Operator::local_admin(name) };
-    let admitted = if stored.is_some() { Ok(sender) } else { Err(denied()) };
+    let admitted = if stored.is_ok() { Ok(sender) } else { Err(denied()) };
     let caller = parts.extensions.get::<Caller>().copied();
     if let Err(refusal) = api.authenticator.limit_rate(caller, admitted) {
         // Do not log rate-limited requests, or a client could flood the log.
@@ -163,25 +171,38 @@ async fn authenticate(
             tracing::warn!(
                 ?caller,
                 webhook = check_name(name).ok().map(|()| name),
+                cause = stored.err(),
                 "webhook request rejected: authentication failed; check the sender's URL and secret"
             );
         }
         return Err(refusal);
     }
 
-    Ok((stored.ok_or_else(denied)?, body))
+    Ok((stored.map_err(|_| denied())?, body))
 }
 
-/// Returns the webhook `name`, or `None` if it does not exist or the request lacks its secret.
+/// Returns the webhook `name` if the request has its secret. Otherwise returns the cause, which is
+/// for the log only, because it tells whether the webhook exists.
 fn find_authentic(
     api: &Api,
     name: &str,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<Option<StoredWebhook>, HttpError> {
-    let Some(stored) = api.consensus.tables().webhook(name)? else { return Ok(None) };
-    let secret = open_secret(api, &stored)?;
-    Ok(is_authentic(stored.webhook.kind, secret.as_bytes(), headers, body).then_some(stored))
+) -> Result<Result<StoredWebhook, String>, HttpError> {
+    // Load the keys first, so that a failure is the same for every name.
+    let keys = load_keys(api)?;
+    let Some(stored) = api.consensus.tables().webhook(name)? else {
+        return Ok(Err("no webhook has this name".into()));
+    };
+    let Ok(secret) = keys.open(&stored.sealed_secret()) else {
+        return Ok(Err(unreadable(name).0.message));
+    };
+
+    let kind = stored.webhook.kind;
+    if !is_authentic(kind, secret.as_bytes(), headers, body) {
+        return Ok(Err(format!("the request lacks the right secret or signature for kind {kind}")));
+    }
+    Ok(Ok(stored))
 }
 
 /// Returns whether a request proves knowledge of `secret`. The comparisons take constant time.
@@ -215,9 +236,20 @@ fn delivery_id(kind: WebhookKind, headers: &HeaderMap) -> Option<&[u8]> {
     headers.get(name).map(|value| value.as_bytes()).filter(|id| !id.is_empty())
 }
 
+/// Returns the text that `path`, the rest of the URL after the name, adds to the tag `prefix`.
+///
+/// Fails with `Invalid` if the result is not a valid tag.
+fn tag_suffix(prefix: &str, path: &str) -> Result<String, HttpError> {
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    let suffix = decoded.trim_end_matches('/');
+    check_custom_tag(format!("{prefix}/{suffix}").trim_end_matches('/')).map_err(invalid)?;
+    Ok(suffix.to_owned())
+}
+
 /// Builds the event's data, with the fields that salt-api's webhook has.
 ///
-/// Fails with `Invalid` if the body claims to be JSON but is not, or if it nests too deeply.
+/// Fails with `Invalid` if the body claims to be JSON but is not, if it nests too deeply, or if the
+/// data does not fit into a log entry.
 fn event_data(headers: &HeaderMap, query: &str, body: &[u8]) -> Result<Value, HttpError> {
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|text| text.split(';').next()).unwrap_or_default();
@@ -247,6 +279,13 @@ fn event_data(headers: &HeaderMap, query: &str, body: &[u8]) -> Result<Value, Ht
 
     let data = json!({ "post": post, "get": get, "headers": public_headers, "body": unparsed });
     check_depth([&data]).map_err(invalid)?;
+    let bytes = encode_as::<Proposal>(&data).len();
+    if bytes > DATA_BYTES_MAX {
+        return Err(invalid(format!(
+            "the request makes an event of {bytes} bytes, which exceeds the limit of \
+             {DATA_BYTES_MAX}; send a smaller body"
+        )));
+    }
     Ok(data)
 }
 
@@ -274,7 +313,7 @@ fn parse_form(text: &str) -> Map {
 fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let mut words = name.split(['-', '_']);
-    words.any(|word| word == "authorization" || CREDENTIAL_WORDS.contains(&word))
+    words.any(|word| CREDENTIAL_WORDS.iter().any(|ending| word.ends_with(ending)))
 }
 
 /// Spells the name of a header as salt-api does, such as `X-Github-Event`.
@@ -360,7 +399,7 @@ mod tests {
             ("x-gitlab-token", "s3cret"),
         ]);
 
-        let data = event_data(&sent, "ref=main&api_key=s3cret", b"a=1&a=2+3&b=%2F");
+        let data = event_data(&sent, "ref=main&api_key=s3cret&accessToken=s3cret", b"a=1&a=2+3&b=%2F");
 
         let expected = json!({
             "post": { "a": ["1", "2 3"], "b": "/" },
@@ -375,8 +414,11 @@ mod tests {
     fn refusals_name_their_remedy() {
         let json = headers(&[("content-type", "application/json; charset=utf-8")]);
         let malformed = event_data(&json, "", b"{").expect_err("not JSON");
+        let numbers = format!("[{}0]", "1e1,".repeat(BODY_BYTES_MAX / 4 - 1));
+        let grown = event_data(&json, "", numbers.as_bytes()).expect_err("too large");
 
         for (error, expected) in [
+            (grown, "which exceeds the limit of 393216; send a smaller body"),
             (malformed, "; correct it or its Content-Type"),
             (unreadable("ci"), "which can happen after a restore without the root key; give it"),
             (too_many_requests(), "too many webhook requests at the same time; send the request"),
@@ -384,5 +426,54 @@ mod tests {
         ] {
             assert!(error.0.message.contains(expected), "{error:?}");
         }
+    }
+
+    /// An input is the path with its query, lines of headers, an empty line and the body.
+    #[test]
+    fn fuzz_webhook_request() {
+        saltern_wire::fuzz!("webhook_request", |bytes: &[u8]| {
+            let Some(end) = bytes.windows(2).position(|pair| pair == b"\n\n") else { return false };
+            let (head, body) = (String::from_utf8_lossy(&bytes[..end]), &bytes[end + 2..]);
+            let mut lines = head.lines();
+            let target = lines.next().unwrap_or_default();
+            let (path, query) = target.split_once('?').unwrap_or((target, ""));
+
+            let mut sent = HeaderMap::new();
+            for (name, value) in lines.take(100).filter_map(|line| line.split_once(": ")) {
+                let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) else {
+                    return false;
+                };
+                sent.append(name, value);
+            }
+
+            for kind in [WebhookKind::Github, WebhookKind::Gitlab, WebhookKind::Bearer] {
+                assert!(!is_authentic(kind, b"a secret that no input knows", &sent, body));
+                assert!(delivery_id(kind, &sent).is_none_or(|id| !id.is_empty()));
+            }
+
+            let suffix = tag_suffix("salt/ci", path);
+            let (Ok(suffix), Ok(data)) = (suffix, event_data(&sent, query, body)) else {
+                return false;
+            };
+            for name in ["Authorization", "X-Gitlab-Token", "X-Hub-Signature-256"] {
+                assert_eq!(data["headers"].get(name), None);
+            }
+
+            // The state machine accepts the tag, and every master can decode the log entry.
+            assert!(suffix.is_empty() || check_custom_tag(&format!("salt/ci/{suffix}")).is_ok());
+            let name = String::from("ci");
+            let command = WebhookCommand::Deliver { name, version: 1, delivery: None, suffix, data };
+            let proposal = Proposal {
+                request: None,
+                by: saltern_wire::MasterId(1),
+                stamp: saltern_wire::LogicalTime::ZERO,
+                command: Command::Webhook(command),
+                actor: None,
+            };
+            let entry = saltern_wire::encode(&proposal);
+            assert!(entry.len() <= LOG_ENTRY_BYTES_MAX);
+            assert_eq!(saltern_wire::decode::<Proposal>(&entry), Ok(proposal));
+            true
+        });
     }
 }

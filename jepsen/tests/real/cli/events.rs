@@ -49,12 +49,13 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
     shell.retry("saltern event send deploy/last --request-id 0123456789abcdef0123456789abcdef")?;
     for master in &test_cluster.cluster.fleet.masters {
         let watch = format!(
-            "SALTERN_SERVER=unix://{} saltern event watch --from {first} --tag '[dg]*' --count 4 \
+            "SALTERN_SERVER=unix://{} saltern event watch --from {first} --tag '*[yu][/b][/sl]*' --count 4 \
              | cut -f1",
             master.socket().display()
         );
         let tags = shell.run(&watch)?;
-        ensure!(tags == "deploy/second\ngithub/shop\ngithub/shop/push\ndeploy/last", "{tags}");
+        let expected = "deploy/second\nsalt/github/shop\nsalt/github/shop/push\ndeploy/last";
+        ensure!(tags == expected, "{tags}");
     }
 
     let after = shell.run(&format!("saltern event list --after {first} --tag 'salt/job/*'"))?;
@@ -89,11 +90,11 @@ fn check_sending(shell: &Shell) -> anyhow::Result<String> {
     Ok(sent.trim_start_matches("Sent event ").trim_end_matches('.').to_owned())
 }
 
-/// Creates a webhook of each kind. Sends the events `github/shop` and `github/shop/push`, and
-/// others with the default prefix.
+/// Creates a webhook of each kind. Sends the events `salt/github/shop` and `salt/github/shop/push`,
+/// and others with the default prefix.
 fn check_webhooks(shell: &Shell, urls: &[String]) -> anyhow::Result<()> {
     let create = format!("echo {SECRET} | saltern webhook create --secret-stdin");
-    shell.run(&format!("{create} shop --kind github --tag-prefix github/shop"))?;
+    shell.run(&format!("{create} shop --kind github --tag-prefix salt/github/shop"))?;
     shell.run(&format!("{create} lab --kind gitlab"))?;
 
     let with_id = format!("{create} ci --kind bearer --request-id {:032}", 2);

@@ -8,6 +8,7 @@ mod monitoring;
 mod recovery;
 mod replacement;
 mod restored_rules;
+mod restored_webhooks;
 mod rolling_restart;
 mod settings;
 mod signals;

@@ -21,14 +21,14 @@ pub enum WebhookCommand {
     /// Each authenticated POST request to /hook/NAME on any master then becomes an event. The
     /// secret is printed only this once.
     #[command(after_help = "Example:\n  saltern webhook create shop --kind github --tag-prefix \
-                            github/shop")]
+                            salt/github/shop")]
     Create {
         /// The name of the webhook, which is part of its URL
         name: String,
         /// How the sender proves that it knows the secret: github, gitlab or bearer
         #[arg(long, value_name = "KIND")]
         kind: WebhookKind,
-        /// The tag of the webhook's events. The default is salt/netapi/hook/NAME
+        /// The tag of the webhook's events, under salt/. The default is salt/netapi/hook/NAME
         #[arg(long, value_name = "TAG")]
         tag_prefix: Option<String>,
         /// Read the secret from standard input instead of generating one

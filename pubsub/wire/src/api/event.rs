@@ -56,7 +56,8 @@ pub struct CreateWebhookRequest {
     pub kind: WebhookKind,
     /// The secret, of 16 to 256 printable ASCII characters. No response contains it.
     pub secret: String,
-    /// The tag of the webhook's events. The default is `salt/netapi/hook/NAME`.
+    /// The tag of the webhook's events, which must begin with `salt/`. The default is
+    /// `salt/netapi/hook/NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag_prefix: Option<String>,
     /// Whether to replace a webhook of the same name.
