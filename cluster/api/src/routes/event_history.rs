@@ -1,6 +1,7 @@
 //! The route that lists past events. It reads the same rows as the event stream and the reactor.
 
 use super::extract::Fresh;
+use super::filter::GlobFilter;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, Query};
 use axum::Extension;
@@ -9,12 +10,10 @@ use saltern_store::Tables;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::event::{EventHistory, HISTORY_EVENTS_MAX};
 use saltern_wire::event::{Cursor, Event};
-use saltern_wire::limits::EVENT_TAG_BYTES_MAX;
-use saltern_wire::target::{Budget, Glob};
 use saltern_wire::{LogicalTime, cast};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use std::cell::{Cell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,13 +23,13 @@ const EVENTS_DEFAULT: usize = 100;
 /// The number of log entries whose events are read from the tables at a time.
 const ENTRIES_PER_READ: usize = 256;
 
-/// The maximum number of reads for one response. It bounds the size of the response, and the work
-/// for a filter that matches nothing.
+/// The maximum number of reads for one response. It bounds the work for a filter that matches
+/// nothing.
 const READS_MAX: usize = 16;
 
-/// The maximum number of steps for matching the tags of one read. No log entry is applied during a
-/// read, so an expensive glob must not make it slow.
-const MATCH_STEPS_MAX: u64 = 5_000_000;
+/// The size of the events' data, in bytes, after which a response gets no further read. One read
+/// can add a whole return.
+const RESPONSE_BYTES: usize = 1024 * 1024;
 
 /// The selection of past events.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -72,9 +71,6 @@ impl HistoryQuery {
                 "invalid limit of {limit} events; specify 1 to {HISTORY_EVENTS_MAX}"
             )));
         }
-        if self.tag.as_ref().is_some_and(|glob| glob.len() > EVENT_TAG_BYTES_MAX) {
-            return Err(expensive_glob());
-        }
         Ok(())
     }
 }
@@ -87,7 +83,6 @@ fn read(
     now: LogicalTime,
 ) -> Result<EventHistory, HttpError> {
     let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
-    let glob = Glob::new(query.tag.as_deref().unwrap_or("*"));
     let after = match query.since_ms {
         Some(age_ms) => {
             let age_micros = cast::micros(Duration::from_millis(age_ms));
@@ -98,13 +93,17 @@ fn read(
     };
 
     let mut history = EventHistory { events: Vec::new(), next: after.or(query.before), gap: false };
+    let mut bytes = 0;
     for _ in 0..READS_MAX {
-        let budget = RefCell::new(Budget::new(MATCH_STEPS_MAX, 0));
-        let is_over_budget = Cell::new(false);
+        // No log entry is applied during a read, so each has a small budget for matching.
+        let filter = RefCell::new(GlobFilter::new(query.tag.as_deref().unwrap_or("*"))?);
+        let refusal = OnceCell::new();
         let wanted = |tag: &str| {
-            let matched = glob.matches_within(tag, &mut budget.borrow_mut());
-            is_over_budget.set(is_over_budget.get() || matched.is_err());
-            matched.unwrap_or(false)
+            refusal.get().is_none()
+                && filter.borrow_mut().matches(tag).unwrap_or_else(|error| {
+                    refusal.get_or_init(|| error);
+                    false
+                })
         };
 
         let events = if let Some(cursor) = after.and(history.next) {
@@ -118,25 +117,24 @@ fn read(
             history.next = page.next;
             page.events
         };
-        if is_over_budget.get() {
-            return Err(expensive_glob());
+        if let Some(error) = refusal.into_inner() {
+            return Err(error);
         }
 
-        history.events.extend(events.into_iter().filter_map(|event| operator.filter_event(event)));
+        for event in events.into_iter().filter_map(|event| operator.filter_event(event)) {
+            bytes += event.data.to_string().len();
+            history.events.push(event);
+        }
         if history.events.len() > limit {
             history.events.truncate(limit);
             history.next = history.events.last().map(Event::cursor);
         }
-        if history.next.is_none() || history.events.len() == limit {
+        if history.next.is_none() || history.events.len() == limit || bytes >= RESPONSE_BYTES {
             break;
         }
     }
 
     Ok(history)
-}
-
-fn expensive_glob() -> HttpError {
-    invalid("the glob of tags is too long or too expensive to match; use a simpler one".into())
 }
 
 fn invalid(message: String) -> HttpError {
@@ -178,6 +176,51 @@ mod tests {
     }
 
     #[test]
+    fn a_response_is_limited_in_size_and_in_the_work_for_its_glob() {
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        let send = |tag: &str, bytes: usize| {
+            let data = json!({ "text": "x".repeat(bytes) });
+            consensus.apply(Command::Event(EventCommand::Send { tag: tag.into(), data }), None);
+        };
+        let list = |glob: &str| {
+            let query = HistoryQuery { tag: Some(glob.into()), ..HistoryQuery::default() };
+            let admin = Operator::local_admin("ops");
+            read(consensus.replica().tables(), &admin, &query, LogicalTime::ZERO)
+        };
+
+        for _ in 0..40 {
+            send("large", 60_000);
+        }
+        let page = list("large").expect("readable");
+        assert!(page.events.len() < 30 && page.next.is_some(), "{}", page.events.len());
+
+        for _ in 0..ENTRIES_PER_READ {
+            send(&"a".repeat(255), 0);
+        }
+        let refusal = list(&format!("*{}b*", "?".repeat(127))).expect_err("it is too slow");
+        assert!(refusal.0.message.contains("the glob is too expensive"), "{refusal:?}");
+    }
+
+    #[test]
+    fn a_search_by_age_lists_the_recent_events_oldest_first() {
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        for tag in ["old", "new/1", "new/2"] {
+            let command = EventCommand::Send { tag: tag.into(), data: json!({}) };
+            consensus.apply(Command::Event(command), None);
+        }
+        let replica = consensus.replica();
+        let tables = replica.tables();
+        let first = tables.events_before(None, 9, &|tag| tag == "new/1").expect("readable");
+
+        let now = LogicalTime::from_unix_micros(first.events[0].time.unix_micros() + 5000);
+        let query = HistoryQuery { since_ms: Some(5), ..HistoryQuery::default() };
+        let page = read(tables, &Operator::local_admin("ops"), &query, now).expect("readable");
+
+        let tags: Vec<&str> = page.events.iter().map(|event| event.tag.as_str()).collect();
+        assert_eq!((tags, page.next, page.gap), (vec!["new/1", "new/2"], None, false));
+    }
+
+    #[test]
     fn a_contradictory_or_excessive_query_is_refused() {
         let start = Some(Cursor::default());
         for (query, expected) in [
@@ -188,10 +231,6 @@ mod tests {
             (
                 HistoryQuery { limit: Some(0), ..HistoryQuery::default() },
                 "invalid limit of 0 events; specify 1 to 1000",
-            ),
-            (
-                HistoryQuery { tag: Some("*a".repeat(200)), ..HistoryQuery::default() },
-                "the glob of tags is too long or too expensive to match; use a simpler one",
             ),
         ] {
             assert_eq!(query.check().expect_err(expected).0.message, expected);

@@ -183,6 +183,8 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             ("GET /v1/jobs", "minion"),
             ("GET /v1/jobs", "function"),
             ("GET /v1/audit", "action"),
+            ("GET /v1/event-history", "tag"),
+            ("GET /ui/events", "tags"),
             ("GET /ui/minions", "id"),
             ("GET /ui/keys", "id"),
             ("GET /ui/mine", "function=f&target"),

@@ -60,6 +60,7 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
 
     let after = shell.run(&format!("saltern event list --after {first} --tag 'salt/job/*'"))?;
     ensure!(after.starts_with(&before), "{before}\n\n{after}");
+    shell.check_output("saltern event list --since 1h --tag 'deploy/*' --limit 1", 0, &["/first"])?;
 
     shell.run("saltern webhook delete shop --yes")?;
     let deleted = post(&urls[0], "shop", &github_headers("delivery-3"));

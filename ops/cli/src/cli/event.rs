@@ -33,7 +33,7 @@ pub enum EventCommand {
     Send(event_history::SendArguments),
     /// List past events, oldest first
     ///
-    /// Without --after, this lists the newest events.
+    /// Without --after or --since, this lists the newest events.
     #[command(after_help = "Example:\n  saltern event list --tag 'salt/job/*/ret/*' -o table")]
     List(event_history::ListArguments),
     /// Show which reactor rules ran for an event, and why the others did not

@@ -8,7 +8,8 @@ use saltern_client::query;
 use saltern_wire::api::event::{EventHistory, EventReceipt, HISTORY_EVENTS_MAX, SendEventRequest};
 use saltern_wire::event::{Cursor, Event, STAMP_FIELD};
 use saltern_wire::function::Invocation;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, cast};
+use std::time::Duration;
 
 /// The arguments of `saltern event send`.
 #[derive(Debug, clap::Args)]
@@ -32,6 +33,10 @@ pub struct ListArguments {
     /// List the oldest events after the event with this id
     #[arg(long, value_name = "ID")]
     after: Option<Cursor>,
+    /// List the oldest events that are newer than this duration, for example 2h
+    #[arg(long, value_name = "DURATION", value_parser = super::duration::parse)]
+    #[arg(conflicts_with_all = ["before", "after"])]
+    since: Option<Duration>,
     /// The maximum number of events to list
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -59,15 +64,18 @@ pub(super) async fn send(arguments: SendArguments, session: &mut Session) -> Res
 ///
 /// Fails if a request fails or output cannot be written.
 pub(super) async fn list(arguments: ListArguments, session: &mut Session) -> Result<u8, CliError> {
-    let ListArguments { tag, before, after, limit } = arguments;
-    let direction = if after.is_some() { "after" } else { "before" };
+    let ListArguments { tag, before, after, since, limit } = arguments;
+    let mut since_ms = since.map(|since| cast::millis(since).to_string());
+    let direction = if after.is_some() || since.is_some() { "after" } else { "before" };
     let mut cursor = after.or(before);
     let mut events = Vec::new();
     while events.len() < limit as usize {
         let missing = (limit as usize - events.len()).min(HISTORY_EVENTS_MAX).to_string();
         let start = cursor.map(|cursor| cursor.to_string());
+        let age = since_ms.take();
         let mut parameters = vec![("tag", tag.as_str()), ("limit", missing.as_str())];
         parameters.extend(start.as_deref().map(|start| (direction, start)));
+        parameters.extend(age.as_deref().map(|age| ("since_ms", age)));
 
         let response = session.client.get("/v1/event-history", &query(&parameters)).await?;
         let page: EventHistory = session.unwrap_response(response)?;
