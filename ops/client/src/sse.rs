@@ -49,6 +49,8 @@ pub struct Decoder {
     event: Event,
     /// Whether the unfinished event has had a `data` line, which may have been empty.
     has_data: bool,
+    /// The id of the first message that had an id but no data.
+    start_id: Option<String>,
 }
 
 impl Decoder {
@@ -81,7 +83,11 @@ impl Decoder {
     fn process_line(&mut self, line: &str) -> Option<Event> {
         if line.is_empty() {
             let event = std::mem::take(&mut self.event);
-            return std::mem::take(&mut self.has_data).then_some(event);
+            if std::mem::take(&mut self.has_data) {
+                return Some(event);
+            }
+            self.start_id = self.start_id.take().or(event.id);
+            return None;
         }
 
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
@@ -113,6 +119,12 @@ impl Events {
     /// Creates an event stream that reads the body of `reply`.
     pub fn new(reply: Reply) -> Self {
         Self { reply, decoder: Decoder::default(), ready: VecDeque::new() }
+    }
+
+    /// Returns the id after which the stream began, once [`Self::next`] has read it. A stream that
+    /// breaks before its first event can be resumed with this id.
+    pub fn start_id(&self) -> Option<&str> {
+        self.decoder.start_id.as_deref()
     }
 
     /// Waits for the next event. This method is cancel safe.
@@ -178,6 +190,7 @@ mod tests {
                 events.extend(decoder.push(chunk).expect("small"));
             }
             assert_eq!(events, expect, "cut every {size} bytes");
+            assert_eq!(decoder.start_id.as_deref(), Some("8"));
         }
     }
 

@@ -41,8 +41,8 @@ pub(super) struct WriteBack {
 struct Cache {
     /// The newest value of each cached row, by table. `None` marks a deleted row.
     ///
-    /// The rows stay in the order of their insertion, so a table that only grows at its end, such as
-    /// that of events, costs nothing to sort.
+    /// The rows stay in the order of their insertion, so a table that only grows at its end, such
+    /// as that of events, costs nothing to sort.
     tables: BTreeMap<Table, IndexMap<Key, Option<Vec<u8>>, RandomState>>,
     /// The total size of the cached keys and values, in bytes.
     bytes: usize,

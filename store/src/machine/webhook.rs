@@ -12,7 +12,9 @@ use saltern_wire::Value;
 use saltern_wire::access::Actor;
 use saltern_wire::event::{Cursor, Origin, check_custom_tag};
 use saltern_wire::value::check_depth;
-use saltern_wire::webhook::{WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap};
+use saltern_wire::webhook::{
+    WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap,
+};
 
 /// Applies a command that creates or deletes a webhook, or sends an event for one.
 ///

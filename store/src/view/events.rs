@@ -440,7 +440,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Completes the event `salt/key` or `salt/auth`. The minion is its origin, because it chose the id.
+/// Completes the event `salt/key` or `salt/auth`. Its origin is the minion, which chose the id.
 fn fill_key(event: &mut Event, change: &KeyEvent) {
     let is_turned_away = change.auth && matches!(change.act.as_str(), "reject" | "denied");
     event.data = json!({

@@ -70,7 +70,8 @@ impl FromRequestParts<Arc<Api>> for MaySendEvents {
 ///
 /// An event that comes from the Raft log has its log position as its id. A client can resume from
 /// that id at any master, with the `Last-Event-ID` header or the `from` parameter. Presence events
-/// are not in the log and have no id.
+/// are not in the log and have no id. The stream begins with a message that has only an id, so that
+/// a client can also resume before its first event.
 ///
 /// Fails with `Invalid` if the id is malformed, and with `Busy` if too many streams are open or
 /// this master does not catch up with the id in time.
@@ -97,11 +98,14 @@ pub async fn events(
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
 
+    let start = from.unwrap_or_else(|| Cursor::after_entry(api.consensus.tables().applied_index()));
+    let opening = Ok::<_, axum::Error>(SentEvent::default().id(start.to_string()));
+
     // Reduce each event to the part that the operator may read.
     let watcher = operator.clone();
     let visible = api
         .watch
-        .events(from)
+        .events(Some(start))
         .inspect(|event| debug_assert!(is_documented(event), "{event:?} is not in EVENT_TYPES"))
         .filter_map(move |event| std::future::ready(watcher.filter_event(event)));
 
@@ -115,6 +119,7 @@ pub async fn events(
         sse.json_data(&event)
     });
 
+    let sse = futures::stream::iter([opening]).chain(sse);
     Ok(sse_response(&api, slot, operator, sse).into_response())
 }
 

@@ -171,7 +171,7 @@ async fn authenticate(
             tracing::warn!(
                 ?caller,
                 webhook = check_name(name).ok().map(|()| name),
-                cause = stored.err(),
+                cause = stored.as_ref().err().map(String::as_str),
                 "webhook request rejected: authentication failed; check the sender's URL and secret"
             );
         }
@@ -399,7 +399,8 @@ mod tests {
             ("x-gitlab-token", "s3cret"),
         ]);
 
-        let data = event_data(&sent, "ref=main&api_key=s3cret&accessToken=s3cret", b"a=1&a=2+3&b=%2F");
+        let data =
+            event_data(&sent, "ref=main&api_key=s3cret&accessToken=s3cret", b"a=1&a=2+3&b=%2F");
 
         let expected = json!({
             "post": { "a": ["1", "2 3"], "b": "/" },
@@ -440,7 +441,9 @@ mod tests {
 
             let mut sent = HeaderMap::new();
             for (name, value) in lines.take(100).filter_map(|line| line.split_once(": ")) {
-                let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) else {
+                let (Ok(name), Ok(value)) =
+                    (name.parse::<HeaderName>(), value.parse::<HeaderValue>())
+                else {
                     return false;
                 };
                 sent.append(name, value);
@@ -462,7 +465,8 @@ mod tests {
             // The state machine accepts the tag, and every master can decode the log entry.
             assert!(suffix.is_empty() || check_custom_tag(&format!("salt/ci/{suffix}")).is_ok());
             let name = String::from("ci");
-            let command = WebhookCommand::Deliver { name, version: 1, delivery: None, suffix, data };
+            let command =
+                WebhookCommand::Deliver { name, version: 1, delivery: None, suffix, data };
             let proposal = Proposal {
                 request: None,
                 by: saltern_wire::MasterId(1),

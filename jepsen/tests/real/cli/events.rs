@@ -3,6 +3,8 @@
 use crate::support::shell::Shell;
 use anyhow::ensure;
 use saltern_jepsen::real::RealCluster;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// The secret of the webhooks. It is also the key of [`SIGNATURE`].
 const SECRET: &str = "a-secret-for-all-webhooks";
@@ -49,22 +51,57 @@ async fn events_and_webhooks_outlive_a_rotation_and_the_death_of_all_masters() -
     shell.retry("saltern event send deploy/last --request-id 0123456789abcdef0123456789abcdef")?;
     for master in &test_cluster.cluster.fleet.masters {
         let watch = format!(
-            "SALTERN_SERVER=unix://{} saltern event watch --from {first} --tag '*[yu][/b][/sl]*' --count 4 \
-             | cut -f1",
+            "SALTERN_SERVER=unix://{} saltern event watch --from {first} --tag '*deploy/*' \
+             --count 4 | cut -f1",
             master.socket().display()
         );
         let tags = shell.run(&watch)?;
-        let expected = "deploy/second\nsalt/github/shop\nsalt/github/shop/push\ndeploy/last";
+        let expected = "deploy/second\nsalt/deploy/shop\nsalt/deploy/shop/push\ndeploy/last";
         ensure!(tags == expected, "{tags}");
     }
 
     let after = shell.run(&format!("saltern event list --after {first} --tag 'salt/job/*'"))?;
     ensure!(after.starts_with(&before), "{before}\n\n{after}");
-    shell.check_output("saltern event list --since 1h --tag 'deploy/*' --limit 1", 0, &["/first"])?;
+    shell.check_output(
+        "saltern event list --since 1h --tag 'deploy/*' --limit 1",
+        0,
+        &["/first"],
+    )?;
 
     shell.run("saltern webhook delete shop --yes")?;
     let deleted = post(&urls[0], "shop", &github_headers("delivery-3"));
     shell.check_output(&deleted, 0, &["status 401"])?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_breaks_before_its_first_event_misses_nothing() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(1, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let mut client = test_cluster.cluster.client(0);
+    let mut stream = client.events("/v1/events", "", None).await?;
+
+    // The stream is silent, so wait for its start id in short steps.
+    while stream.start_id().is_none() {
+        if let Ok(received) = timeout(Duration::from_millis(20), stream.next()).await {
+            received?;
+        }
+    }
+    let start = stream.start_id().map(str::to_owned);
+    test_cluster.kill_master(0)?;
+    test_cluster.start_master(0)?;
+    shell.retry("saltern event send missed")?;
+
+    let mut resumed =
+        test_cluster.cluster.client(0).events("/v1/events", "", start.clone()).await?;
+    while !resumed.next().await?.data.contains(r#""tag":"missed""#) {}
+
+    // Once the event is deleted, a stream from the same start reports the gap.
+    shell.run("saltern config set keep_events_bytes 1048576")?;
+    shell.run("for n in $(seq 20); do saltern event send big n=$(printf 'x%060000d' $n); done")?;
+    let watch = format!("saltern event watch --from {} --count 1", start.unwrap_or_default());
+    shell.check_output(&watch, 0, &["salt/gap", "the cluster has deleted them"])?;
+    shell.check_output("saltern event list --after 0.0 --limit 1", 0, &["already been deleted"])?;
     Ok(())
 }
 
@@ -91,11 +128,11 @@ fn check_sending(shell: &Shell) -> anyhow::Result<String> {
     Ok(sent.trim_start_matches("Sent event ").trim_end_matches('.').to_owned())
 }
 
-/// Creates a webhook of each kind. Sends the events `salt/github/shop` and `salt/github/shop/push`,
+/// Creates a webhook of each kind. Sends the events `salt/deploy/shop` and `salt/deploy/shop/push`,
 /// and others with the default prefix.
 fn check_webhooks(shell: &Shell, urls: &[String]) -> anyhow::Result<()> {
     let create = format!("echo {SECRET} | saltern webhook create --secret-stdin");
-    shell.run(&format!("{create} shop --kind github --tag-prefix salt/github/shop"))?;
+    shell.run(&format!("{create} shop --kind github --tag-prefix salt/deploy/shop"))?;
     shell.run(&format!("{create} lab --kind gitlab"))?;
 
     let with_id = format!("{create} ci --kind bearer --request-id {:032}", 2);

@@ -26,7 +26,8 @@ async fn a_webhook_outlives_rotations_a_recovery_and_a_restore() -> anyhow::Resu
         anyhow::Ok(())
     };
 
-    shell.retry(&format!("echo {SECRET} | saltern webhook create ci --kind bearer --secret-stdin"))?;
+    let create = "saltern webhook create ci --kind bearer --secret-stdin";
+    shell.retry(&format!("echo {SECRET} | {create}"))?;
     post("first")?;
 
     // A rotation always keeps the latest key. Only the second one drops a key that nothing uses.

@@ -26,6 +26,7 @@ mod doctor;
 mod drill;
 mod enrolment;
 mod event;
+pub(crate) mod event_feed;
 mod event_history;
 pub(crate) mod files;
 pub(crate) mod follow;

@@ -240,13 +240,30 @@ async fn events_are_shown_once_across_masters() {
         "2",
     ])
     .await;
-    let data = r#"{"id":"web-a","_stamp":"2026-11-23T00:06:30.290718Z"}"#;
+    let data = r#"{"id":"web-a"}"#;
     output
         .assert_code_and_stdout(
             0,
             &format!("salt/job/1/new\t{data}\nsalt/job/1/ret/web-a\t{data}\n"),
         )
         .assert_stderr_contains("resuming on the next master");
+}
+
+#[tokio::test]
+async fn events_resume_at_the_start_of_a_stream_that_had_none() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = FakeMaster::start(dir.path(), "m1", |_| {
+        Reply::Events(vec![json!("5.4294967295")], StreamEnding::Break)
+    });
+    let second = FakeMaster::start(dir.path(), "m2", |request| {
+        let event = json!({"tag": "from", "revision": 6, "time": 1, "data": request.last_event});
+        Reply::Events(vec![event], StreamEnding::Silence)
+    });
+
+    let servers = [first.server_option(), second.server_option()];
+    let output = saltern(&[&servers[0], &servers[1], "event", "watch", "--count", "1"]).await;
+
+    output.assert_code_and_stdout(0, "from\t\"5.4294967295\"\n");
 }
 
 #[tokio::test]

@@ -26,6 +26,8 @@ pub struct RecordedRequest {
     pub request_id: Option<String>,
     /// The value of the `authorization` header.
     pub bearer: Option<String>,
+    /// The `last-event-id` header, with which a client resumes a stream.
+    pub last_event: Option<String>,
     /// The JSON body, or null if the body is empty.
     pub body: Value,
 }
@@ -34,7 +36,8 @@ pub struct RecordedRequest {
 pub enum Reply {
     /// A response with this HTTP status and JSON body.
     Json(u16, Value),
-    /// A stream of server-sent events, and the way in which the stream continues after them.
+    /// A stream of server-sent events, and the way in which the stream continues after them. A
+    /// string is sent as a message that has only this id.
     Events(Vec<Value>, StreamEnding),
     /// No response at all, as from a frozen master.
     Silence,
@@ -129,6 +132,7 @@ impl FakeApiService {
         let line = format!("{} {}", request.method(), request.uri());
         let request_id = header("saltern-request");
         let bearer = header("authorization");
+        let last_event = header("last-event-id");
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
         let body = if body.is_empty() {
             Value::Null
@@ -136,7 +140,7 @@ impl FakeApiService {
             serde_json::from_slice(&body).expect("JSON")
         };
 
-        let recorded = RecordedRequest { line, request_id, bearer, body };
+        let recorded = RecordedRequest { line, request_id, bearer, last_event, body };
         self.requests.lock().push(recorded.clone());
 
         match (self.handler)(&recorded) {
@@ -149,8 +153,13 @@ impl FakeApiService {
 
             // Send server-sent events, and then break, stall or end the stream.
             Reply::Events(events, stream_ending) => {
-                let to_frame =
-                    |event: Value| Ok(Frame::data(Bytes::from(format!("data: {event}\n\n"))));
+                let to_frame = |event: Value| {
+                    let text = match event.as_str() {
+                        Some(id) => format!("id: {id}\n\n"),
+                        None => format!("data: {event}\n\n"),
+                    };
+                    Ok(Frame::data(Bytes::from(text)))
+                };
                 let events =
                     futures::stream::iter(events.into_iter().map(to_frame).collect::<Vec<_>>());
                 let ending = match stream_ending {

@@ -3,23 +3,14 @@
 //! Each event is one line of the form `TAG<tab>DATA`. With `pretty=True`, the data is indented over
 //! several lines.
 
+use crate::cli::event_feed::EventFeed;
 use crate::cli::{CliError, Session};
 use crate::compat::form::{SaltFormat, json};
 use crate::output::style;
 use crate::termination::termination_signal;
-use saltern_client::ClientError;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::{Map, Value};
-use std::time::Duration;
-use tokio::time::sleep;
-
-/// The pause before a broken event stream is reopened.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-
-/// The maximum number of consecutive reconnection attempts that may find no master reachable. This
-/// tolerates an outage of the whole cluster of about half a minute.
-const ATTEMPTS_MAX: u32 = 60;
 
 /// Prints matching events until the runner's `count` argument is reached or the user presses
 /// Ctrl-C. Returns the exit code.
@@ -69,49 +60,12 @@ impl EventListener {
     /// Prints events until the requested number is reached, reconnecting whenever the stream
     /// breaks. Returns the exit code.
     async fn run(mut self, session: &mut Session) -> Result<u8, CliError> {
-        let mut failed_attempts = 0;
-        let mut last_id = None::<String>;
+        let mut feed = EventFeed::new(None);
         loop {
-            // Retry unreachable masters only after an event has arrived, so that a wrong address
-            // fails immediately.
-            let opened = session.client.events("/v1/events", "", last_id.clone()).await;
-            let mut events = match opened {
-                Ok(events) => events,
-                Err(ClientError::Unreachable { .. })
-                    if last_id.is_some() && failed_attempts < ATTEMPTS_MAX =>
-                {
-                    failed_attempts += 1;
-                    sleep(RECONNECT_PAUSE).await;
-                    continue;
-                }
-                Err(error) => return Err(error.into()),
-            };
-
-            failed_attempts = 0;
-
-            // Read until the stream breaks. The next master resumes after `last_id`.
-            while let Ok(message) = events.next().await {
-                last_id = message.id.or(last_id);
-                let Ok(event) = serde_json::from_str::<Event>(&message.data) else {
-                    session.screen.warn(&format!(
-                        "skipping event {}, which cannot be parsed; check that salt-run has the \
-                         same version as the masters",
-                        last_id.as_deref().unwrap_or("without an id")
-                    ))?;
-                    continue;
-                };
-
-                if self.print_if_matching(&event, session)? {
-                    return Ok(0);
-                }
+            let event = feed.next(session).await?;
+            if self.print_if_matching(&event, session)? {
+                return Ok(0);
             }
-
-            session.screen.warn(&format!(
-                "the event stream from {} was interrupted; trying the next master",
-                session.client.server()
-            ))?;
-            session.client.skip_current_server();
-            sleep(RECONNECT_PAUSE).await;
         }
     }
 
