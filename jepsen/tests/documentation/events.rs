@@ -7,10 +7,17 @@ use regex::Regex;
 use saltern_wire::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
 
 /// The source code that builds events.
-const EMITTERS: [&str; 3] = [
+const EMITTERS: [&str; 10] = [
     include_str!("../../../cluster/delivery/src/watch/events.rs"),
     include_str!("../../../cluster/delivery/src/watch/presence.rs"),
     include_str!("../../../cluster/consensus/src/admission/rejections.rs"),
+    include_str!("../../../cluster/automation/src/kinds/phases/mod.rs"),
+    include_str!("../../../minion/states/src/run/events.rs"),
+    include_str!("../../../pubsub/wire/src/minion_event.rs"),
+    include_str!("../../../pubsub/wire/src/webhook.rs"),
+    include_str!("../../../store/src/machine/automation/runner.rs"),
+    include_str!("../../../store/src/machine/event.rs"),
+    include_str!("../../../store/src/view/events.rs"),
 ];
 
 const INTRODUCTION: &str = r#"
@@ -103,7 +110,8 @@ fn every_event_and_field_has_a_description() {
 #[test]
 fn the_documented_tags_are_those_in_the_code() {
     // Turn a format string such as `salt/job/{jid}/new` into the pattern `salt/job/<jid>/new`.
-    let literal = Regex::new(r#""(salt(?:ern)?/[^"]+)""#).expect("a valid pattern");
+    // Globs and prefixes are not tags.
+    let literal = Regex::new(r#""(salt(?:ern)?/[^"*]*[^"*/])""#).expect("a valid pattern");
     let mut patterns = Vec::new();
     for source in EMITTERS {
         let product_code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or(source);
