@@ -5,9 +5,9 @@
 
 use super::components::{event_link, glob_field, labelled, table, timestamp};
 use super::html::Path;
-use super::json;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
+use super::text::truncate;
 use crate::http::{HttpError, Operator, Query};
 use crate::routes::Api;
 use crate::routes::event_history::{self, HistoryQuery};
@@ -23,6 +23,9 @@ use std::sync::Arc;
 
 /// The most past events on the page. A link leads to older ones.
 const ROWS_MAX: usize = 50;
+
+/// The most characters of a past event's data in its row. The event's own page has all of it.
+const DATA_CHARS_MAX: usize = 160;
 
 /// The query parameters of the page.
 #[derive(Debug, Default, Deserialize)]
@@ -72,7 +75,7 @@ fn past_events(tags: &str, history: &EventHistory) -> Markup {
                 td { (timestamp(event.time)) }
                 td { (event.tag) }
                 td { (event.origin.to_string()) }
-                td { (json::preview(&event.data)) }
+                td { code { (truncate(&event.data.to_string(), DATA_CHARS_MAX)) } }
             }
         }
     };
@@ -126,5 +129,28 @@ fn live_events() -> Markup {
                 tbody id="events" {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::event::Event;
+    use saltern_wire::{LogIndex, LogicalTime};
+    use serde_json::json;
+
+    #[test]
+    fn a_past_event_is_one_short_row_with_links_to_itself_and_to_older_events() {
+        let data = json!({ "text": format!("<script>{}", "x".repeat(10_000)) });
+        let event = Event::unlogged("shop/order", data, LogicalTime::ZERO);
+        let event = Event { revision: LogIndex(7), ..event };
+        let history = EventHistory { next: Some(event.cursor()), events: vec![event], gap: false };
+
+        let page = past_events("shop*", &history).into_string();
+
+        for part in ["/ui/events/7.0", "before=7.0", "tags=shop", "&lt;script&gt;"] {
+            assert!(page.contains(part), "{part}: {page}");
+        }
+        assert!(page.len() < 5000, "{page}");
     }
 }
