@@ -329,7 +329,11 @@ fn title_case(name: &str) -> String {
 fn denied() -> HttpError {
     let message = "unknown webhook, or wrong secret or signature; compare the URL and the kind of \
                    sender with `saltern webhook list`";
-    HttpError::new(ApiErrorCode::Denied, message)
+    let mut error = HttpError::new(ApiErrorCode::Denied, message);
+
+    // The general advice is to send an API token, which a webhook does not accept.
+    error.0.remedy = "send the webhook's own secret; the master's log has the cause".into();
+    error
 }
 
 fn unreadable(name: &str) -> HttpError {

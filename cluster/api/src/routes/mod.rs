@@ -463,6 +463,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
         .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), has_deadline))
         .route("/readyz", guard(get(health::readyz), None, has_deadline))
         .route("/hook/{name}", guard(post(hook::receive), None, has_deadline))
+        .route("/hook/{name}/", guard(post(hook::receive), None, has_deadline))
         .route("/hook/{name}/{*path}", guard(post(hook::receive), None, has_deadline))
         .merge(git::router(&api))
         .merge(pages(&api, deadlines))

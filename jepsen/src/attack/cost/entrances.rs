@@ -168,6 +168,7 @@ mod tests {
         "POST /v1/webhooks",
         "DELETE /v1/webhooks/{name}",
         "POST /hook/{name}",
+        "POST /hook/{name}/",
         "POST /hook/{name}/{*path}",
         "GET /v1/snapshot",
         "GET /metrics",

@@ -147,7 +147,7 @@ fn check_webhooks(shell: &Shell, urls: &[String]) -> anyhow::Result<()> {
         (1, "shop", github_headers("delivery-1"), "\"repeated\":true"),
         (2, "shop/push", github_headers("delivery-2"), "status 200"),
         (0, "lab", format!("-H 'X-Gitlab-Token: {SECRET}'"), "status 200"),
-        (1, "ci", bearer.clone(), "status 200"),
+        (1, "ci/", bearer.clone(), "status 200"),
         (0, "shop", bearer.clone(), denied),
         (0, "missing", bearer, denied),
     ] {
