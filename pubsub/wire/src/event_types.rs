@@ -59,7 +59,8 @@ const RUNNER_USER: Field = ("user", "The user or token that made the call, or `R
 const RUNNER_ARGUMENTS: Field = (
     "fun_args",
     "The positional arguments, followed by a mapping of the keyword arguments if there are any. \
-     The path, headers and body of an HTTP request are masked.",
+     The path, headers and body of an HTTP request are masked. Only admins, rules and the caller \
+     see the arguments of a runner.",
 );
 
 /// The fields of the event about the start of a runner or wheel call.
@@ -71,7 +72,11 @@ const RUNNER_RET_FIELDS: &[Field] = &[
     RUNNER_JID,
     RUNNER_USER,
     RUNNER_ARGUMENTS,
-    ("return", "The return value, or the error message. A note replaces a value over 30 KiB."),
+    (
+        "return",
+        "The return value, or the error message. A note replaces a value over 30 KiB. Only admins, \
+         rules and the caller see the return value of a runner.",
+    ),
     ("success", "Whether the function succeeded. False also if its result is unknown."),
 ];
 

@@ -316,7 +316,7 @@ fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
     if !grant.push.is_empty() {
         parts.push(format!("push to {}", grant.push.join(", ")));
     }
-    parts.extend(grant.master_permissions());
+    parts.extend(grant.public_master_permissions());
     format!(": {}", parts.join("; "))
 }
 

@@ -9,9 +9,11 @@ use super::authorise::Operator;
 use super::error::HttpError;
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
+use saltern_wire::access::Role;
 use saltern_wire::api::{ApiErrorCode, JobEvent, JobSummary, JobView};
 use saltern_wire::cast;
 use saltern_wire::event::{Event, Origin};
+use saltern_wire::value::MASK;
 use saltern_wire::{MinionId, Value};
 
 /// The names of the fields in an event's data that contain lists of minions.
@@ -120,6 +122,7 @@ impl Operator {
     /// operator, also returns `None` for a master's notices and for the events that other users,
     /// webhooks and rules send, because they may concern any minion.
     pub fn filter_event(&self, mut event: Event) -> Option<Event> {
+        self.mask_runner_call(&mut event);
         if self.scope.is_unrestricted() {
             return Some(event);
         }
@@ -163,12 +166,28 @@ impl Operator {
         let is_hidden = UNRESTRICTED_TAGS.iter().any(|prefix| event.tag.starts_with(prefix));
         (!is_hidden && (named == 0 || readable > 0)).then_some(event)
     }
+
+    /// Masks the arguments and the return value in the event of a runner call, unless this operator
+    /// is an admin or made the call. Both often hold the passwords of other systems.
+    fn mask_runner_call(&self, event: &mut Event) {
+        let is_caller = matches!(&event.origin, Origin::User(name) if *name == self.name);
+        if self.role == Role::Admin || is_caller || !event.tag.starts_with("salt/run/") {
+            return;
+        }
+
+        let has_succeeded = event.data.get("success") == Some(&Value::Bool(true));
+        for (field, is_masked) in [("fun_args", true), ("return", has_succeeded)] {
+            if let Some(value) = event.data.get_mut(field).filter(|_| is_masked) {
+                *value = MASK.into();
+            }
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::access::{Grant, Role};
+    use saltern_wire::access::Grant;
     use saltern_wire::{LogIndex, LogicalTime};
     use serde_json::json;
 

@@ -191,6 +191,6 @@ mod tests {
         let mut globs = arguments.globs("costly", Budget::small()).expect("it compiles");
         let id = "a".repeat(253);
         let error = (0..20_000).find_map(|_| globs.matches(&id).err()).expect("it is too slow");
-        assert!(error.message.contains("the glob is too expensive to match"), "{error}");
+        assert!(error.message.ends_with("use simpler globs"), "{error}");
     }
 }

@@ -1,8 +1,8 @@
 //! The runner `http.query`, which sends one HTTP request with `curl`.
 //!
 //! The request is never repeated, and a redirect is not followed, because it could lead to a URL
-//! that the caller's permissions do not cover. No message quotes the URL, whose path may be a
-//! password.
+//! that the caller's permissions do not cover. Viewers can read error messages, so none quotes the
+//! URL, a header's value or the response, which may all hold a password.
 
 use super::arguments::Arguments;
 use super::invalid;
@@ -20,8 +20,13 @@ const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// The headers that could make a request reach another site than its URL names.
 const ROUTING_HEADERS: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
-/// The number of characters of a response that an error message quotes.
-const QUOTED_CHARS_MAX: usize = 200;
+/// The maximum size of the URL, of the data and of a header, in bytes with their escapes. Older
+/// versions of `curl` read no longer option.
+const OPTION_BYTES_MAX: usize = 100_000;
+
+/// The exit codes with which `curl` ends before it has sent anything: for a malformed URL, an
+/// unknown proxy or host, a failed connection, a failed handshake and an untrusted certificate.
+const UNSENT_EXIT_CODES: [u8; 6] = [3, 5, 6, 7, 35, 60];
 
 /// A validated request, with the options that shape its result.
 #[derive(Debug)]
@@ -73,6 +78,15 @@ impl HttpQuery {
             options.push(("insecure", String::new()));
         }
 
+        let escaped_len =
+            |value: &str| value.len() + value.matches(['"', '\\', '\n', '\r', '\t']).count();
+        if options.iter().any(|(_, value)| escaped_len(value) > OPTION_BYTES_MAX) {
+            return Err(invalid(format!(
+                "the URL, the data and each header of http.query may have at most \
+                 {OPTION_BYTES_MAX} bytes; send less"
+            )));
+        }
+
         let decode_type = arguments.text_or("decode_type", "auto")?;
         if !["auto", "json", "plain"].contains(&decode_type.as_str()) {
             return Err(arguments.wrong("decode_type", "use auto, json or plain"));
@@ -101,6 +115,9 @@ impl HttpQuery {
         }
 
         let (status, output) = saltern_pillar::curl(&options, timeout).await.map_err(|error| {
+            if UNSENT_EXIT_CODES.iter().any(|code| error.contains(&format!("curl: ({code})"))) {
+                return format!("{error}; the request was not sent, so it is safe to repeat");
+            }
             format!("{error}; the server may have received the request, so check before a retry")
         })?;
         self.result(status, &String::from_utf8_lossy(&output))
@@ -110,8 +127,10 @@ impl HttpQuery {
     fn result(&self, status: u16, output: &str) -> Result<Value, String> {
         let (headers, body) = split_response(output);
         if self.raise_error && status >= 300 {
-            let start: String = body.chars().take(QUOTED_CHARS_MAX).collect();
-            return Err(format!("the server responded with HTTP status {status}: {start:?}"));
+            return Err(format!(
+                "the server responded with HTTP status {status}; pass raise_error=False to get \
+                 its response"
+            ));
         }
 
         let is_json = |(name, value): (&String, &Value)| {
@@ -180,8 +199,10 @@ fn headers(arguments: &Arguments) -> Result<Vec<(String, String)>, ApiError> {
     };
     match headers.iter().find(|header| !is_valid(header)) {
         Some((name, _)) => Err(invalid(format!(
-            "http.query cannot send the header {name:?}; write each header as `Name: value` on \
-             one line, and leave out Host, Content-Length and Transfer-Encoding"
+            "http.query cannot send the header {:?}; write each header as `Name: value` on one \
+             line, and leave out Host, Content-Length and Transfer-Encoding",
+            // If the colon is missing, the value follows the first space.
+            name.split(' ').next().unwrap_or_default()
         ))),
         None => Ok(headers),
     }
@@ -225,6 +246,8 @@ mod tests {
             (json!({"header_list": ["@/etc/passwd: a"]}), "cannot send the header"),
             (json!({"header_dict": {"A": "b\r\nC: d"}}), "cannot send the header"),
             (json!({"header_dict": {"Host": "other"}}), "leave out Host, Content-Length"),
+            (json!({"header_list": ["Authorization Basic me:pw"]}), "\"Authorization\"; write"),
+            (json!({"data": "\"".repeat(60_000)}), "each header of http.query may have at most"),
             (json!({"method": "GET /other"}), "use GET, POST, PUT, PATCH, DELETE or OPTIONS"),
             (json!({"data": "\u{0}"}), "cannot send control characters"),
             (json!({"username": "me"}), "needs both username and password"),
@@ -256,7 +279,9 @@ mod tests {
         let failure = query(json!({})).unwrap().result(503, output);
         let tolerated = query(json!({"raise_error": false})).unwrap().result(503, output);
 
-        assert_eq!(failure, Err("the server responded with HTTP status 503: \"later\"".into()));
+        let failure = failure.unwrap_err();
+        assert!(failure.contains("503; pass raise_error=False to get"), "{failure}");
+        assert!(!failure.contains("later"), "{failure}");
         assert_eq!(tolerated, Ok(json!({"body": "later"})));
     }
 }

@@ -4,8 +4,9 @@
 
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
+use saltern_wire::access::Role;
 use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::api::{ApiError, JobSummary, JobView};
+use saltern_wire::api::{ApiError, ApiErrorCode, JobSummary, JobView};
 use saltern_wire::automation::catalog::Read;
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
@@ -154,12 +155,17 @@ impl Reading<'_> {
         Ok(response)
     }
 
-    /// Returns the result of the runner call `jid`, which only `jobs.lookup_jid` shows.
+    /// Returns the result of the runner call `jid`, which only `jobs.lookup_jid` shows. Fails
+    /// unless the caller is an admin, because a result may hold the password of another system.
     fn runner_call(&self, jid: JobId, read: Read) -> Result<RunnerResponse, ApiError> {
         let outcome = self.tables.runner_result(&jid)?.filter(|_| read == Read::Returns);
         let outcome = outcome.ok_or_else(|| no_such_job(jid))?;
-        if !self.scope.is_unrestricted() {
-            return Err(self.out_of_scope(&format!("the result of runner call {jid}")));
+        if self.caller.grant.role != Role::Admin {
+            let message = format!(
+                "only an admin can look up the result of a runner call; if you made the call, run: \
+                 saltern event list --tag salt/run/{jid}/ret"
+            );
+            return Err(ApiError::new(ApiErrorCode::Forbidden, message));
         }
 
         let mut response = RunnerResponse::from_outcome(outcome);
@@ -302,4 +308,19 @@ fn job_details(view: &JobView) -> Value {
     fields["Minions"] = json!(view.minions);
     fields["Result"] = results.collect();
     fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_was_cut_says_where_to_continue() {
+        let jid = "20261123000630290107";
+        let warnings = with_cut_warning(json!({}), Some(jid.parse().expect("a job id"))).warnings;
+
+        let warning = warnings.concat();
+        assert!(warning.starts_with("there are too many jobs to show"), "{warning}");
+        assert!(warning.ends_with(&format!("--before {jid}")), "{warning}");
+    }
 }

@@ -11,7 +11,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
 /// A web server that records each request. It never responds to the path `/hang`, responds with
-/// 503 to `/down`, and otherwise with JSON.
+/// 503 to `/down`, redirects `/hooks/moved` to `/admin`, and otherwise responds with JSON.
 struct WebServer {
     url: String,
     requests: Arc<Mutex<Vec<String>>>,
@@ -28,7 +28,11 @@ impl WebServer {
             let mut hanging = Vec::new();
             for mut stream in listener.incoming().flatten() {
                 let Ok(request) = read_request(&stream) else { continue };
-                let status = if request.contains(" /down ") { 503 } else { 200 };
+                let status = match request.split(' ').nth(1) {
+                    Some("/down") => 503,
+                    Some("/hooks/moved") => 302,
+                    _ => 200,
+                };
                 let hangs = request.contains(" /hang ");
                 recorded.lock().push(request);
                 if hangs {
@@ -36,7 +40,7 @@ impl WebServer {
                     continue;
                 }
 
-                let head = "Content-Type: application/json\r\nContent-Length: 3";
+                let head = "Location: /admin\r\nContent-Type: application/json\r\nContent-Length: 3";
                 let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{head}\r\n\r\n[1]");
             }
         });
@@ -110,8 +114,8 @@ fn reads_have_salts_shapes(shell: &Shell) -> anyhow::Result<()> {
         ensure!(value.pointer(pointer) == Some(&expected), "{line}: {value}");
     }
 
-    let fingerprint = run_json(shell, "salt-key -f minion-1")?;
-    ensure!(run_json(shell, "salt-run key.finger minion-1")? == fingerprint, "{fingerprint}");
+    let expected = json!({"minions": run_json(shell, "salt-key -f minion-1")?["minions"]});
+    ensure!(run_json(shell, "salt-run key.finger minion-1")? == expected, "{expected}");
     shell.check_output("saltern runner", 0, &["http.query"])?;
     shell.check_output("saltern runner wheel.minions.connected -o table", 0, &["minion-2"])?;
     Ok(())
@@ -165,6 +169,7 @@ fn a_request_is_sent_once_and_only_where_it_is_allowed(
     let url = &server.url;
     let ci = token(shell, &format!("ci --role operator --url-prefix {url}/hooks/"))?;
     shell.check_output(&format!("{ci} salt-run http.query {url}/admin"), 77, &["allowed urls"])?;
+    shell.check_output(&format!("{ci} salt-run http.query {url}/hooks/moved"), 1, &["302"])?;
     ensure!(server.requests_to("/admin").is_empty());
 
     // The same request id gets the same result, without a second request.
@@ -188,6 +193,20 @@ fn a_request_is_sent_once_and_only_where_it_is_allowed(
     let events = shell.check_output("saltern event list -o json", 0, &["runner.http.query"])?;
     ensure!(!events.contains("private"), "{events}");
 
+    // Only admins and the caller see the response, and the audit log does not show the prefix.
+    let viewer = token(shell, "all --role viewer")?;
+    let jid = shell.run(&format!("{ci} salt-run --async http.query {url}/hooks/later"))?;
+    let event = format!("saltern event list --tag salt/run/{jid}/ret -o json");
+    shell.retry(&format!("{ci} {event} | grep -F '[1]'"))?;
+    let masked = shell.check_output(&format!("{viewer} {event}"), 0, &["(secret)"])?;
+    ensure!(!masked.contains("[1]") && !masked.contains(url.as_str()), "{masked}");
+    let lookup = format!("{viewer} salt-run jobs.lookup_jid {jid}");
+    shell.check_output(&lookup, 77, &["only an admin can look up the result of a runner call"])?;
+    let audit = shell.check_output(&format!("{viewer} saltern audit"), 0, &["urls:http://"])?;
+    ensure!(!audit.contains("hooks"), "{audit}");
+
+    let closed = "salt-run http.query http://127.0.0.1:1/";
+    shell.check_output(closed, 1, &["the request was not sent, so it is safe to repeat"])?;
     shell.check_output(&format!("salt-run http.query {url}/down"), 1, &["HTTP status 503"])?;
     let silent = format!("salt-run http.query {url}/hang timeout=1");
     shell.check_output(&silent, 1, &["the server may have received the request"])?;

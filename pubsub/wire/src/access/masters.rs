@@ -6,6 +6,7 @@ use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, check_globs, excerpt
 use crate::MinionId;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
 use crate::target::Glob;
+use crate::value::MASK;
 
 /// The maximum length in bytes of a glob of event tags, and of a URL prefix.
 const PATTERN_BYTES_MAX: usize = 255;
@@ -61,6 +62,12 @@ impl Grant {
         all
     }
 
+    /// Returns [`Self::master_permissions`] as viewers may see them: without the paths of URLs.
+    pub fn public_master_permissions(&self) -> Vec<String> {
+        let urls = self.urls.iter().map(String::as_str).map(masked_url).collect();
+        Self { urls, ..self.clone() }.master_permissions()
+    }
+
     /// Validates the patterns for work on the masters. Fails if a role other than operator has any,
     /// if there are too many, or if one is malformed.
     pub(super) fn check_master_patterns(&self) -> Result<(), AccessError> {
@@ -111,6 +118,13 @@ impl Grant {
             allowed: format_patterns(patterns),
         })
     }
+}
+
+/// Returns `url` without its user information, path and query, which often hold a password.
+pub(crate) fn masked_url(url: &str) -> String {
+    let site = site_of(url);
+    let is_public = url == "*" || matches!(url.strip_prefix(site.as_str()), Some("" | "/"));
+    if is_public { url.to_owned() } else { format!("{site}/{MASK}") }
 }
 
 /// Returns the scheme, the host and the port of `url`.
@@ -167,6 +181,18 @@ mod tests {
             "ci is not allowed to request this URL of https://evil.org (allowed urls: some of \
              https://example.com); ask an admin to add it to those permissions"
         );
+    }
+
+    #[test]
+    fn viewers_see_only_the_site_of_a_url_prefix() {
+        for (prefix, shown) in [
+            ("*", "urls:*"),
+            ("https://example.com/", "urls:https://example.com/"),
+            ("https://example.com/hooks/password", "urls:https://example.com/(secret)"),
+            ("https://me:password@example.com/", "urls:https://example.com/(secret)"),
+        ] {
+            assert_eq!(with_urls(prefix).public_master_permissions(), [shown]);
+        }
     }
 
     #[test]

@@ -4,13 +4,12 @@
 //! that is not in it is either refused with a reason, or left to stock Salt's Python.
 
 use super::runner::{Client, KeyChange, RunnerCall};
+use crate::access::masked_url;
 use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, value};
 use crate::function::{ArgumentParseError, Invocation};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
+use crate::value::MASK;
 use crate::{Map, Value};
-
-/// The text that replaces a confidential argument.
-const MASK: &str = "**********";
 
 /// The arguments of `http.query` that usually hold a password or a token.
 const CONFIDENTIAL: [&str; 5] = ["password", "header_dict", "header_list", "params", "data"];
@@ -458,11 +457,7 @@ impl RunnerCall {
         }
 
         for url in call.arguments.iter_mut().chain(call.keywords.get_mut("url")) {
-            let (scheme, rest) =
-                url.as_str().and_then(|url| url.split_once("://")).unwrap_or_default();
-            let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-            let host = authority.rsplit('@').next().unwrap_or_default();
-            *url = format!("{scheme}://{host}/{MASK}").into();
+            *url = masked_url(url.as_str().unwrap_or_default()).into();
         }
         for (name, argument) in &mut call.keywords {
             if CONFIDENTIAL.contains(&name.as_str()) {
@@ -527,7 +522,7 @@ mod tests {
             ("mine.get *", "mine.get is missing the argument fun"),
             ("manage.down removekeys=True", "manage.down does not accept removekeys"),
             ("jobs.list_jobs 1 2", "does not accept 1, 2"),
-            ("http.query http://a/ url=http://b/", "pass it either by position or by name"),
+            ("http.query http://a/ url=http://b/", "got the argument url twice; pass it either"),
         ] {
             let error = classify(&call(line)).expect_err(line).to_string();
             assert!(error.contains(message), "{line}: {error}");
@@ -540,7 +535,7 @@ mod tests {
 
         assert_eq!(
             Value::from(request.public_arguments()),
-            json!(["https://chat.example/**********", {"method": "PUT", "password": MASK}])
+            json!(["https://chat.example/(secret)", {"method": "PUT", "password": MASK}])
         );
     }
 }
