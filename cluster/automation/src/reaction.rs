@@ -123,7 +123,7 @@ pub(crate) async fn plan(
             Ok(Request::Runner(_)) if is_restricted => {
                 untrusted_failure(source.function.as_deref().unwrap_or_default())
             }
-            Ok(Request::Runner(call)) => plan_runner(context, definition, event, call),
+            Ok(Request::Runner(call)) => plan_runner(context, event, call),
         };
 
         let is_failure = matches!(action, Action::Fail(_));
@@ -245,7 +245,6 @@ fn untrusted_failure(function: &str) -> Action {
 
 fn plan_runner(
     context: &Context,
-    definition: &Definition,
     event: &Event,
     call: RunnerCall,
 ) -> Action {
@@ -254,7 +253,7 @@ fn plan_runner(
     }
 
     let jid = context.jobs.new_jid();
-    match crate::runners::plan(context.tables(), &call, &definition.grant, key_of(event)) {
+    match crate::runners::plan(context.tables(), &call, key_of(event)) {
         Ok(work) => Action::Runner(Box::new(RunnerAction { jid, call, work })),
         Err(message) => fail(message),
     }

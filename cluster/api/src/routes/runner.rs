@@ -41,8 +41,8 @@ pub async fn call(
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     api.runners.check_available(&call)?;
 
-    let grant = api.pusher(&operator).grant;
     if Runner::find(&call.function).is_some_and(|runner| runner.work.only_reads()) {
+        let grant = api.pusher(&operator).grant;
         let caller = Caller { actor: operator.actor(), grant, follows_pages: true };
         return Ok(api.answer(api.runners.read(&call, caller).await?));
     }
@@ -53,7 +53,7 @@ pub async fn call(
     let applied = match api.consensus.tables().stored_reply(request_id)? {
         Some((_, applied)) => applied,
         None => {
-            let work = plan_call(api.consensus.tables(), &call, &grant, None)?;
+            let work = plan_call(api.consensus.tables(), &call, None)?;
             let action = RunnerAction { jid: api.jobs.new_jid(), call, work };
             let command = Command::Automation(AutomationCommand::Run(action));
             api.propose(&operator, command, request_id).await?.applied

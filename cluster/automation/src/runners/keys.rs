@@ -6,7 +6,6 @@
 use super::arguments::Arguments;
 use super::{Reading, invalid};
 use saltern_store::Tables;
-use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::catalog::Read;
 use saltern_wire::automation::runner::KeyChange;
@@ -37,13 +36,12 @@ pub(super) fn all(tables: &Tables) -> Result<Vec<KeyRecord>, ApiError> {
 
 /// Returns those of `keys`, which are sorted by minion id, that the call asks to change.
 ///
-/// With `pinned`, only that key can be accepted. Fails if `grant` does not cover a selected key, or
-/// if a key would be accepted for an id that several machines claim.
+/// With `pinned`, only that key can be accepted. Fails if a key would be accepted for an id that
+/// several machines claim. The state machine checks the caller's permissions.
 pub(super) fn select(
     keys: &[KeyRecord],
     change: KeyChange,
     arguments: &Arguments,
-    grant: &Grant,
     pinned: Option<&(MinionId, Fingerprint)>,
 ) -> Result<Vec<(MinionId, Fingerprint)>, ApiError> {
     let is_accept = change == KeyChange::Accept;
@@ -80,9 +78,6 @@ pub(super) fn select(
             {
                 continue;
             }
-
-            let allowed = grant.may_change_key("this call", minion);
-            allowed.map_err(|denied| ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))?;
 
             // The first key that was submitted for an id may be an impostor's.
             if is_accept && of_minion.len() > 1 && key.state != KeyState::Denied {
@@ -160,7 +155,6 @@ impl Reading<'_> {
 mod tests {
     use super::*;
     use saltern_wire::LogicalTime;
-    use saltern_wire::access::Role;
     use saltern_wire::crypto::PublicKey;
     use serde_json::json;
 
@@ -179,22 +173,20 @@ mod tests {
     }
 
     /// Returns the ids that `key.accept` selects, or its error message. `pinned` is an id with the
-    /// byte that its key is made of. The grant covers all minions but `other`.
+    /// byte that its key is made of.
     fn accept(keywords: Value, pinned: Option<(&str, u8)>) -> Result<Vec<String>, String> {
         let keys = [
             key("db-1", 1, KeyState::Pending),
             key("db-1", 2, KeyState::Denied),
-            key("other", 3, KeyState::Pending),
             key("web-1", 4, KeyState::Pending),
             key("web-2", 5, KeyState::Pending),
             key("web-3", 6, KeyState::Rejected),
         ];
-        let grant = Grant { keys: vec!["*-*".into()], ..Grant::from_role(Role::Operator) };
         let pinned: Option<(MinionId, Fingerprint)> = pinned
             .map(|(id, byte)| (id.parse().expect("an id"), PublicKey([byte; 32]).fingerprint()));
 
         let arguments = Arguments::of("key.accept", keywords);
-        let selected = select(&keys, KeyChange::Accept, &arguments, &grant, pinned.as_ref());
+        let selected = select(&keys, KeyChange::Accept, &arguments, pinned.as_ref());
         let selected = selected.map_err(|error| error.message)?;
         Ok(selected.iter().map(|(minion, _)| minion.to_string()).collect())
     }
@@ -222,7 +214,6 @@ mod tests {
             (json!({"match": "db-1"}), Some(("db-1", 1)), "db-1 has several keys"),
             (json!({"match": "web-2"}), Some(("web-1", 4)), "can accept only that key"),
             (json!({"match": "db-1", "include_denied": true}), None, "can accept a denied key"),
-            (json!({"match": "other"}), None, "not allowed to change the key of other"),
         ] {
             let error = accept(keywords, pinned).expect_err(message);
             assert!(error.contains(message), "{error}");
@@ -236,7 +227,7 @@ mod tests {
         let arguments = Arguments::of("key.delete", json!({"match": "*"}));
 
         let error =
-            select(&keys, KeyChange::Delete, &arguments, &Grant::admin(), None).unwrap_err();
+            select(&keys, KeyChange::Delete, &arguments, None).unwrap_err();
 
         assert!(error.message.contains("1025 keys, but can change at most 1024"), "{error}");
     }

@@ -240,17 +240,15 @@ impl Runners {
 pub fn plan(
     tables: &Tables,
     call: &RunnerCall,
-    grant: &Grant,
     pinned_key: Option<(MinionId, Fingerprint)>,
 ) -> Result<RunnerWork, String> {
-    plan_call(tables, call, grant, pinned_key.as_ref()).map_err(|error| error.message)
+    plan_call(tables, call, pinned_key.as_ref()).map_err(|error| error.message)
 }
 
 /// Does the same as [`plan`], and returns an API error.
 pub fn plan_call(
     tables: &Tables,
     call: &RunnerCall,
-    grant: &Grant,
     pinned_key: Option<&(MinionId, Fingerprint)>,
 ) -> Result<RunnerWork, ApiError> {
     if call.function == saltern_pillar::reactions::PYTHON_REACTION {
@@ -263,7 +261,7 @@ pub fn plan_call(
     let arguments = Arguments::new(runner, bound);
     match runner.work {
         Work::Keys(change) => {
-            let keys = keys::select(&keys::all(tables)?, change, &arguments, grant, pinned_key)?;
+            let keys = keys::select(&keys::all(tables)?, change, &arguments, pinned_key)?;
             Ok(RunnerWork::Keys { change, keys })
         }
         Work::SendEvent => {
