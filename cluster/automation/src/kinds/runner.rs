@@ -15,7 +15,7 @@
 use super::{Blocked, Kind, Next, WAITING_FOR_SLOTS, step_from};
 use crate::context::Context;
 use crate::reaction;
-use crate::runners::OutsideCall;
+use crate::runners::{OutsideCall, Slot};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_store::command::{AutomationCommand, Command};
@@ -31,7 +31,6 @@ use saltern_wire::value::check_depth;
 use saltern_wire::{LogicalTime, Value};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The key of the claim in the automation's memory.
 const CLAIM_KEY: &str = "claim";
@@ -59,7 +58,7 @@ const ERROR_CHARS_MAX: usize = 4000;
 #[derive(Default)]
 pub(crate) struct RunnerKind {
     /// The number of the claim that this task has proposed and not used yet, and its slot.
-    unused_claim: Option<(u64, Option<OwnedSemaphorePermit>)>,
+    unused_claim: Option<(u64, Option<Slot>)>,
     /// The call's result, until it is committed.
     result: Option<Result<Value, String>>,
 }
@@ -84,7 +83,7 @@ impl RunnerKind {
     ) -> Result<Next, Blocked> {
         let grant = &row.definition.grant;
         if stored_claim(context, row)?.is_none() {
-            let step = self.claim(context, row, outside).await;
+            let step = self.claim(context, row, started, outside).await;
             if planted::is(Planted::CallBeforeClaim) {
                 let called =
                     context.runners.call_outside(started.jid, &started.call, outside, grant);
@@ -132,12 +131,12 @@ impl RunnerKind {
 
     /// Returns the step that claims the call. Waits for a slot first, so that no claim expires in
     /// a queue.
-    async fn claim(&mut self, context: &Context, row: &Automation, outside: &OutsideCall) -> Step {
+    async fn claim(&mut self, context: &Context, row: &Automation, started: &StartedRunner, outside: &OutsideCall) -> Step {
         // An earlier proposal may still be applied, so a second one keeps the number.
         let number = match &self.unused_claim {
             Some((number, _)) => *number,
             None => {
-                let slot = context.runners.reserve(outside).await;
+                let slot = context.runners.reserve(started, outside).await;
                 let number = u64::from_be_bytes(draw(&*context.io.entropy));
                 self.unused_claim = Some((number, slot));
                 number

@@ -23,7 +23,7 @@ mod outside;
 mod python;
 
 pub use outside::Outside;
-pub(crate) use outside::OutsideCall;
+pub(crate) use outside::{OutsideCall, Slot};
 
 use arguments::Arguments;
 use saltern_config::pillar::PillarConfig;

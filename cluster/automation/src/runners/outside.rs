@@ -5,13 +5,15 @@
 use super::arguments::Arguments;
 use super::http::HttpQuery;
 use super::{Runners, files, invalid, python};
+use parking_lot::Mutex;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};
-use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::automation::runner::{RunnerCall, StartedRunner};
 use saltern_wire::{JobId, Value};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -54,16 +56,49 @@ enum Task {
 
 /// The permits for calls to the outside. Slow Python runners do not delay HTTP requests.
 pub(super) struct Slots {
-    requests: Arc<Semaphore>,
-    pythons: Arc<Semaphore>,
+    requests: Pool,
+    pythons: Pool,
+}
+
+/// The permits for one kind of call. One rule or user gets at most half of them, so that a server
+/// that does not respond delays only the calls of that owner.
+struct Pool {
+    all: Arc<Semaphore>,
+    share: usize,
+    shares: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+}
+
+/// The permission to run one call. Dropping it frees the slot.
+pub(crate) struct Slot {
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
 impl Default for Slots {
     fn default() -> Self {
-        Self {
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            pythons: Arc::new(Semaphore::new(PYTHONS_MAX)),
-        }
+        Self { requests: Pool::new(REQUESTS_MAX), pythons: Pool::new(PYTHONS_MAX) }
+    }
+}
+
+impl Pool {
+    fn new(size: usize) -> Self {
+        Self { all: Arc::new(Semaphore::new(size)), share: size / 2, shares: Mutex::default() }
+    }
+
+    /// Waits until `owner` is below its share and a slot is free.
+    async fn take(&self, owner: &str) -> Option<Slot> {
+        let own = self.share_of(owner).acquire_owned().await.ok()?;
+        let any = Arc::clone(&self.all).acquire_owned().await.ok()?;
+        Some(Slot { _permits: [own, any] })
+    }
+
+    /// Returns the permits of `owner`, which exist while it holds or waits for one.
+    fn share_of(&self, owner: &str) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock();
+        shares.retain(|_, share| share.strong_count() > 0);
+        let share = shares.get(owner).and_then(Weak::upgrade);
+        let share = share.unwrap_or_else(|| Arc::new(Semaphore::new(self.share)));
+        shares.insert(owner.to_owned(), Arc::downgrade(&share));
+        share
     }
 }
 
@@ -78,20 +113,20 @@ impl OutsideCall {
         };
 
         let arguments = Arguments::new(runner, bound);
-        let seconds = |name: &str, default: u64| -> Result<Duration, ApiError> {
+        let seconds = |name: &str, least: u64, default: u64| -> Result<Duration, ApiError> {
             let duration = Duration::from_secs(arguments.number(name)?.unwrap_or(default));
-            if duration.is_zero() || duration > TIMEOUT_MAX {
-                let advice = format!("specify 1 to {} seconds", TIMEOUT_MAX.as_secs());
+            if duration.as_secs() < least || duration > TIMEOUT_MAX {
+                let advice = format!("specify {least} to {} seconds", TIMEOUT_MAX.as_secs());
                 return Err(arguments.wrong(name, &advice));
             }
             Ok(duration)
         };
 
         Ok(if runner.work == Work::Http {
-            let timeout = seconds("timeout", HTTP_TIMEOUT_SECONDS)?;
+            let timeout = seconds("timeout", 1, HTTP_TIMEOUT_SECONDS)?;
             Some(Self { timeout, task: Task::Http(HttpQuery::new(&arguments)?) })
         } else if runner.work == Work::Sleep {
-            Some(Self { timeout: seconds("s_time", 10)?, task: Task::Sleep })
+            Some(Self { timeout: seconds("s_time", 0, 10)?, task: Task::Sleep })
         } else {
             None
         })
@@ -99,15 +134,23 @@ impl OutsideCall {
 }
 
 impl Runners {
-    /// Waits until this master can run one more call like `outside`. Dropping the permit frees the
-    /// slot.
-    pub(crate) async fn reserve(&self, outside: &OutsideCall) -> Option<OwnedSemaphorePermit> {
-        let slots = match outside.task {
+    /// Waits until this master can run `outside`, the call of `started`. Returns `None` if the call
+    /// needs no slot.
+    pub(crate) async fn reserve(
+        &self,
+        started: &StartedRunner,
+        outside: &OutsideCall,
+    ) -> Option<Slot> {
+        let owner = match (&started.cause, &started.actor) {
+            (Some(cause), _) => format!("rule {}", cause.rule.0),
+            (None, actor) => actor.as_ref().map(|actor| actor.name.clone()).unwrap_or_default(),
+        };
+        let pool = match outside.task {
             Task::Http(_) => &self.0.slots.requests,
             Task::PythonRunner | Task::PythonReaction => &self.0.slots.pythons,
             Task::Sleep => return None,
         };
-        Arc::clone(slots).acquire_owned().await.ok()
+        pool.take(&owner).await
     }
 
     /// Makes the call `jid` to the outside, once. `grant` limits what Python code can read.
@@ -149,5 +192,23 @@ impl Runners {
             return updated.map_err(invalid);
         }
         self.read_value(call, "the rule", grant.clone()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn one_owner_leaves_half_of_the_slots_to_the_others() {
+        let pool = Pool::new(4);
+        let take = |owner: &str| pool.take(owner).now_or_never().flatten();
+
+        let slots = ["slow", "slow", "slow", "other", "third", "fourth"].map(take);
+        assert_eq!(slots.each_ref().map(Option::is_some), [true, true, false, true, true, false]);
+
+        drop(slots);
+        assert!(take("slow").is_some());
     }
 }

@@ -151,7 +151,7 @@ fn wrong_calls_are_refused(shell: &Shell) -> anyhow::Result<()> {
         ("salt-run jobs.list_jobs count=many", "invalid argument count=many"),
         ("salt-run key.list some", "specify accepted, unaccepted, rejected, denied or all"),
         ("salt-run saltutil.sync_all dev", "masters load modules only from base"),
-        ("salt-run test.sleep 601", "specify 1 to 600 seconds"),
+        ("salt-run test.sleep 601", "specify 0 to 600 seconds"),
         ("salt-run event.send salt/auth", "salt/auth"),
         ("salt-run no.such", "on all masters to run Python runners"),
         ("salt-run reactor.python file=a.sls", "change the rules with"),
