@@ -536,8 +536,9 @@ saltern_config_loader::keys! {
             #[key(Path, default = "/var/lib/saltern/gpgkeys")]
             gpg_keydir: PathBuf,
 
-            /// Whether pillar templates may run commands and read files on the master. If so, every
-            /// operator who may push pillar can read the master's keys.
+            /// Whether pillar templates, reaction files and Python runners may run commands and
+            /// read files on the master. If so, every operator who may push pillar, a rule's
+            /// `salt://` file or the Python modules of `base` can read the master's keys.
             #[key(Boolean, default = "false")]
             pillar_host_access: bool,
 
