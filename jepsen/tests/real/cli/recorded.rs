@@ -52,6 +52,14 @@ fn the_comparison_allows_more_fields_but_no_other_difference() {
     let tag = "salt/job/20261123000630290107/new";
 
     assert!(fits(&expected, &json!({"tag": tag, "minions": ["a"], "more": 1})));
+    assert!(!fits(&json!({"web-1": true}), &json!({"web-1": true, "web-2": true})));
+    assert!(!fits(&json!({"changes": {}}), &json!({"changes": {"diff": "a"}})));
+
+    let event = |jid: &str| json!({"tag": tag, "data": {"jid": jid}});
+    let recorded = json!({"tag": "salt/job/{jid1}/new", "data": {"jid": "{jid1}"}});
+    assert!(event_fits(&recorded, &event("20261123000630290107")));
+    assert!(!event_fits(&recorded, &event("20261123000630290108")));
+
     for different in [
         json!({"tag": tag}),
         json!({"tag": tag, "minions": ["a", "b"]}),
@@ -139,7 +147,7 @@ impl Case {
                 expected["data"].as_object_mut().context("a map")?.remove("fun_args");
             }
 
-            let found = watched.iter().position(|event| fits(&expected, event));
+            let found = watched.iter().position(|event| event_fits(&expected, event));
             let found =
                 found.with_context(|| format!("no event {expected}\nin {}", json!(watched)))?;
             watched.remove(found);
@@ -317,14 +325,32 @@ fn select<'a>(events: &'a [Event], tag: &str, fields: &[String]) -> Vec<&'a Even
         .collect()
 }
 
-/// Returns whether `actual` is what `expected` describes. A map may have more fields, and a
-/// placeholder in a string stands for what varies.
+/// Does the same as [`fits`] for an event, whose data must have the same job id as its tag.
+fn event_fits(expected: &Value, actual: &Value) -> bool {
+    let in_tag = |event: &Value, pattern: &str| {
+        let found = Regex::new(pattern).expect("a valid pattern").find(event["tag"].as_str()?)?;
+        Some(found.as_str().to_owned())
+    };
+
+    let mut text = expected.to_string();
+    if let Some((name, jid)) = in_tag(expected, r"\{jid\d\}").zip(in_tag(actual, "[0-9]{20}")) {
+        text = text.replace(&name, &jid);
+    }
+    fits(&serde_json::from_str::<Value>(&text).expect("it is still JSON"), actual)
+}
+
+/// Returns whether `actual` is what `expected` describes. A placeholder in a string stands for what
+/// varies. A map that is not empty may have more fields, but no more minions.
 fn fits(expected: &Value, actual: &Value) -> bool {
     match (expected, actual) {
-        (Value::Object(expected), Value::Object(actual)) => expected.iter().all(|(name, value)| {
-            FREE_FIELDS.contains(&name.as_str())
-                || actual.get(name).is_some_and(|actual| fits(value, actual))
-        }),
+        (Value::Object(expected), Value::Object(actual)) => {
+            expected.is_empty() == actual.is_empty()
+                && MINIONS.iter().all(|id| expected.contains_key(*id) == actual.contains_key(*id))
+                && expected.iter().all(|(name, value)| {
+                    FREE_FIELDS.contains(&name.as_str())
+                        || actual.get(name).is_some_and(|actual| fits(value, actual))
+                })
+        }
         (Value::Array(expected), Value::Array(actual)) => {
             expected.len() == actual.len()
                 && expected.iter().zip(actual).all(|(expected, actual)| fits(expected, actual))
