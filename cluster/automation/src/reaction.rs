@@ -243,11 +243,7 @@ fn untrusted_failure(function: &str) -> Action {
     ))
 }
 
-fn plan_runner(
-    context: &Context,
-    event: &Event,
-    call: RunnerCall,
-) -> Action {
+fn plan_runner(context: &Context, event: &Event, call: RunnerCall) -> Action {
     if let Err(error) = check_depth(call.arguments.iter().chain(call.keywords.values())) {
         return fail(error.to_string());
     }

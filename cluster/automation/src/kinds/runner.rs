@@ -131,7 +131,13 @@ impl RunnerKind {
 
     /// Returns the step that claims the call. Waits for a slot first, so that no claim expires in
     /// a queue.
-    async fn claim(&mut self, context: &Context, row: &Automation, started: &StartedRunner, outside: &OutsideCall) -> Step {
+    async fn claim(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+        started: &StartedRunner,
+        outside: &OutsideCall,
+    ) -> Step {
         // An earlier proposal may still be applied, so a second one keeps the number.
         let number = match &self.unused_claim {
             Some((number, _)) => *number,

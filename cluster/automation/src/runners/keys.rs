@@ -226,8 +226,7 @@ mod tests {
         let keys: Vec<KeyRecord> = (0..=KEYS_MAX).map(pending).collect();
         let arguments = Arguments::of("key.delete", json!({"match": "*"}));
 
-        let error =
-            select(&keys, KeyChange::Delete, &arguments, None).unwrap_err();
+        let error = select(&keys, KeyChange::Delete, &arguments, None).unwrap_err();
 
         assert!(error.message.contains("1025 keys, but can change at most 1024"), "{error}");
     }

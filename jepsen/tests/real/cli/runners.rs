@@ -40,7 +40,8 @@ impl WebServer {
                     continue;
                 }
 
-                let head = "Location: /admin\r\nContent-Type: application/json\r\nContent-Length: 3";
+                let head =
+                    "Location: /admin\r\nContent-Type: application/json\r\nContent-Length: 3";
                 let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{head}\r\n\r\n[1]");
             }
         });
