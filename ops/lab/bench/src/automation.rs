@@ -106,11 +106,11 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     leader_killed(&mut cluster).await?.into_iter().for_each(&mut print);
     drop(cluster);
 
-    print(fleet_starts(arguments, &dir.path().join("fleet"), &tree).await?);
-
     if arguments.peers {
         compare_with_salt(arguments, dir.path(), &ours)?;
     }
+
+    fleet_starts(arguments, &dir.path().join("fleet"), &tree).await?.print(arguments.output);
     Ok(())
 }
 
@@ -139,13 +139,16 @@ async fn send_from_minion(data_dir: PathBuf, tag: String) -> anyhow::Result<()> 
 /// The event stream of a follower, reduced to the jobs that the reactor opens.
 struct Observer {
     events: Events,
+    /// The number of returns of those jobs that have been read, whether or not they were awaited.
+    returns: usize,
 }
 
 impl Observer {
     /// Opens the stream of a master other than the leader.
     async fn open(cluster: &Cluster) -> anyhow::Result<Self> {
         let follower = (leader_of(cluster).await? + 1) % MASTERS;
-        Ok(Self { events: cluster.client(follower).events("/v1/events", "", None).await? })
+        let events = cluster.client(follower).events("/v1/events", "", None).await?;
+        Ok(Self { events, returns: 0 })
     }
 
     /// Waits for the next event of a job that a rule caused, whose tag has `kind` (`new` or `ret`)
@@ -156,10 +159,11 @@ impl Observer {
             loop {
                 let event: Event = serde_json::from_str(&self.events.next().await?.data)?;
                 ensure!(event.tag != "salt/gap", "the event stream has dropped events");
+                let Some(cause) = event.cause else { continue };
                 let rest = event.tag.strip_prefix("salt/job/");
-                if rest.and_then(|rest| rest.split('/').nth(1)) == Some(kind)
-                    && let Some(cause) = event.cause
-                {
+                let found = rest.and_then(|rest| rest.split('/').nth(1));
+                self.returns += usize::from(found == Some("ret"));
+                if found == Some(kind) {
                     return anyhow::Ok(cause.tag);
                 }
             }
@@ -233,7 +237,10 @@ async fn burst(cluster: &Cluster, arguments: &Arguments, dir: PathBuf) -> anyhow
     tokio::try_join!(send_all, observer.wait_for("new", events))?;
     let seconds = clock.monotonic().saturating_sub(began).as_secs_f64();
 
+    // Jobs that stayed open would occupy the rule's slots during the next measurement.
+    observer.wait_for("ret", events.saturating_sub(observer.returns)).await?;
     swarm.quit().await?;
+
     let figure = Figure::new("reactions_per_s", events as f64 / seconds, "jobs/s");
     Ok(with_goal(figure, LimitKind::AtLeast, 1_000.0))
 }
