@@ -125,11 +125,16 @@ impl Ledger {
     /// Returns the reason why the run proves too little, if it has events but fewer than half of
     /// their reactions started.
     pub fn lack_of_evidence(&self) -> Option<String> {
-        let due = self.due().count();
-        let started = self.due().filter(|reaction| self.starts.contains_key(reaction)).count();
+        let (started, due) = self.started_of_due();
         let is_enough = started > 0 && started * 100 >= due * STARTED_PERCENT_MIN;
         (!self.events.is_empty() && !is_enough)
             .then(|| format!("{started} of {due} reactions started"))
+    }
+
+    /// Returns the number of due reactions that have started, and the number of all due ones.
+    pub fn started_of_due(&self) -> (usize, usize) {
+        let started = self.due().filter(|reaction| self.starts.contains_key(reaction)).count();
+        (started, self.due().count())
     }
 
     /// Returns the reactions of all events that are known to exist. An event without an

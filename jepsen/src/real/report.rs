@@ -46,6 +46,8 @@ pub struct Report {
     pub kinds: BTreeMap<String, (usize, usize)>,
     /// The name of each phase, with its number of successful client requests and its total number.
     pub phases: Vec<(String, usize, usize)>,
+    /// The number of reactions that started on minions, and the number that were due.
+    pub reactions: (usize, usize),
     /// The number of changes of leader, whether or not a fault caused them.
     pub failovers: usize,
     /// The number of times that a disk lost power.
@@ -106,6 +108,7 @@ impl Report {
             operations,
             kinds,
             phases: check::phases(history),
+            reactions: check::ledger_of(history).started_of_due(),
             failovers: leader_sightings.saturating_sub(1),
             power_cycles,
             weather,
@@ -214,6 +217,10 @@ impl fmt::Display for Report {
 
         for (phase, succeeded, total) in &self.phases {
             writeln!(f, "phase {phase}: {succeeded} of {total} operations carried out")?;
+        }
+
+        if let (started, due @ 1..) = self.reactions {
+            writeln!(f, "{started} of {due} reactions started")?;
         }
 
         // List the faults that were injected or skipped.
