@@ -110,11 +110,6 @@ impl Caller {
         let actor = Actor { name: name.into(), role: grant.role, token: None };
         Self { actor, grant, follows_pages: false }
     }
-
-    fn require_admin(&self) -> Result<(), ApiError> {
-        let required = self.grant.require(&self.actor.name, Role::Admin);
-        required.map_err(|denied| ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
-    }
 }
 
 impl Runners {
@@ -190,7 +185,11 @@ impl Runners {
                 Ok(files::list(self.0.followers()?, list, &arguments, caller).await?.into())
             }
             Work::ShowPillar => {
-                caller.require_admin()?;
+                if caller.grant.role != Role::Admin {
+                    let message = "pillar.show_pillar needs the role admin, which no rule or \
+                                   template has; read the pillar in a job on its minion instead";
+                    return Err(ApiError::new(ApiErrorCode::Forbidden, message));
+                }
                 let minion = MinionId::new(arguments.text_or("minion", "")?)?;
                 let environment = arguments.parsed("pillarenv")?;
                 Ok(self.0.services()?.pillar.view(&minion, environment, None).await?.value.into())

@@ -138,7 +138,7 @@ fn a_token_reads_only_its_minions(shell: &Shell) -> anyhow::Result<()> {
     for (line, message) in [
         (&format!("jobs.lookup_jid {other}")[..], "ask an admin for wider targets"),
         ("reactor.list", "is not allowed to read the reactor's rules"),
-        ("pillar.show_pillar minion-1", "needs the role admin"),
+        ("pillar.show_pillar minion-1", "needs the role admin, which no rule or template has"),
         ("event.send shop/a", "needs the role operator"),
     ] {
         shell.check_output(&format!("{viewer} salt-run {line}"), 77, &[message])?;
