@@ -327,6 +327,9 @@ fn reactor_rules_get_the_permissions_that_their_files_need() {
         })
     );
     assert_eq!(conversion.keys["reactor_roots"], json!({"base": [dir.path().join("rules")]}));
+    let roots = conversion.findings.iter().find(|finding| finding.key == "reactor_roots");
+    let reason = &roots.expect("the key is reported").consequence;
+    assert_eq!(reason, "the reaction files in these directories form the reactor tree");
     assert!(!conversion.keys.contains_key("reactor"));
     assert_eq!(class_of(&conversion, "reactor"), Some(Class::Converted));
     assert!(conversion.security_warnings.concat().contains("may change the key of any minion"));
