@@ -192,8 +192,8 @@ impl RenderHost {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         if !self.master.config.host_access {
-            return Err("pillar templates are not allowed to run Python code on the master; to \
-                        allow it, set `pillar_host_access: true` on all masters"
+            return Err("pillar and reaction files are not allowed to run Python code on the \
+                        master; to allow it, set `pillar_host_access: true` on all masters"
                 .into());
         }
         self.call_salt(minion, request)
@@ -324,11 +324,11 @@ impl RenderHost {
                      masters; remove the call, or move it to a state template"
                     .into())
             }
-            _ if !self.master.config.host_access => Err(
-                "pillar templates are not allowed to access the master's host; use ext_pillar, or \
-                 set `pillar_host_access: true` on all masters"
-                    .into(),
-            ),
+            _ if !self.master.config.host_access => {
+                Err("pillar and reaction files are not allowed to access the master's host; use \
+                 ext_pillar or a runner, or set `pillar_host_access: true` on all masters"
+                    .into())
+            }
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {
