@@ -302,6 +302,7 @@ fn parse_job_list(output: &str) -> Value {
         // The indentation shows what a line is: a jid at 0, a field name at 4, a value beyond that.
         match (line.len() - text.len(), text.strip_prefix("- ")) {
             (0, _) => jid = text.trim_end_matches(':'),
+            (4, _) if text == "----------" => {}
             (4, _) => {
                 field = text.trim_end_matches(':');
                 jobs[jid][field] = json!([]);
