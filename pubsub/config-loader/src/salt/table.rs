@@ -630,12 +630,9 @@ pub static ROWS: &[Row] = &[
         "engines ext_processes",
         "engines do not run; run them as separate services",
     ),
-    row(
-        MASTER,
-        Unsupported,
-        "runner_dirs runner_returns queue_dirs sqlite_queue_dir",
-        "custom runners and queues are not available",
-    ),
+    row(MASTER, Unsupported, "runner_dirs", "move custom runners to _runners in the state tree"),
+    row(MASTER, Unsupported, "runner_returns", "the results of runners are sent as events"),
+    row(MASTER, Unsupported, "queue_dirs sqlite_queue_dir", "queues are not available"),
     row(
         BOTH,
         NotNeeded,

@@ -59,7 +59,7 @@ pub struct Trial {
     pub actions: Vec<TrialAction>,
 }
 
-/// One action of a [`Trial`].
+/// One action that a rule would have carried out.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TrialAction {
     /// The place that the action comes from.
@@ -88,7 +88,7 @@ pub struct Explanation {
     pub record: Option<ReactionRecord>,
 }
 
-/// The kind of an [`Explanation`].
+/// The kind of answer to why a rule did or did not react to an event.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]

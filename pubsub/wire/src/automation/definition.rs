@@ -88,7 +88,7 @@ pub struct ValueSource {
     pub at_least: u32,
 }
 
-/// One phase of a [`PhasedRule`].
+/// One phase of a rule with phases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Phase {
     /// The name of the phase.
@@ -109,7 +109,7 @@ pub struct Transition {
     pub to: String,
 }
 
-/// The condition for a [`Transition`].
+/// The condition for a change of phase.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Trigger {
