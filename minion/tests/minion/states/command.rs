@@ -215,7 +215,7 @@ a: lvm.vg_present
 b: {test.nop: [{unless: [{fun: lvm.version}]}]}
 c: {module.run: [{name: state.apply}]}
 d: {test.configurable_test_state: [{colour: red}]}
-e: {test.nop: [{fire_event: [a]}]}
+e: {test.nop: [{fire_event: [1]}]}
 f: {file.append: [{text: !!binary /w==}]}
 g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
@@ -227,7 +227,7 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "a.sls:3: the execution function 'lvm.version' is not built in",
         "a.sls:4: the execution function 'state.apply'",
         "Usage: test.configurable_test_state(name",
-        "a.sls:6: state 'e': the global argument 'fire_event' is [\"a\"]; use True, False or",
+        "a.sls:6: state 'e': the global argument 'fire_event' is [1]; use True, False or",
         "binary data as 'text' is not built in",
         "a.sls:8: the template engine 'mako'",
         "lvm.fullversion",
