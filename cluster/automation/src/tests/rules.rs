@@ -45,6 +45,9 @@ async fn a_rule_waits_out_passing_problems_and_loses_nothing() {
     let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
     let driver = world.start();
     *world.renderer.is_unavailable.lock() = true;
+
+    // Each log entry advances the cluster's time, so let the paused clock catch up with it.
+    pass(1).await;
     let event = world.send("shop/order");
     pass(5).await;
 
