@@ -1,8 +1,9 @@
 //! The reactor's workload (promise P14). Minions and an operator send events, and each event asks
-//! for three reactions.
+//! for four reactions.
 //!
 //! ```text
 //!                          ┌─ rule direct ────────────────────────────────────▶ job on MINION
+//!                          ├─ rule phased ────────────────────────────────────▶ job on MINION
 //!   sim/sent/EVENT/MINION ─┼─ rule relay ─▶ sim/relayed/… ─ rule chained ─────▶ job on MINION
 //!                          └─ rule outside ─▶ http.query ─────────────────────▶ OutsideServer
 //! ```

@@ -19,10 +19,13 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The names of all rules.
-pub const RULES: [&str; 4] = ["direct", "relay", "chained", "outside"];
+pub const RULES: [&str; 5] = ["direct", "relay", "chained", CALL_RULE, PHASED_RULE];
 
 /// The rules that open jobs.
-const JOB_RULES: [&str; 2] = ["direct", "chained"];
+const JOB_RULES: [&str; 3] = ["direct", "chained", PHASED_RULE];
+
+/// The rule with phases. Every event moves it to its other phase.
+const PHASED_RULE: &str = "phased";
 
 /// The rule that makes an outside call.
 const CALL_RULE: &str = "outside";
@@ -102,12 +105,16 @@ pub async fn push_files(files: &Files) -> Result<LogIndex, ApiError> {
 ///
 /// Fails with `Invalid` if the product refuses the configuration.
 pub fn definitions() -> Result<Vec<Definition>, ApiError> {
-    let entries = RULES.map(|rule| {
+    let file = |rule: &str| format!("salt://{rule}.sls");
+    let entry = |rule: &str| {
         let tag = if rule == "chained" { "sim/relayed/*" } else { "sim/sent/*" };
-        let files = [format!("salt://{rule}.sls")];
-        json!({tag: {"name": rule, "files": files, "allow": {"urls": [URL_PREFIX]}}})
-    });
-    automation::parse(&json!({ "reactor": entries }))
+        json!({tag: {"name": rule, "files": [file(rule)], "allow": {"urls": [URL_PREFIX]}}})
+    };
+    let entries: Vec<_> = RULES.into_iter().filter(|rule| *rule != PHASED_RULE).map(entry).collect();
+
+    let phase = |next: &str| json!([{"event": "sim/sent/*", "do": file(PHASED_RULE), "to": next}]);
+    let phased = json!({"phases": {"even": phase("odd"), "odd": phase("even")}});
+    automation::parse(&json!({"reactor": entries, "reactor_phases": {PHASED_RULE: phased}}))
         .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
 }
 
