@@ -374,10 +374,7 @@ async fn commit(context: &Context, row: &Automation, step: Step) -> Result<(), B
         return propose(context, Step { cursor, ..crate::kinds::step_from(&row) }).await;
     }
 
-    fault_point!("step.propose.before");
     let result = propose(context, step).await;
-    fault_point!("step.propose.after");
-
     let is_unchanged = || {
         let current = context.tables().automation(&row.definition.id);
         current.is_some_and(|current| current.version == row.version)
@@ -387,7 +384,11 @@ async fn commit(context: &Context, row: &Automation, step: Step) -> Result<(), B
 
 async fn propose(context: &Context, step: Step) -> Result<(), Blocked> {
     let command = Command::Automation(AutomationCommand::Step(step));
-    match context.replica.propose(ProposeRequest::control(command)).await {
+    fault_point!("step.propose.before");
+    let outcome = context.replica.propose(ProposeRequest::control(command)).await;
+    fault_point!("step.propose.after");
+
+    match outcome {
         Ok(committed) => committed.applied.map(drop).map_err(|error| Blocked(error.to_string())),
         Err(error) => Err(Blocked(format!("cannot commit the next step: {error}"))),
     }
