@@ -28,8 +28,12 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed request is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The probability that the operator pauses or resumes a rule instead of sending an event.
-const TOGGLE_PROBABILITY: f64 = 0.2;
+/// The probability that the operator pauses a rule instead of sending an event, if none is paused.
+const PAUSE_PROBABILITY: f64 = 0.5;
+
+/// The probability that the operator resumes the paused rule instead of sending an event. It is
+/// low, so that most pauses last for several faults.
+const RESUME_PROBABILITY: f64 = 0.1;
 
 /// A request that has not succeeded yet.
 struct Task {
@@ -131,7 +135,8 @@ impl ReactorClient {
         }
 
         let request = RequestId::from_bytes(self.rng.random());
-        if !is_active || self.rng.random_bool(TOGGLE_PROBABILITY) {
+        let toggles = if self.paused.is_some() { RESUME_PROBABILITY } else { PAUSE_PROBABILITY };
+        if !is_active || self.rng.random_bool(toggles) {
             let (rule, paused) = match self.paused.take() {
                 Some(rule) => (rule, false),
                 None => (AutomationId((*rules::RULES.choose(&mut self.rng)?).into()), true),

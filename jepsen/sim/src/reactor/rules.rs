@@ -110,7 +110,8 @@ pub fn definitions() -> Result<Vec<Definition>, ApiError> {
         let tag = if rule == "chained" { "sim/relayed/*" } else { "sim/sent/*" };
         json!({tag: {"name": rule, "files": [file(rule)], "allow": {"urls": [URL_PREFIX]}}})
     };
-    let entries: Vec<_> = RULES.into_iter().filter(|rule| *rule != PHASED_RULE).map(entry).collect();
+    let entries: Vec<_> =
+        RULES.into_iter().filter(|rule| *rule != PHASED_RULE).map(entry).collect();
 
     let phase = |next: &str| json!([{"event": "sim/sent/*", "do": file(PHASED_RULE), "to": next}]);
     let phased = json!({"phases": {"even": phase("odd"), "odd": phase("even")}});

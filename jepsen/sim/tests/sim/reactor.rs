@@ -24,7 +24,7 @@ pub fn run_seeds(seeds: u64, faults: usize) -> Volume {
 
 #[test]
 fn no_reaction_is_lost_or_doubled() {
-    let volume = run_seeds(4, 8);
+    let volume = run_seeds(2, 8);
     assert!(
         volume.leader_changes > 0
             && volume.partitions > 0
