@@ -567,7 +567,7 @@ fn check_events_from_python(check: &impl Fn(&str, i32, &[&str]) -> String) {
 
     let watch = "timeout 100 saltern event watch --from 0.0 -o ndjson";
     let output = check(&format!("{watch} --tag 'news/*' --count 3"), 0, &[]);
-    let events: Vec<serde_json::Value> =
+    let events: Vec<Value> =
         output.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let tags: Vec<_> = events.iter().filter_map(|event| event["tag"].as_str()).collect();
     assert_eq!(tags, ["news/rendered", "news/state", "news/job"], "{output}");
