@@ -147,7 +147,8 @@ fn old_events_are_deleted_and_only_a_reader_that_missed_one_gets_a_gap() {
 
 #[test]
 fn the_stored_events_stay_within_their_size_limit() {
-    let mut replica = bootstrapped(&TestStorage::rocks());
+    let storage = TestStorage::rocks();
+    let mut replica = bootstrapped(&storage);
     replica.run(set_setting("keep_events_bytes", json!(1 << 20))).unwrap();
 
     for number in 0..100 {
