@@ -321,6 +321,12 @@ impl EventGuard {
 
     /// Returns the `data` that a template has parsed from `text`, with its placeholders replaced.
     pub(super) fn parsed(&self, text: &str, data: Value) -> Value {
+        // The strings in the sender's JSON are the sender's too, and may be JSON again.
+        let is_foreign = self.state.lock().foreign.contains(text);
+        if is_foreign {
+            self.receive(&to_json(&data));
+        }
+
         if !self.has_placeholder(text) {
             return data;
         }

@@ -341,7 +341,9 @@ fn free_text_is_neither_parsed_with_syntax_nor_run() {
         assert!(message.contains("accepts only words and constants; put a constant"), "{message}");
     }
 
-    let (job, _) = only_call(&echo("{{ (data.data.text | load_json).a }}"), &r#"{"a": 1}"#.into());
+    let nested = json!({"a": r#"{"b": 1}"#}).to_string();
+    let source = echo("{{ ((data.data.text | load_json).a | load_json).b }}");
+    let (job, _) = only_call(&source, &nested.into());
     assert_eq!(job["arguments"], json!([1]));
 }
 
