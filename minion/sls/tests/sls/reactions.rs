@@ -54,16 +54,22 @@ pub fn sample_events() -> Vec<(String, Value)> {
     let mut events = vec![(TAG.to_owned(), event(&"hello".into()))];
     let path = std::env::var("SALTERN_REACTIONS").map(|dir| dir + "/events.json");
     if let Some(listed) = path.ok().and_then(|path| std::fs::read(path).ok()) {
-        events.extend(serde_json::from_slice::<Vec<(String, Value)>>(&listed).unwrap());
+        events.extend(
+            serde_json::from_slice::<Vec<(String, Value)>>(&listed).expect("valid test data"),
+        );
     }
     events
 }
 
 /// Returns the path and the text of each reaction file below `dir`, except for those in Python.
 pub fn files_below(dir: &str) -> Vec<(String, String)> {
-    let found = Command::new("find").args([dir, "-path", "*react*/*.sls"]).output().unwrap();
-    let read = |path: &str| (path.to_owned(), std::fs::read_to_string(path).unwrap());
-    let paths = String::from_utf8(found.stdout).unwrap();
+    let found = Command::new("find")
+        .args([dir, "-path", "*react*/*.sls"])
+        .output()
+        .expect("valid test data");
+    let read =
+        |path: &str| (path.to_owned(), std::fs::read_to_string(path).expect("valid test data"));
+    let paths = String::from_utf8(found.stdout).expect("valid test data");
     paths.lines().map(read).filter(|(_, source)| !source.starts_with("#!py")).collect()
 }
 
@@ -382,7 +388,7 @@ fn find_openings() -> (saltern_sls::Renderer, Vec<Opening>) {
     for (tag, sample) in sample_events() {
         for pointer in strings_in(&sample) {
             let mut data = sample.clone();
-            *data.pointer_mut(&pointer).unwrap() = "plain".into();
+            *data.pointer_mut(&pointer).expect("the value exists") = "plain".into();
             for (path, _) in &files {
                 let intended = render_event(&renderer, path, &tag, &data).unwrap_or_default();
                 let is_known = |known: &Opening| known.path == *path && known.pointer == pointer;
@@ -419,7 +425,7 @@ fn check_public_file(choice: usize, sent: &Value) {
         let Some(index) = choice.checked_rem(openings.len()) else { return };
         let Opening { path, tag, data, pointer, intended } = &openings[index];
         let mut data = data.clone();
-        *data.pointer_mut(pointer).unwrap() = sent.clone();
+        *data.pointer_mut(pointer).expect("the value exists") = sent.clone();
 
         // The file may refuse the value, or have a condition on it.
         let calls = render_event(renderer, path, tag, &data).unwrap_or_default();
