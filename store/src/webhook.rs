@@ -53,7 +53,8 @@ pub enum WebhookCommand {
 pub struct DeliveryDigest(#[serde(with = "serde_bytes")] pub(crate) [u8; 16]);
 
 impl DeliveryDigest {
-    /// Computes the digest of the delivery id `id`.
+    /// Hashes the id that a webhook's sender gave to one request, so that a repeated request can be
+    /// recognised by a value of fixed size.
     pub fn of(id: &[u8]) -> Self {
         let hash = blake3::hash(id);
         Self(std::array::from_fn(|at| hash.as_bytes()[at]))

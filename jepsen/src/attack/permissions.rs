@@ -50,7 +50,8 @@ const PUBLIC_ROUTES: [&str; 7] =
 /// join token and a signature. `tests/real/security/join_port.rs` attacks it.
 const JOIN_ROUTE: &str = "/v1/cluster/join";
 
-/// The route that both reads and writes, depending on the function in its body.
+/// The route that calls runners. A request is a read or a write, depending on the runner that its
+/// body names.
 const RUNNERS_ROUTE: &str = "/v1/runners";
 
 /// The routes that only admins may read.

@@ -72,7 +72,8 @@ pub(super) fn describe(command: &WebhookCommand) -> (&'static str, String) {
     }
 }
 
-/// Stores the new webhook `row`. With `replace`, it takes over the history of an existing one.
+/// Stores the webhook in `row`. With `replace`, it replaces a webhook of the same name, and keeps
+/// the delivery ids and statistics of that webhook.
 fn create(
     tx: &mut Transaction<'_>,
     mut row: StoredWebhook,

@@ -37,7 +37,8 @@ pub struct EventPage {
     pub gap: Option<Cursor>,
     /// The wanted events. The list can be empty although more events follow.
     pub events: Vec<Event>,
-    /// The cursor at which to continue. At the end, it is just after the last applied entry.
+    /// The cursor from which to read the next page. If no events are left, it points just after the
+    /// last applied log entry.
     pub next: Cursor,
 }
 

@@ -73,7 +73,9 @@ impl Arguments {
         value.as_object().cloned().ok_or_else(|| self.wrong(name, "specify a map"))
     }
 
-    /// Returns the map `name` as pairs of texts.
+    /// Returns the keys and values of the argument `name`, with each value converted to a string.
+    ///
+    /// Fails if the argument is not a map of scalars.
     pub(super) fn pairs(&self, name: &str) -> Result<Vec<(String, String)>, ApiError> {
         let wrong = || self.wrong(name, "specify a map of strings");
         let pair = |(key, value): (String, Value)| scalar_text(&value).map(|text| (key, text));

@@ -12,7 +12,7 @@ use saltern_wire::automation::catalog::FileList;
 use saltern_wire::files::{Tree, TreeKind};
 use saltern_wire::rollback::hold_notice;
 
-/// The number of entries below which a page of a listing is the last one.
+/// The minimum number of files in a full page of a file listing. A shorter page is the last one.
 const FULL_PAGE_MIN: usize = 1000;
 
 /// Runs `fileserver.envs`.

@@ -30,7 +30,8 @@ const NO_MASTER: &str = "this run has no master";
 pub(super) struct StateEvents {
     /// Whether the run sends any event.
     is_enabled: bool,
-    /// Whether states without `fire_event` send a progress event.
+    /// Whether every state sends an event with its result, as Salt's `state_events` asks. Otherwise
+    /// only states with `fire_event` do.
     sends_progress: bool,
     /// The number of states in the run.
     total: usize,

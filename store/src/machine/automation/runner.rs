@@ -25,8 +25,8 @@ use saltern_wire::{JobId, Map, MinionId, Value};
 /// The runner that needs a permission for its URL instead of its name.
 const HTTP_QUERY: &str = "http.query";
 
-/// The maximum size of the arguments, and of the return value, in the events of a call, in bytes of
-/// JSON. Together they stay below the limit of an event.
+/// The maximum size of a runner call's arguments in its events, in bytes of JSON. The return value
+/// has the same limit, so that an event with both stays below the maximum size of an event.
 const EVENT_VALUE_BYTES_MAX: usize = 30 * 1024;
 
 /// The result of a call that was in progress when the cluster was restored or recovered.

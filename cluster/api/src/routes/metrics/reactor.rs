@@ -29,7 +29,7 @@ struct RuleLabel {
     rule: String,
 }
 
-/// The metric labels for a rule, and the reason of its pause or of a skipped event.
+/// The labels of the metrics that say why a rule is paused, or why it skipped events.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabels {
     rule: String,
