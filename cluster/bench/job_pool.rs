@@ -50,6 +50,7 @@ impl JobPool {
             subset: None,
             raw_arguments: Vec::new(),
             follow: false,
+            returners: Vec::new(),
         };
 
         let request = RequestId::from_bytes(draw(&*self.entropy));

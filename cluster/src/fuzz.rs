@@ -413,6 +413,7 @@ fn the_sample_inputs_match_the_api_types() {
         subset: None,
         raw_arguments: Vec::new(),
         follow: false,
+        returners: Vec::new(),
     };
     assert_eq!(submit::check(&submit, "root"), Ok(()));
 }

@@ -178,6 +178,9 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         revisions: None,
         unmatched: Vec::new(),
         follow: false,
+        returners: Vec::new(),
+        peer: None,
+        scheduled: None,
     }
 }
 

@@ -131,6 +131,7 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
         event: event.cursor(),
         tag: event.tag.clone(),
         earlier_rules: chain(event).cloned().collect(),
+        due_ms: None,
     }
 }
 

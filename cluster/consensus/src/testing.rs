@@ -133,6 +133,9 @@ impl SingleMaster {
             pillar_version: None,
             trace: None,
             follow: false,
+            returners: Vec::new(),
+            peer: None,
+            scheduled: None,
         }
     }
 

@@ -145,6 +145,7 @@ impl Miner {
             subset: None,
             raw_arguments: Vec::new(),
             follow: false,
+            returners: Vec::new(),
         };
 
         let request = self.request;

@@ -268,6 +268,7 @@ impl Operator {
             subset: None,
             raw_arguments: Vec::new(),
             follow: false,
+            returners: Vec::new(),
         };
 
         let message = OperatorRequest::Submit {

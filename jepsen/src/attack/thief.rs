@@ -167,6 +167,9 @@ impl ThiefState {
             revisions: None,
             unmatched: Vec::new(),
             follow: false,
+            returners: Vec::new(),
+            peer: None,
+            scheduled: None,
         };
 
         Signed::new(&job, &self.credentials.identity)

@@ -202,6 +202,9 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         revisions: None,
         unmatched: Vec::new(),
         follow: false,
+        returners: Vec::new(),
+        peer: None,
+        scheduled: None,
     };
 
     // Sign the job, then tamper with its serialized form.

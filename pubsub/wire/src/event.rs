@@ -141,6 +141,9 @@ pub struct Cause {
     /// The rules that in turn caused that event, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_rules: Vec<AutomationId>,
+    /// The due time in Unix milliseconds, if the cause is an occurrence of a schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_ms: Option<u64>,
 }
 
 impl fmt::Display for Cause {

@@ -80,6 +80,27 @@ pub struct Job {
     /// The event and the rule that caused the job, or `None` if a user submitted it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<crate::event::Cause>,
+    /// The names of the returners that get the job and its returns (`--return`).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub returners: Vec<String>,
+    /// The minion that asked for the job through `publish.*`, or `None` if no minion did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<MinionId>,
+    /// The run of a minion's own schedule that the job records, or `None` for any other job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<ScheduledRun>,
+}
+
+/// One run of a schedule that a minion keeps itself.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
+pub struct ScheduledRun {
+    /// The name of the schedule.
+    pub name: String,
+    /// The time at which the run was due, in Unix milliseconds by the minion's clock.
+    pub due_ms: u64,
+    /// The schedule's `metadata`, which the run's return event repeats.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub metadata: Map,
 }
 
 impl Encoded for Job {

@@ -64,6 +64,9 @@ fn job() -> Job {
         revisions: None,
         unmatched: Vec::new(),
         follow: false,
+        returners: Vec::new(),
+        peer: None,
+        scheduled: None,
     }
 }
 

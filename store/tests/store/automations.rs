@@ -36,7 +36,13 @@ fn event(revision: u64) -> Cursor {
 }
 
 fn cause(revision: u64) -> Cause {
-    Cause { rule: shop(), event: event(revision), tag: "shop".into(), earlier_rules: Vec::new() }
+    Cause {
+        rule: shop(),
+        event: event(revision),
+        tag: "shop".into(),
+        earlier_rules: Vec::new(),
+        due_ms: None,
+    }
 }
 
 /// Gives each action a place in one file. Its id is its position.

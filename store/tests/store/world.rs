@@ -252,6 +252,9 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         revisions: None,
         unmatched: Vec::new(),
         follow: false,
+        returners: Vec::new(),
+        peer: None,
+        scheduled: None,
     }
 }
 

@@ -256,6 +256,7 @@ pub async fn submit(
         subset: None,
         // The user goes to the job's page, which shows the live output.
         follow: !saltern_wire::live::sources_of(function).is_empty(),
+        returners: Vec::new(),
     };
 
     let answer = job::submit(state, operator, request, HeaderMap::new(), JsonBody(job)).await?;

@@ -210,6 +210,7 @@ fn job_summary(text: &str) -> JobSummary {
             event: "7.0".parse().expect("an id"),
             tag: text.to_owned(),
             earlier_rules: Vec::new(),
+            due_ms: None,
         }),
     }
 }

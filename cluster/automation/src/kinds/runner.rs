@@ -264,6 +264,7 @@ fn final_step(
         tag: String::new(),
         rule: row.definition.id.clone(),
         earlier_rules: Vec::new(),
+        due_ms: None,
     };
     actions.push((ActionSource::default(), Action::FinishRunner(storable(result))));
     let decision = Decision { cause, skipped: None, actions };

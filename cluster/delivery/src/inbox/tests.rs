@@ -64,6 +64,9 @@ impl InboxFixture {
             revisions: None,
             unmatched: Vec::new(),
             follow: false,
+            returners: Vec::new(),
+            peer: None,
+            scheduled: None,
         };
 
         let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });

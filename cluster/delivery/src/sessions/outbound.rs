@@ -129,6 +129,9 @@ mod tests {
             revisions: None,
             unmatched: Vec::new(),
             follow: false,
+            returners: Vec::new(),
+            peer: None,
+            scheduled: None,
         };
 
         let job = Signed::new(&job, &Identity::from_seed([1; 32]));

@@ -265,5 +265,6 @@ fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRe
         batch: None,
         subset: None,
         follow: false,
+        returners: Vec::new(),
     })
 }

@@ -52,6 +52,7 @@ impl Jobs {
             subset: None,
             raw_arguments: Vec::new(),
             follow: false,
+            returners: Vec::new(),
         };
 
         let user = actor.name.clone();
@@ -105,6 +106,7 @@ mod tests {
             subset: None,
             raw_arguments: Vec::new(),
             follow: false,
+            returners: Vec::new(),
         };
 
         let opened = jobs

@@ -380,6 +380,9 @@ impl Jobs {
             cause: None,
             trace,
             follow: submit.follow,
+            returners: Vec::new(),
+            peer: None,
+            scheduled: None,
         };
 
         Ok((job, batch_policy))
@@ -700,6 +703,7 @@ mod tests {
             subset: None,
             raw_arguments: Vec::new(),
             follow: false,
+            returners: Vec::new(),
         };
 
         for good in ["test.ping", "a.b.c", "_x.y_1"] {

@@ -233,6 +233,7 @@ mod tests {
                 subset: None,
                 raw_arguments: Vec::new(),
                 follow: false,
+                returners: Vec::new(),
             };
             jobs.submit(submission, "root", RequestId::from_bytes([number; 16])).await
         };

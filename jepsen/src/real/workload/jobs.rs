@@ -76,6 +76,7 @@ pub(super) fn job_request(
         subset: None,
         raw_arguments: Vec::new(),
         follow: false,
+        returners: Vec::new(),
     }
 }
 

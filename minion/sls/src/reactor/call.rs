@@ -167,6 +167,7 @@ fn job(function: &str, mut options: Map, guard: &EventGuard) -> Result<Request, 
         batch,
         subset,
         follow: false,
+        returners: Vec::new(),
     })))
 }
 

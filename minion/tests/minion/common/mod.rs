@@ -280,6 +280,9 @@ impl FakeCluster {
             revisions: None,
             unmatched: Vec::new(),
             follow: false,
+            returners: Vec::new(),
+            peer: None,
+            scheduled: None,
         };
 
         Job { nested: job.invocation().nested(), ..job }

@@ -256,6 +256,7 @@ fn job_request(target: Target, function: &str, raw_arguments: Vec<String>) -> Su
         batch: None,
         subset: None,
         follow: false,
+        returners: Vec::new(),
     }
 }
 

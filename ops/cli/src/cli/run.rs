@@ -149,6 +149,7 @@ impl RunArguments {
             }),
             subset: self.subset,
             follow: self.follow,
+            returners: Vec::new(),
         })
     }
 }

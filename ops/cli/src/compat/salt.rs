@@ -202,6 +202,7 @@ impl Arguments {
             }),
             subset: self.subset,
             follow: false,
+            returners: Vec::new(),
         })
     }
 

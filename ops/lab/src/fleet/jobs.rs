@@ -28,6 +28,7 @@ pub fn job(
         subset: None,
         raw_arguments: Vec::new(),
         follow: false,
+        returners: Vec::new(),
     }
 }
 

@@ -295,6 +295,7 @@ pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> SubmitJobRequest 
         subset: None,
         raw_arguments: Vec::new(),
         follow: false,
+        returners: Vec::new(),
     }
 }
 
