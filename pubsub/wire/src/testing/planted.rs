@@ -79,6 +79,21 @@ pub enum Planted {
     EventNumberNotChecked,
     /// The leader starts an outside call before its claim on that call is applied.
     CallBeforeClaim,
+    /// A new leader computes a schedule's next due time from the current time, instead of from the
+    /// schedule's cursor.
+    NewLeaderRestartsSchedule,
+    /// The leader runs schedules by its own wall clock, instead of by the median of a majority's
+    /// wall clocks.
+    ScheduleByLeaderClock,
+    /// A minion starts a run of its own schedule without syncing the due time to its disk first.
+    DueTimeNotJournalled,
+    /// The state machine accepts a minion's report of a scheduled run although it has already seen
+    /// that report's number.
+    RunNumberNotChecked,
+    /// A returner's destination stores its position in a later transaction than the rows.
+    PositionOutsideTransaction,
+    /// A returner's cursor moves past a batch although the destination failed to write it.
+    FailedBatchSkipped,
 }
 
 /// Returns `false`, because no bug can be enabled without the feature `planted`.
@@ -103,7 +118,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 22] = [
+    pub const ALL: [(Planted, &str); 28] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -126,6 +141,12 @@ mod chosen {
         (Planted::EventsFromMemory, "events-from-memory"),
         (Planted::EventNumberNotChecked, "event-number-not-checked"),
         (Planted::CallBeforeClaim, "call-before-claim"),
+        (Planted::NewLeaderRestartsSchedule, "new-leader-restarts-schedule"),
+        (Planted::ScheduleByLeaderClock, "schedule-by-leader-clock"),
+        (Planted::DueTimeNotJournalled, "due-time-not-journalled"),
+        (Planted::RunNumberNotChecked, "run-number-not-checked"),
+        (Planted::PositionOutsideTransaction, "position-outside-transaction"),
+        (Planted::FailedBatchSkipped, "failed-batch-skipped"),
     ];
 
     /// The environment variable that enables a planted bug for a whole process.
