@@ -235,7 +235,28 @@ pub static ROWS: &[Row] = &[
         "the cluster always stores jobs, returns, grains and the mine",
     ),
     row(
-        BOTH,
+        MASTER,
+        Rewritten,
+        "master_job_cache ext_job_cache event_return event_return_blacklist event_return_queue \
+         event_return_queue_max_seconds event_return_whitelist",
+        "it moves to automation.yaml, which `saltern automation push` stores in the cluster",
+    ),
+    row(MASTER, NotNeeded, "return", "only a minion reads it"),
+    row(
+        MASTER,
+        Unsupported,
+        "returner_dirs disable_returners",
+        "the masters run the returners that automation.yaml defines; put your own modules into \
+         `_returners` in the file tree",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "archive_jobs",
+        "the masters do not archive old jobs; keep them in a database with a returner",
+    ),
+    row(
+        MINION,
         Unsupported,
         "master_job_cache ext_job_cache return returner_dirs disable_returners archive_jobs \
          event_return event_return_blacklist event_return_queue event_return_queue_max_seconds \
@@ -587,8 +608,9 @@ pub static ROWS: &[Row] = &[
         "minions can neither select external pillar sources nor pass their options to them",
     ),
     // Automation
+    row(MASTER, NotNeeded, "scheduler_before_connect", "only a minion reads it"),
     row(
-        BOTH,
+        MINION,
         Unsupported,
         "schedule scheduler_before_connect",
         "scheduled jobs do not run; start them from a systemd timer or cron",
@@ -602,7 +624,7 @@ pub static ROWS: &[Row] = &[
     row(
         MASTER,
         Rewritten,
-        "reactor presence_events",
+        "reactor presence_events schedule peer peer_run",
         "it moves to automation.yaml, which `saltern automation push` stores in the cluster",
     ),
     row(
@@ -669,12 +691,6 @@ pub static ROWS: &[Row] = &[
         "rest_cherrypy rest_tornado rest_wsgi rest_timeout netapi_allow_raw_shell \
          netapi_enable_clients api_logfile api_pidfile",
         "clients of salt-api stop working; every master serves Saltern's own API on `api_port`",
-    ),
-    row(
-        MASTER,
-        Unsupported,
-        "peer peer_run",
-        "minions cannot start jobs or runners, so `publish.publish` fails",
     ),
     // Other parts of Salt
     row(BOTH, NotNeeded, "cluster_*", "masters form a cluster with `saltern-master join`"),
