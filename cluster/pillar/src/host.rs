@@ -12,7 +12,7 @@ use crate::runners::{RUNNER_FUNCTIONS, is_for_pillar};
 use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use parking_lot::Mutex;
 use saltern_bridge::{Request, needs_daemons};
 use saltern_config::pillar::path_keys;
@@ -423,10 +423,10 @@ impl saltern_sls::Host for RenderHost {
 
     /// Returns the current time in UTC, so that masters in different time zones render the same
     /// pillar.
-    fn now(&self) -> Zoned {
+    fn now(&self) -> ZonedDateTime {
         self.mark_volatile();
         let micros = self.master.io.clock.wall_unix_micros().cast_signed();
-        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
+        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned_datetime(TimeZone::UTC)
     }
 
     fn random(&self) -> u64 {

@@ -286,7 +286,7 @@ fn boot_time(host: &Host, args: &Args) -> FunctionResult {
     let booted =
         jiff::Timestamp::from_second(System::boot_time().map_err(unreadable)?.cast_signed())
             .unwrap_or_default();
-    format_time(&booted.to_zoned(now(host)?.time_zone().clone()), &format)
+    format_time(&booted.to_zoned_datetime(now(host)?.time_zone().clone()), &format)
 }
 
 fn network_io_counters(_: &Host, args: &Args) -> FunctionResult {

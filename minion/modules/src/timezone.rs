@@ -11,7 +11,7 @@ use crate::{
     HostMut, StateFunction, StateResult, parameters,
 };
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use saltern_wire::Map;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -47,15 +47,15 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 ];
 
 /// Returns the current time in the host's time zone, which is UTC if there is no `/etc/localtime`.
-pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
+pub(crate) fn now(host: &Host) -> Result<ZonedDateTime, FunctionError> {
     let zone =
         host.read(LOCALTIME)?.map_or(Ok(TimeZone::UTC), |rules| TimeZone::tzif("local", &rules));
     let now = Timestamp::from_microsecond(host.context.clock.wall_unix_micros().cast_signed());
-    zone.and_then(|zone| Ok(now?.to_zoned(zone))).map_err(cannot("read", LOCALTIME))
+    zone.and_then(|zone| Ok(now?.to_zoned_datetime(zone))).map_err(cannot("read", LOCALTIME))
 }
 
 /// Formats `time` with a strftime(3) `format`, as the result of an execution function.
-pub(crate) fn format_time(time: &Zoned, format: &str) -> FunctionResult {
+pub(crate) fn format_time(time: &ZonedDateTime, format: &str) -> FunctionResult {
     Ok(json!(
         jiff::fmt::strtime::format(format, time).map_err(cannot("format the time as", format))?
     )

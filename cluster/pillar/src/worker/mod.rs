@@ -12,6 +12,7 @@
 //! A worker limits resources, but it is not a sandbox. It runs as the master's user and serves one
 //! minion after another.
 
+mod link;
 mod process;
 mod program;
 mod protocol;

@@ -1,10 +1,10 @@
 //! Renders reaction files and evaluates conditions inside a worker process.
 
-use super::protocol::{MasterAccess, MasterResponse, WorkerRequest};
+use super::link::MasterLink;
+use super::protocol::{MasterAccess, WorkerRequest};
 use super::remote::weigh;
 use crate::error::sanitize_message;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::ZonedDateTime;
 use lru::LruCache;
 use parking_lot::Mutex;
 use saltern_sls::data::{from_json, map_of};
@@ -20,16 +20,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The value of `grains.id` and `opts.id` in a reaction file. It is the same on every master.
 pub(crate) const MASTER_ID: &str = "saltern_master";
 
 /// The number of environments whose files and compiled templates a worker caches.
 const TREES_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not zero");
-
-/// The maximum number of lines that one task may write to the master's log.
-const LOG_LINES_MAX: usize = 200;
 
 /// The calls of one reaction file for one event, or the error message.
 pub(crate) type Calls = Result<Vec<RenderedCall>, String>;
@@ -72,8 +68,7 @@ struct ReactionTree {
 
 /// The host of reaction templates. It has no secrets, no decrypter and no further renderers.
 struct ReactionProxy {
-    master: Arc<dyn MasterAccess>,
-    log_lines: AtomicUsize,
+    link: MasterLink,
 }
 
 impl TreeVersion {
@@ -137,7 +132,7 @@ impl ReactionTemplates {
             pillar: map_of::<&str>([]),
             options: from_json(&options.into(), false),
         };
-        let host = Arc::new(ReactionProxy { master, log_lines: AtomicUsize::new(0) });
+        let host = Arc::new(ReactionProxy { link: MasterLink::new(master) });
         Renderer::with_cache(compiled, tree, host, &minion)
     }
 }
@@ -184,38 +179,27 @@ impl Tree for ReactionTree {
     }
 }
 
-impl ReactionProxy {
-    fn request(&self, request: WorkerRequest) -> Result<Value, String> {
-        self.master.handle(request).map(MasterResponse::into_value)
-    }
-}
-
 impl Host for ReactionProxy {
     fn has_function(&self, function: &str) -> bool {
-        self.request(WorkerRequest::Has(function.into())).is_ok_and(|has| has == true)
+        self.link.has_function(function)
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         weigh(call.arguments.iter().chain(call.keywords.values()))
-            .and_then(|_| self.request(WorkerRequest::Call(call)))
+            .and_then(|_| self.link.request(WorkerRequest::Call(call)))
             .map_err(saltern_sls::Error::other)
     }
 
-    fn now(&self) -> Zoned {
-        let micros =
-            self.request(WorkerRequest::Now).unwrap_or_default().as_i64().unwrap_or_default();
-        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
+    fn now(&self) -> ZonedDateTime {
+        self.link.now()
     }
 
     fn random(&self) -> u64 {
-        self.request(WorkerRequest::Random).unwrap_or_default().as_u64().unwrap_or_default()
+        self.link.random()
     }
 
     fn log(&self, level: &str, message: &str) {
-        if self.log_lines.fetch_add(1, Ordering::Relaxed) < LOG_LINES_MAX {
-            let _ =
-                self.request(WorkerRequest::Log { level: level.into(), message: shorten(message) });
-        }
+        self.link.log(level, message, &Secrets::default());
     }
 }
 

@@ -4,11 +4,10 @@
 //! Some data takes far more memory in the master than its encoded message does. The worker checks
 //! the size of such data here, before sending it.
 
-use super::protocol::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
-use crate::error::sanitize_message;
+use super::link::MasterLink;
+use super::protocol::{MasterAccess, TaskInputs, WorkerRequest};
 use crate::snapshot::Revisions;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::ZonedDateTime;
 use parking_lot::Mutex;
 use saltern_sls::data::pack;
 use saltern_sls::secrets::Secrets;
@@ -36,9 +35,6 @@ const DERIVED_BYTES_MAX: usize = 1 << 20;
 /// number of files in a tree.
 const PATHS_MAX: usize = 100_000;
 
-/// The maximum number of lines that one rendering may write to the master's log.
-const LOG_LINES_MAX: usize = 200;
-
 /// The contents of files by path. `None` records that a file does not exist.
 type Contents = BTreeMap<String, Option<Vec<u8>>>;
 
@@ -62,7 +58,7 @@ pub(super) struct MasterProxy {
     initial_secrets: BTreeSet<String>,
     /// The number of secret strings that the master knows so far.
     reported_count: AtomicUsize,
-    log_lines: AtomicUsize,
+    link: MasterLink,
     /// The paths that templates have read or looked for, by environment.
     paths: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
@@ -141,12 +137,12 @@ impl MasterProxy {
         secrets.set_named(inputs.secrets.clone());
 
         Self {
+            link: MasterLink::new(Arc::clone(&files.master)),
             files,
             host_access: inputs.host_access,
             bridge: inputs.bridge,
             initial_secrets: secrets.hidden().into_iter().collect(),
             reported_count: AtomicUsize::new(secrets.len()),
-            log_lines: AtomicUsize::new(0),
             paths: Mutex::default(),
             secrets,
         }
@@ -171,7 +167,7 @@ impl MasterProxy {
         }
 
         self.reported_count.store(self.secrets.len(), Ordering::Relaxed);
-        self.request(WorkerRequest::Hide(derived)).map(drop)
+        self.link.request(WorkerRequest::Hide(derived)).map(drop)
     }
 
     /// Takes the paths that templates have read or looked for, by environment. Fails if there are
@@ -193,10 +189,6 @@ impl MasterProxy {
         self.paths.lock().entry(environment.into()).or_default().insert(path.into())
     }
 
-    fn request(&self, request: WorkerRequest) -> Result<Value, String> {
-        self.files.master.handle(request).map(MasterResponse::into_value)
-    }
-
     /// Has the master render `sls` with stock Salt, for a renderer that is not built in.
     fn render_with_salt(&self, minion: &Minion, sls: &SlsSource<'_>) -> Result<Value, String> {
         let data =
@@ -205,7 +197,7 @@ impl MasterProxy {
         self.report_derived_secrets()?;
         let [environment, sls, path, source] =
             [sls.environment, sls.sls, sls.path, sls.source].map(String::from);
-        self.request(WorkerRequest::Foreign { environment, sls, path, source, data })
+        self.link.request(WorkerRequest::Foreign { environment, sls, path, source, data })
     }
 }
 
@@ -227,41 +219,32 @@ impl Tree for MasterProxy {
     }
 }
 
-/// Only requests for files, functions and decryption can fail on the master, and a worker that
-/// loses its master exits. The other methods can therefore ignore errors.
 impl Host for MasterProxy {
     fn has_function(&self, function: &str) -> bool {
-        self.request(WorkerRequest::Has(function.into())).is_ok_and(|has| has == true)
+        self.link.has_function(function)
     }
 
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         weigh(call.arguments.iter().chain(call.keywords.values()))
             .map_err(saltern_sls::Error::other)?;
         self.report_derived_secrets().map_err(saltern_sls::Error::other)?;
-        self.request(WorkerRequest::Call(call)).map_err(saltern_sls::Error::other)
+        self.link.request(WorkerRequest::Call(call)).map_err(saltern_sls::Error::other)
     }
 
     fn render(&self, minion: &Minion, sls: &SlsSource<'_>) -> Option<Result<Value, String>> {
         self.bridge.then(|| self.render_with_salt(minion, sls))
     }
 
-    fn now(&self) -> Zoned {
-        let micros =
-            self.request(WorkerRequest::Now).unwrap_or_default().as_i64().unwrap_or_default();
-        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
+    fn now(&self) -> ZonedDateTime {
+        self.link.now()
     }
 
     fn random(&self) -> u64 {
-        self.request(WorkerRequest::Random).unwrap_or_default().as_u64().unwrap_or_default()
+        self.link.random()
     }
 
     fn log(&self, level: &str, message: &str) {
-        if self.log_lines.fetch_add(1, Ordering::Relaxed) < LOG_LINES_MAX {
-            let _ = self.request(WorkerRequest::Log {
-                level: level.into(),
-                message: sanitize_message(message, &self.secrets),
-            });
-        }
+        self.link.log(level, message, &self.secrets);
     }
 
     fn secrets(&self) -> Option<&Secrets> {

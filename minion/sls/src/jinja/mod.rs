@@ -114,7 +114,7 @@ pub trait Host: Send + Sync {
         Ok(false)
     }
     /// Returns the current time in the machine's time zone.
-    fn now(&self) -> jiff::Zoned;
+    fn now(&self) -> jiff::ZonedDateTime;
     /// Returns a random number that is secure enough for generating passwords.
     fn random(&self) -> u64;
     /// Logs a message that a template wrote with `log.LEVEL`.

@@ -57,8 +57,8 @@ impl Host for StubTemplateHost {
         Err(saltern_sls::Error::other(call.function))
     }
 
-    fn now(&self) -> jiff::Zoned {
-        jiff::Zoned::default()
+    fn now(&self) -> jiff::ZonedDateTime {
+        jiff::ZonedDateTime::default()
     }
 
     fn random(&self) -> u64 {

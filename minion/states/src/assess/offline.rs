@@ -82,7 +82,7 @@ impl Host for OfflineHost {
         if self.for_pillar { Ok(false) } else { self.host.needs_salt(minion, function, call) }
     }
 
-    fn now(&self) -> jiff::Zoned {
+    fn now(&self) -> jiff::ZonedDateTime {
         self.host.now()
     }
 

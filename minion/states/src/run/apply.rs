@@ -13,7 +13,7 @@ use super::partial;
 use super::plan::Observer;
 use super::reboot;
 use super::validate::arguments_for;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use saltern_modules::validate::parse_umask;
 use saltern_modules::{self as modules, FunctionError, FunctionOutput, find_state};
 use saltern_sls::Host;
@@ -239,7 +239,12 @@ impl Engine {
 
     /// Saves the results of the `finished` states that changed something or failed, if the run is a
     /// job. The first `skipped` states were already considered.
-    fn save_partial_results(&self, finished: &[FinishedState], skipped: usize, started_at: &Zoned) {
+    fn save_partial_results(
+        &self,
+        finished: &[FinishedState],
+        skipped: usize,
+        started_at: &ZonedDateTime,
+    ) {
         let Some(jid) = self.host.context.job else { return };
         for finished in finished.iter().skip(skipped) {
             if finished.report.has_changes() || finished.report.is_failure() {
@@ -435,7 +440,7 @@ fn related_state_arguments(
 
 /// Builds the entry for one finished state in Salt's return. `started_at` is the time at which the
 /// run started.
-fn return_entry(finished: &FinishedState, started_at: &Zoned, test: bool) -> Value {
+fn return_entry(finished: &FinishedState, started_at: &ZonedDateTime, test: bool) -> Value {
     let FinishedState { state, report, commands, .. } = finished;
     let start_time = started_at.time().wrapping_add(finished.started);
     let mut entry = json!({

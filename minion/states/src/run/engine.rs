@@ -13,7 +13,7 @@ use crate::masters::Masters;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use saltern_modules::host::BinarySource;
 use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::process::CurrentLiveTarget;
@@ -722,7 +722,7 @@ impl saltern_sls::Host for TemplateHost {
         Ok(returned.value)
     }
 
-    fn now(&self) -> Zoned {
+    fn now(&self) -> ZonedDateTime {
         let micros = i64::try_from(self.context.clock.wall_unix_micros()).unwrap_or_default();
 
         // Read `/etc/localtime` directly unless `TZ` is set. `TimeZone::system` first lists the
@@ -732,7 +732,7 @@ impl saltern_sls::Host for TemplateHost {
         let zone = local
             .and_then(|bytes| TimeZone::tzif("local", &bytes).ok())
             .unwrap_or_else(TimeZone::system);
-        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(zone)
+        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned_datetime(zone)
     }
 
     fn random(&self) -> u64 {

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::jinja::{Host, current_host, current_renderer, foreign};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
@@ -105,7 +105,7 @@ fn call_function(filter: &str, function: &str, values: &[Value]) -> Result {
 }
 
 /// Formats `time` as Python's `strftime` does. Fails if `format` is invalid.
-pub(in crate::jinja) fn strftime(time: &Zoned, format: &str) -> Result {
+pub(in crate::jinja) fn strftime(time: &ZonedDateTime, format: &str) -> Result {
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
     // Python's `%f` always has six digits.
     let text =
@@ -144,12 +144,17 @@ fn pick_random<T: Clone>(host: &dyn Host, items: &[T]) -> Option<T> {
 
 /// Converts `value` to a time in the zone of `now`. The value may be none or `"now"`, a number of
 /// seconds since 1970, or a date as a string.
-fn parse_time(now: Zoned, value: &Value) -> std::result::Result<Zoned, jiff::Error> {
+fn parse_time(
+    now: ZonedDateTime,
+    value: &Value,
+) -> std::result::Result<ZonedDateTime, jiff::Error> {
     let written = python_str(value);
     let zone = now.time_zone().clone();
     match written.parse::<f64>() {
-        Ok(seconds) => Ok(Timestamp::from_microsecond((seconds * 1e6) as i64)?.to_zoned(zone)),
+        Ok(seconds) => {
+            Ok(Timestamp::from_microsecond((seconds * 1e6) as i64)?.to_zoned_datetime(zone))
+        }
         Err(_) if value.is_none() || written == "now" => Ok(now),
-        Err(_) => written.replace('/', "-").parse::<DateTime>()?.to_zoned(zone),
+        Err(_) => written.replace('/', "-").parse::<DateTime>()?.to_zoned_datetime(zone),
     }
 }

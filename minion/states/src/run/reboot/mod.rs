@@ -21,7 +21,7 @@ pub use pending::PendingReboot;
 use super::engine::{Engine, failed};
 use super::plan::{Observer, SavedObserver};
 use super::{partial, pillar};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use saltern_modules::{Args, FunctionError, REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_sls::Error;
@@ -178,7 +178,7 @@ impl Engine {
         &self,
         run: &Run,
         observer: &Observer<'_>,
-        started_at: &Zoned,
+        started_at: &ZonedDateTime,
     ) -> Option<FunctionError> {
         let timeout = self.host.run_data::<RebootRequest>().0.take()?;
         let jid = self.host.context.job?;
@@ -269,7 +269,7 @@ impl Engine {
         &self,
         run: &mut Run,
         observer: &mut Observer<'_>,
-    ) -> Option<Zoned> {
+    ) -> Option<ZonedDateTime> {
         let loaded = self.host.run_data::<Reboots>().loaded.take()?;
         *run = loaded.run;
         observer.restore(loaded.observer);
@@ -291,7 +291,7 @@ impl Engine {
         timeout: Duration,
         run: &Run,
         observer: &Observer<'_>,
-        started_at: &Zoned,
+        started_at: &ZonedDateTime,
     ) -> Result<(), FunctionError> {
         let boot_id_file = self.host.root().join(BOOT_ID_FILE);
         let boot_id = std::fs::read_to_string(&boot_id_file)
