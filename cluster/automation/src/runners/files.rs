@@ -12,9 +12,6 @@ use saltern_wire::automation::catalog::FileList;
 use saltern_wire::files::{Tree, TreeKind};
 use saltern_wire::rollback::hold_notice;
 
-/// The minimum number of files in a full page of a file listing. A shorter page is the last one.
-const FULL_PAGE_MIN: usize = 1000;
-
 /// Runs `fileserver.envs`.
 pub(super) fn environments(tables: &Tables) -> Value {
     let records = tables.environments().into_iter().filter(|record| record.tree == TreeKind::Files);
@@ -65,11 +62,12 @@ async fn read_entries(browser: &Browser<'_>) -> Result<Vec<FileView>, ApiError> 
     loop {
         let after = entries.last().map(|entry| entry.path.clone()).unwrap_or_default();
         let page = browser.list(revision.as_deref(), "", after).await?;
-        let is_last = page.len() < FULL_PAGE_MIN;
-        entries.extend(page);
-        if is_last {
+
+        // Pages are limited by their size in bytes, so only an empty page marks the end.
+        if page.is_empty() {
             return Ok(entries);
         }
+        entries.extend(page);
     }
 }
 
