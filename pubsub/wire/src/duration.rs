@@ -1,4 +1,5 @@
-//! Parses the durations that operators write, such as `90`, `90s`, `5m`, `12h`, `7d`, `2w` and `250ms`.
+//! Parses the durations that operators write, such as `90`, `90s`, `5m`, `12h`, `7d`, `2w` and
+//! `250ms`.
 
 use std::time::Duration;
 

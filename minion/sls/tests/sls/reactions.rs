@@ -55,7 +55,8 @@ pub fn sample_events() -> Vec<(String, Value)> {
     let path = std::env::var("SALTERN_REACTIONS").map(|dir| dir + "/events.json");
     if let Some(listed) = path.ok().and_then(|path| std::fs::read(path).ok()) {
         events.extend(
-            serde_json::from_slice::<Vec<(String, Value)>>(&listed).expect("valid test data"),
+            serde_json::from_slice::<Vec<(String, Value)>>(&listed)
+                .expect("events.json lists tags with their data"),
         );
     }
     events
@@ -63,13 +64,12 @@ pub fn sample_events() -> Vec<(String, Value)> {
 
 /// Returns the path and the text of each reaction file below `dir`, except for those in Python.
 pub fn files_below(dir: &str) -> Vec<(String, String)> {
-    let found = Command::new("find")
-        .args([dir, "-path", "*react*/*.sls"])
-        .output()
-        .expect("valid test data");
-    let read =
-        |path: &str| (path.to_owned(), std::fs::read_to_string(path).expect("valid test data"));
-    let paths = String::from_utf8(found.stdout).expect("valid test data");
+    let found =
+        Command::new("find").args([dir, "-path", "*react*/*.sls"]).output().expect("find runs");
+    let read = |path: &str| {
+        (path.to_owned(), std::fs::read_to_string(path).expect("the reaction file is readable"))
+    };
+    let paths = String::from_utf8(found.stdout).expect("the paths are UTF-8");
     paths.lines().map(read).filter(|(_, source)| !source.starts_with("#!py")).collect()
 }
 
