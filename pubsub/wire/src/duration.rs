@@ -51,6 +51,15 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
+/// Writes a duration of `millis` milliseconds in the largest unit that [`parse`] reads back
+/// exactly, such as `5m` or `1500ms`.
+pub fn write_millis(millis: u64) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
+    let exact = units.into_iter().find(|(_, unit_ms)| millis.is_multiple_of(*unit_ms));
+    let (unit, unit_ms) = exact.unwrap_or(("ms", 1));
+    format!("{}{unit}", millis / unit_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

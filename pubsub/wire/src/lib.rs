@@ -91,6 +91,7 @@ pub mod plan;
 pub mod profile;
 pub mod rollback;
 pub mod sanitize;
+pub mod schedule;
 pub mod session;
 pub mod settings;
 pub mod stale;

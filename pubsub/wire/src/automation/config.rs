@@ -465,10 +465,7 @@ impl<'de> Deserialize<'de> for Millis {
 
 impl Serialize for Millis {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-        let exact = units.into_iter().find(|(_, millis)| self.0.is_multiple_of(*millis));
-        let (unit, millis) = exact.unwrap_or(("ms", 1));
-        serializer.collect_str(&format_args!("{}{unit}", self.0 / millis))
+        serializer.serialize_str(&duration::write_millis(self.0))
     }
 }
 

@@ -1,0 +1,416 @@
+//! Computes the due times of a schedule. Masters and minions follow this one rule.
+//!
+//! A schedule has a pattern (an interval, a cron expression or a list of times), and periods in
+//! which it may run. Its occurrences are the times of the pattern within those periods. The caller
+//! stores only the next due time, and asks [`Calendar::due`] what to do once that time has come.
+
+use super::moment::{Moment, timestamp, unix_ms};
+use super::timing::{Missed, Splay, TimeRange, Timing};
+use crate::{Map, MinionId};
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use jiff::tz::TimeZone;
+
+/// The default of `catch_up`.
+const CATCH_UP_MS: u64 = 3_600_000;
+
+/// The delay up to which an occurrence counts as on time for the policy `skip`. A change of leader
+/// or a restart of the agent takes less.
+const ON_TIME_MS: u64 = 60_000;
+
+/// The maximum number of missed occurrences that are counted one by one. It bounds the work after
+/// the clock has jumped by years.
+const COUNTED_MAX: u64 = 2000;
+
+/// The maximum number of excluded periods that the search for one occurrence passes. With a daily
+/// range, that is more than two years.
+const EXCLUSIONS_MAX: usize = 1000;
+
+/// The due times of one schedule. All times are in Unix milliseconds.
+#[derive(Debug, Clone)]
+pub struct Calendar {
+    pattern: Pattern,
+    periods: Vec<Period>,
+    zone: TimeZone,
+    splay: Option<Splay>,
+    runs_on_start: bool,
+    missed: Missed,
+    /// The age beyond which an occurrence no longer runs.
+    catch_up_ms: u64,
+}
+
+/// The decision about the occurrences whose due times have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Due {
+    /// The due time of the occurrence to run now, if there is one.
+    pub run: Option<u64>,
+    /// The number of earlier occurrences that the policy skips. Above 2,000 it is a lower bound,
+    /// except for an interval without restrictions.
+    pub missed: u64,
+    /// The due time of the following occurrence, or `None` if the schedule has ended. With the
+    /// policy `all`, that time may have come already.
+    pub next: Option<u64>,
+}
+
+/// The times at which a schedule would run without `range`, `after` and the like.
+#[derive(Debug, Clone)]
+enum Pattern {
+    /// An interval in milliseconds.
+    Interval(u64),
+    Cron(Box<Cron>),
+    Times(Vec<Moment>),
+}
+
+/// A period that restricts a schedule. It includes its start, but not its end.
+#[derive(Debug, Clone)]
+struct Period {
+    start: Option<Moment>,
+    end: Option<Moment>,
+    /// Whether the schedule runs outside of the period instead of within it.
+    is_excluded: bool,
+}
+
+impl Timing {
+    /// Reads the [`Self::KEYS`] of a schedule. The caller checks the other keys of `entry`.
+    ///
+    /// Fails with the reason and a remedy if a value is invalid, if keys contradict each other, or
+    /// if the schedule could never run. This reads the host's time zone database, so the state
+    /// machine must not call it.
+    pub fn parse(entry: &Map) -> Result<Self, String> {
+        let timing = Self::read(entry)?;
+        let calendar = Calendar::new(&timing, TimeZone::UTC)?;
+        if calendar.first_from(0, 0).is_none() {
+            return Err(format!(
+                "the schedule never occurs ({timing}); check its dates, and that its ranges \
+                 include one of its times"
+            ));
+        }
+        Ok(timing)
+    }
+}
+
+impl Calendar {
+    /// Creates the calendar of `timing`. `default_zone` applies unless the timing names a zone.
+    ///
+    /// Fails if the timing is invalid, or if this host does not know its time zone.
+    pub fn new(timing: &Timing, default_zone: TimeZone) -> Result<Self, String> {
+        let zone = match timing.timezone.as_deref() {
+            None => default_zone,
+            Some("UTC") => TimeZone::UTC,
+            Some(name) => TimeZone::get(name).map_err(|_| {
+                format!(
+                    "unknown time zone {name:?}; use a name such as Europe/Berlin, and check that \
+                     the package tzdata is installed"
+                )
+            })?,
+        };
+        if let Some(Splay { start, end }) = timing.splay.filter(|splay| splay.end < splay.start) {
+            return Err(format!("splay ends at {end}, before its start at {start}; swap the two"));
+        }
+
+        let pattern = Pattern::new(timing)?;
+        let missed = timing.missed.unwrap_or_default();
+        let catch_up_ms = match (missed, timing.catch_up_ms) {
+            (Missed::Skip, Some(_)) => {
+                return Err("catch_up has no effect with `missed: skip`; remove one of them".into());
+            }
+            (_, Some(..1000)) => {
+                return Err("catch_up is less than a second; use `missed: skip` instead".into());
+            }
+            (_, Some(millis)) => millis,
+            (Missed::Skip, None) => ON_TIME_MS,
+            (Missed::Once, None) if matches!(pattern, Pattern::Interval(_)) => u64::MAX,
+            (Missed::Once | Missed::All, None) => CATCH_UP_MS,
+        };
+
+        Ok(Self {
+            pattern,
+            periods: Period::all_of(timing)?,
+            zone,
+            splay: timing.splay,
+            runs_on_start: timing.runs_on_start(),
+            missed,
+            catch_up_ms,
+        })
+    }
+
+    /// Returns the first due time of a schedule that starts at `defined_ms`, or `None` if all its
+    /// occurrences are in the past. With `run_on_start`, it is `defined_ms` if the ranges allow it.
+    pub fn first(&self, defined_ms: u64) -> Option<u64> {
+        if !self.runs_on_start {
+            return self.next_after(defined_ms);
+        }
+        if self.permitted_from(defined_ms) == Some(defined_ms) {
+            return Some(defined_ms);
+        }
+        self.first_from(defined_ms, defined_ms)
+    }
+
+    /// Returns the due time that follows `last_due_ms`, or `None` if the schedule has ended. An
+    /// interval counts from the last due time, so a late run does not shift the later ones.
+    pub fn next_after(&self, last_due_ms: u64) -> Option<u64> {
+        self.first_from(last_due_ms, last_due_ms.checked_add(1)?)
+    }
+
+    /// Returns the delay in milliseconds between `due_ms` and its run, for the schedule `name` on
+    /// `minion`. The delay is a hash, so it is the same after a restart and on every master.
+    pub fn splay_ms(&self, name: &str, minion: Option<&MinionId>, due_ms: u64) -> u64 {
+        let Some(Splay { start, end }) = self.splay else { return 0 };
+        let minion = minion.map_or("", MinionId::as_str);
+        let hash = blake3::hash(format!("{name}\0{minion}\0{due_ms}").as_bytes());
+        let [a, b, c, d, e, f, g, h, ..] = *hash.as_bytes();
+
+        let width_ms = u64::from(end - start) * 1000 + 1;
+        u64::from(start) * 1000 + u64::from_le_bytes([a, b, c, d, e, f, g, h]) % width_ms
+    }
+
+    /// Decides about the occurrences from `next_due_ms` up to `now_ms`, by the policy `missed`.
+    ///
+    /// Subtract the [`Self::splay_ms`] of `next_due_ms` from `now_ms` first. The run then waits for
+    /// its splay, and the splay does not count as lateness.
+    pub fn due(&self, next_due_ms: u64, now_ms: u64) -> Due {
+        if next_due_ms > now_ms {
+            return Due { run: None, missed: 0, next: Some(next_due_ms) };
+        }
+        let oldest_ms = now_ms.saturating_sub(self.catch_up_ms);
+
+        let (run, missed) = match self.missed {
+            Missed::All if next_due_ms >= oldest_ms => (next_due_ms, 0),
+            Missed::All => {
+                let (last, count) = self.last_until(next_due_ms, oldest_ms - 1);
+                match self.next_after(last) {
+                    Some(run) if run <= now_ms => (run, count),
+                    next => return Due { run: None, missed: count, next },
+                }
+            }
+            Missed::Once | Missed::Skip => {
+                let (last, count) = self.last_until(next_due_ms, now_ms);
+                if last < oldest_ms {
+                    return Due { run: None, missed: count, next: self.next_after(last) };
+                }
+                (last, count - 1)
+            }
+        };
+        Due { run: Some(run), missed, next: self.next_after(run) }
+    }
+
+    /// Returns the last due time from `first_ms` up to `limit_ms`, and the number of occurrences in
+    /// that span. `first_ms` is a due time, and not after `limit_ms`.
+    fn last_until(&self, first_ms: u64, limit_ms: u64) -> (u64, u64) {
+        if let (Pattern::Interval(interval), []) = (&self.pattern, self.periods.as_slice()) {
+            let further = (limit_ms - first_ms) / interval;
+            return (first_ms + further * interval, further + 1);
+        }
+
+        let mut last = first_ms;
+        let mut count = 1;
+        let mut bound_ms = limit_ms;
+        while let Some(next) = self.next_after(last).filter(|next| *next <= limit_ms) {
+            last = next;
+            count += 1;
+
+            // Stop counting each occurrence, and find the last one by bisection.
+            while count >= COUNTED_MAX && last < bound_ms {
+                let middle = last + (bound_ms - last).div_ceil(2);
+                match self.first_from(last, middle).filter(|found| *found <= limit_ms) {
+                    Some(found) => last = found,
+                    None => bound_ms = middle - 1,
+                }
+            }
+        }
+        (last, count)
+    }
+
+    /// Returns the first due time at or after `from_ms`. An interval counts from `anchor_ms`, which
+    /// is not after `from_ms`.
+    fn first_from(&self, mut anchor_ms: u64, mut from_ms: u64) -> Option<u64> {
+        for _ in 0..EXCLUSIONS_MAX {
+            let candidate = self.pattern.first_from(&self.zone, anchor_ms, from_ms)?;
+            from_ms = self.permitted_from(candidate)?;
+            if from_ms == candidate {
+                return Some(candidate);
+            }
+
+            // An interval that ends at an excluded time runs as soon as it may. Otherwise a daily
+            // interval could fall outside of its range for ever.
+            anchor_ms = from_ms;
+        }
+        None
+    }
+
+    /// Returns `time_ms` if all periods permit a run then. Otherwise returns a later time before
+    /// which they permit none, or `None` if they never will.
+    fn permitted_from(&self, time_ms: u64) -> Option<u64> {
+        let mut periods = self.periods.iter();
+        periods.try_fold(time_ms, |time_ms, period| period.permitted_from(&self.zone, time_ms))
+    }
+}
+
+impl Pattern {
+    fn new(timing: &Timing) -> Result<Self, String> {
+        let interval_ms = timing.interval_ms();
+        let kinds = [
+            ("an interval", interval_ms.is_some()),
+            ("when", !timing.when.is_empty()),
+            ("cron", timing.cron.is_some()),
+            ("once", timing.once.is_some()),
+        ];
+        let given: Vec<&str> = kinds.iter().filter(|kind| kind.1).map(|kind| kind.0).collect();
+        if let [first, second, ..] = given[..] {
+            return Err(format!(
+                "{first} cannot be combined with {second}; remove one, or write two schedules"
+            ));
+        }
+        if timing.once_fmt.is_some() && timing.once.is_none() {
+            return Err("once_fmt has no effect without once; remove it".into());
+        }
+
+        if let Some(interval_ms) = interval_ms {
+            if interval_ms == 0 {
+                return Err("the interval is zero; use at least `seconds: 1`".into());
+            }
+
+            // A run must start before the next one is due, so a longer splay extends the interval.
+            let splay_ms = timing.splay.map_or(0, |splay| u64::from(splay.end) * 1000);
+            return Ok(Self::Interval(interval_ms.max(splay_ms)));
+        }
+        if let Some(expression) = &timing.cron {
+            return parse_cron(expression).map(|cron| Self::Cron(Box::new(cron)));
+        }
+        if let Some(once) = &timing.once {
+            let moment = match &timing.once_fmt {
+                Some(format) => Moment::parse_with_format(once, format)?,
+                None => Moment::parse("once", once)?,
+            };
+            if moment.period_days().is_some() {
+                return Err(format!(
+                    "once {once:?} has no date; write it like 2027-03-01T17:00:00"
+                ));
+            }
+            return Ok(Self::Times(vec![moment]));
+        }
+
+        if timing.when.is_empty() {
+            return Err("the schedule does not say when it runs; add seconds, minutes, hours, \
+                        days, when, cron or once"
+                .into());
+        }
+        let times = timing.when.iter().map(|text| Moment::parse("when", text));
+        times.collect::<Result<_, _>>().map(Self::Times)
+    }
+
+    /// Returns the pattern's first time at or after `from_ms`.
+    fn first_from(&self, zone: &TimeZone, anchor_ms: u64, from_ms: u64) -> Option<u64> {
+        match self {
+            Self::Interval(interval) => {
+                let intervals = (from_ms - anchor_ms).div_ceil(*interval);
+                anchor_ms.checked_add(intervals.checked_mul(*interval)?)
+            }
+            Self::Cron(cron) => {
+                // The search works in whole seconds.
+                let from = timestamp(from_ms.checked_next_multiple_of(1000)?)?;
+                let found = cron.find_next_occurrence(&from.to_zoned_datetime(zone.clone()), true);
+                unix_ms(found.ok()?.timestamp()).filter(|found| *found >= from_ms)
+            }
+            Self::Times(times) => {
+                times.iter().filter_map(|time| time.first_from(zone, from_ms)).min()
+            }
+        }
+    }
+}
+
+/// Parses a cron expression with five fields. A sixth is refused, because cron implementations
+/// disagree on whether the seconds come first or last.
+fn parse_cron(expression: &str) -> Result<Cron, String> {
+    let parser = CronParser::builder()
+        .seconds(Seconds::Disallowed)
+        .year(Year::Disallowed)
+        .sloppy_ranges(true)
+        .fixed_time_rule(FixedTimeRule::NoWildcard)
+        .build();
+    parser.parse(expression).map_err(|error| {
+        format!(
+            "invalid cron expression {:?} ({}); write five fields: minute, hour, day of the \
+             month, month and day of the week",
+            format!("{expression:.80}"),
+            error.to_string().trim_end_matches('.')
+        )
+    })
+}
+
+impl Period {
+    /// Returns the periods that `range`, `skip_during_range`, `after` and `until` describe.
+    fn all_of(timing: &Timing) -> Result<Vec<Self>, String> {
+        let mut periods = Vec::new();
+        if let Some(range) = &timing.range {
+            periods.push(Self::of_range("range", range, range.invert)?);
+        }
+        if let Some(range) = &timing.skip_during_range {
+            periods.push(Self::of_range("skip_during_range", range, !range.invert)?);
+        }
+
+        // `until` excludes the times that `after` would permit.
+        for (key, text) in [("after", &timing.after), ("until", &timing.until)] {
+            let Some(text) = text else { continue };
+            let start = Moment::parse(key, text)?;
+            let end = match start {
+                Moment::Daily(_) => Some(Moment::MIDNIGHT),
+                Moment::Local(_) | Moment::Exact(_) => None,
+                Moment::Weekly(..) => {
+                    return Err(format!(
+                        "{key} {text:?} names a day of the week; use a date, or use `range`"
+                    ));
+                }
+            };
+
+            let is_excluded = key == "until";
+            periods.push(if start == Moment::MIDNIGHT {
+                Self { start: None, end: None, is_excluded }
+            } else {
+                Self { start: Some(start), end, is_excluded }
+            });
+        }
+        Ok(periods)
+    }
+
+    fn of_range(key: &str, range: &TimeRange, is_excluded: bool) -> Result<Self, String> {
+        let start = Moment::parse(key, &range.start)?;
+        let end = Moment::parse(key, &range.end)?;
+        if start.period_days() != end.period_days() {
+            return Err(format!(
+                "the start and the end of {key} have different forms; give both a date, both a \
+                 day of the week, or both only a time"
+            ));
+        }
+
+        // A period that repeats may span midnight, so only dates have an order.
+        let first = |moment: Moment| moment.first_from(&TimeZone::UTC, 0);
+        if start == end || (start.period_days().is_none() && first(end) < first(start)) {
+            return Err(format!(
+                "{key} from {:?} to {:?} is empty; make the end later than the start",
+                range.start, range.end
+            ));
+        }
+        Ok(Self { start: Some(start), end: Some(end), is_excluded })
+    }
+
+    /// Returns the first time at or after `time_ms` at which the period permits a run.
+    fn permitted_from(&self, zone: &TimeZone, time_ms: u64) -> Option<u64> {
+        let next = |moment: Option<Moment>| moment?.first_from(zone, time_ms.saturating_add(1));
+        let next_start = next(self.start);
+        let next_end = next(self.end);
+
+        // A time is within the period if the period ends before it starts again.
+        let is_within = match (next_start, next_end) {
+            (Some(start), Some(end)) => end < start,
+            (Some(_), None) => false,
+            (None, Some(_)) => true,
+            (None, None) => self.end.is_none(),
+        };
+        match (is_within, self.is_excluded) {
+            (true, false) | (false, true) => Some(time_ms),
+            (false, false) => next_start,
+            (true, true) => next_end,
+        }
+    }
+}
