@@ -249,6 +249,7 @@ impl Supervisor {
             DefinitionKind::Rule(rule) => Box::new(RuleKind::new(rule.clone())),
             DefinitionKind::Phases(rule) => Box::new(PhasesKind::new(rule.clone())),
             DefinitionKind::Presence => Box::new(PresenceKind::default()),
+            DefinitionKind::Peers(_) => Box::new(crate::kinds::Passive),
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),
         }
     }

@@ -79,7 +79,9 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
         DefinitionKind::Rule(rule) => (!TagPattern::new(&rule.tag).matches(&event.tag))
             .then(|| (Verdict::NoMatch, format!("the tag does not match {}", rule.tag))),
         DefinitionKind::Phases(rule) => why_no_transition(tables, row, rule, event),
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => return None,
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+            return None;
+        }
     };
 
     let (verdict, reason) = match mismatch {

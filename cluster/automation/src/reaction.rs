@@ -184,7 +184,7 @@ fn trusts_data(definition: &Definition) -> bool {
     match &definition.kind {
         DefinitionKind::Rule(rule) => rule.trust_data,
         DefinitionKind::Phases(rule) => rule.trust_data,
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => false,
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
     }
 }
 

@@ -93,7 +93,9 @@ async fn render_again(
             let values = Values::current(tables, rule, context.replica.now()).await?;
             (event.clone(), values.variables())
         }
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => return Ok(Vec::new()),
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+            return Ok(Vec::new());
+        }
     };
 
     let mut files: Vec<String> = Vec::new();

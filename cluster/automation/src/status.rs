@@ -99,7 +99,9 @@ pub(crate) fn progress(
             backlog.map(|backlog| (backlog, None))
         }
         DefinitionKind::Phases(rule) => phase_progress(tables, row, rule, start),
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => Ok((Backlog::default(), None)),
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+            Ok((Backlog::default(), None))
+        }
     };
 
     // Whatever blocks this reading also blocks the rule, and must not hide the other rules.

@@ -48,6 +48,16 @@ pub(crate) trait Kind: Send {
     fn pass(&mut self, _position: Cursor) {}
 }
 
+/// The kind of a definition that only holds permissions, and never takes a step.
+pub(crate) struct Passive;
+
+#[async_trait::async_trait]
+impl Kind for Passive {
+    async fn next(&mut self, _: &Context, _: &Automation) -> Result<Next, Blocked> {
+        Ok(Next::Idle { wake_after: None })
+    }
+}
+
 /// Returns patterns that match at least the tags to which `definition` may react.
 pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
     match &definition.kind {
@@ -57,7 +67,9 @@ pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
             let due_tag = phases::due_tag(&definition.id).replace(['*', '['], "?");
             phases::event_tags(rule).chain([TagPattern::new(&due_tag)]).collect()
         }
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => Vec::new(),
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+            Vec::new()
+        }
     }
 }
 

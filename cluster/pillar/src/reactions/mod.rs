@@ -379,7 +379,7 @@ fn templates_of(kind: &DefinitionKind) -> (Vec<String>, Vec<String>) {
                 }
             }
         }
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => {}
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {}
     }
 
     files.sort();

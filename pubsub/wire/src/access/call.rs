@@ -58,7 +58,7 @@ impl CallPattern {
     ///
     /// Fails if the glob is empty or too long, or if the patterns are too many, are not valid
     /// regular expressions, or are too expensive to compile within `budget`.
-    pub(super) fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
+    pub(crate) fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
         if !(1..=FUNCTION_NAME_BYTES_MAX).contains(&self.function.len()) {
             return Err(AccessError::Pattern(
                 excerpt(&self.function),
@@ -92,7 +92,7 @@ impl CallPattern {
     /// checked that the function matches.
     ///
     /// Fails if compiling or matching the patterns exceeds `budget`.
-    pub(super) fn allows(
+    pub(crate) fn allows(
         &self,
         call: &Invocation,
         budget: &mut Budget,
@@ -178,7 +178,7 @@ fn key_by_parameter<'a, T>(
 /// worst-case number of steps per input byte, or `None` if the pattern is invalid or too large.
 ///
 /// Fails if compiling exceeds `budget`.
-fn compile_anchored(
+pub(crate) fn compile_anchored(
     pattern: &str,
     budget: &mut Budget,
 ) -> Result<Option<(Regex, u64)>, OverBudget> {

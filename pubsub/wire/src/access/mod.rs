@@ -21,6 +21,7 @@ pub mod proof;
 mod push;
 
 pub use call::CallPattern;
+pub(crate) use call::compile_anchored;
 pub(crate) use masters::masked_url;
 
 use crate::access::proof::public_key_of;

@@ -167,7 +167,7 @@ impl AutomationView {
 pub fn is_rule(kind: &DefinitionKind) -> bool {
     match kind {
         DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => true,
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => false,
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
     }
 }
 
@@ -182,6 +182,7 @@ pub fn kind_word(kind: &DefinitionKind) -> &'static str {
         DefinitionKind::Rule(_) => "rule",
         DefinitionKind::Phases(_) => "phases",
         DefinitionKind::Presence => "presence",
+        DefinitionKind::Peers(_) => "peers",
         DefinitionKind::Runner(_) => "runner",
     }
 }

@@ -5,7 +5,7 @@ use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{AccessError, Grant};
 use crate::event_types::{EVENT_TYPES, Source, tag_matches};
 use crate::pillar::LABELS_GRAIN;
-use crate::target::{Budget, Target};
+use crate::target::{Budget, Matcher, Target};
 use std::collections::BTreeSet;
 
 /// The maximum number of definitions. All are held in memory, and the leader runs a task for each.
@@ -112,7 +112,9 @@ fn tags_of(definition: &Definition) -> Vec<&str> {
             }
             tags
         }
-        DefinitionKind::Presence | DefinitionKind::Runner(_) => Vec::new(),
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+            Vec::new()
+        }
     }
 }
 
@@ -137,6 +139,7 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
         DefinitionKind::Rule(rule) => check_rule(rule),
         DefinitionKind::Phases(rule) => check_phases(rule),
         DefinitionKind::Presence => Ok(()),
+        DefinitionKind::Peers(peers) => peers.check(&definition.id),
         DefinitionKind::Runner(_) => Err("a runner call cannot be pushed; this is a bug".into()),
     }
 }
@@ -221,11 +224,7 @@ fn check_senders(from: Option<&Target>) -> Result<(), String> {
     let matcher =
         target.precheck(&mut Budget::small()).map_err(|error| format!("in `from`: {error}"))?;
 
-    let is_trusted = |grain: &&str| [LABELS_GRAIN, "id"].contains(grain);
-    if matcher.needs_pillar()
-        || !matcher.grain_names().iter().all(is_trusted)
-        || target.expression.contains("N@")
-    {
+    if !uses_only_ids_and_labels(target, &matcher) {
         return Err(format!(
             "`from` may use only minion ids and labels, but is {:?}; use a glob, a list, or \
              G@labels:NAME:VALUE",
@@ -233,6 +232,14 @@ fn check_senders(from: Option<&Target>) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Returns whether `target`, which compiles to `matcher`, depends on nothing that a minion chooses.
+pub(super) fn uses_only_ids_and_labels(target: &Target, matcher: &Matcher) -> bool {
+    let is_trusted = |grain: &&str| [LABELS_GRAIN, "id"].contains(grain);
+    !matcher.needs_pillar()
+        && matcher.grain_names().iter().all(is_trusted)
+        && !target.expression.contains("N@")
 }
 
 fn check_not_zero(key: &str, value: Option<u64>) -> Result<(), String> {

@@ -27,7 +27,8 @@ use std::collections::BTreeMap;
 pub const PRESENCE: &str = "presence";
 
 /// The top-level keys of the file.
-pub const CONFIG_KEYS: [&str; 3] = ["reactor", "reactor_phases", "presence_events"];
+pub const CONFIG_KEYS: [&str; 5] =
+    ["reactor", "reactor_phases", "presence_events", "peer", "peer_run"];
 
 /// Parses the content of a definitions file. An empty file (`null`) defines nothing.
 ///
@@ -48,9 +49,13 @@ pub fn parse(config: &Value) -> Result<Vec<Definition>, DefinitionError> {
                 kind: DefinitionKind::Presence,
                 grant: Grant::viewer(),
             }),
-            "presence_events" => {}
+            "presence_events" | "peer" | "peer_run" => {}
             other => return Err(DefinitionError::new(format!("key {other:?}"), refusal(other))),
         }
+    }
+
+    if let Some(keys) = &keys {
+        definitions.extend(super::peers::parse(keys)?);
     }
 
     check_definitions(&definitions)?;
@@ -64,6 +69,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     let mut reactor = Vec::new();
     let mut phased = Map::new();
     let mut has_presence = false;
+    let mut peer_keys = Map::new();
     for Definition { id, kind, grant } in definitions {
         match kind {
             DefinitionKind::Rule(rule) => reactor.push(write_rule(id, rule, grant)),
@@ -71,6 +77,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
                 phased.insert(id.0.clone(), write_phased_rule(rule, grant));
             }
             DefinitionKind::Presence => has_presence = true,
+            DefinitionKind::Peers(peers) => peer_keys = peers.to_config(),
             DefinitionKind::Runner(_) => {}
         }
     }
@@ -85,6 +92,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     if has_presence {
         config.insert("presence_events".into(), true.into());
     }
+    config.extend(peer_keys);
     config.into()
 }
 
@@ -105,8 +113,7 @@ fn refusal(key: &str) -> &'static str {
         _ if key.starts_with("reactor_") => {
             "the reactor has no worker threads or caches to tune; remove the key"
         }
-        _ if ["schedule", "beacons", "peer", "peer_run", "windows", "master_job_cache"]
-            .contains(&key)
+        _ if ["schedule", "beacons", "windows", "master_job_cache"].contains(&key)
             || key.starts_with("event_return")
             || key.starts_with("returner") =>
         {

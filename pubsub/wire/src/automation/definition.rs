@@ -31,6 +31,8 @@ pub enum DefinitionKind {
     Phases(PhasedRule),
     /// Sends `salt/presence/change` when minions have come or gone.
     Presence,
+    /// Allows minions to call other minions and runners. The automation takes no steps.
+    Peers(super::peers::Peers),
     /// Finishes one runner call. The automation is deleted with its result.
     Runner(Box<StartedRunner>),
 }

@@ -17,6 +17,7 @@ pub mod catalog;
 mod check;
 mod config;
 pub mod definition;
+pub mod peers;
 pub mod reaction;
 pub mod runner;
 pub mod step;
