@@ -55,3 +55,4 @@ pub use config::Config;
 pub use executor::{Executor, InProcess};
 pub use saltern_modules as modules;
 pub use saltern_modules::{dir, grains};
+pub use saltern_states::definitions;

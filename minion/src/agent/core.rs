@@ -32,6 +32,7 @@ use crate::trust::Trust;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use saltern_states::definitions::DefinitionStore;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::crypto::Identity;
@@ -129,6 +130,8 @@ pub(super) struct AgentCore {
     /// masters cannot render the pillar.
     pub(super) mine_awaits_grains: bool,
     pub(super) facts: GrainStore,
+    /// The minion's schedules and beacons.
+    pub(super) definitions: DefinitionStore,
     pub(super) running: BTreeMap<JobId, RunningJob>,
     /// The time at which the minion last connected to a master for its primary session.
     pub(super) connected_at: Duration,
@@ -232,6 +235,10 @@ impl AgentCore {
             }
         }
 
+        let has_bridge = config.states.salt.bridge;
+        let definitions =
+            DefinitionStore::open(dir.clone(), &config.schedule, &config.beacons, has_bridge)?;
+
         let (request_sender, request_receiver) = mpsc::channel(64);
         let (ended, ended_receiver) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
@@ -280,6 +287,7 @@ impl AgentCore {
             stall: StallDetector::default(),
             key_status: None,
             futures: FuturesUnordered::new(),
+            definitions,
             config,
             io,
             executor,

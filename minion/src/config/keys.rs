@@ -202,6 +202,24 @@ saltern_config_loader::keys! {
             mine_interval: u64,
         }
 
+        section "Schedules and beacons" {
+            /// The functions that the minion runs at set times, by name, as in Salt. An entry hides
+            /// the pillar's entry of the same name. The entries of several files are merged by
+            /// name.
+            #[key(
+                Mapping,
+                default = "{}",
+                example = "{highstate: {function: state.apply, hours: 1, splay: 600}}"
+            )]
+            schedule: Map,
+
+            /// The beacons that watch the host and send events, by name, as in Salt. An entry hides
+            /// the pillar's entry of the same name. The entries of several files are merged by
+            /// name.
+            #[key(Mapping, default = "{}", example = "{diskusage: [{/: 90%}, {interval: 60}]}")]
+            beacons: Map,
+        }
+
         section "States" {
             /// The states to apply whenever the minion starts, once its key is accepted:
             /// `highstate`, `sls` for the files in `sls_list`, or `top` for the top file in
@@ -453,21 +471,28 @@ impl Schema for MinionKeys {
         };
         let mut keys: Self = serde_saphyr::from_str_with_options(text, options)?;
 
-        // Grains and mine functions hold values of any type. Read them again with a parser that
+        // These keys hold values of any type. Read them again with a parser that
         // preserves how numbers are written, so that the version 3.10 does not become 3.1.
         let document = from_yaml(text)?;
         keys.grains = document["grains"].as_object().cloned();
+        keys.schedule = document["schedule"].as_object().cloned();
+        keys.beacons = document["beacons"].as_object().cloned();
         keys.mine_functions =
             document.get("mine_functions").filter(|value| !value.is_null()).cloned();
         Ok(keys)
     }
 
-    /// Merges `grains` and `mine_functions` entry by entry. Every other key is replaced.
+    /// Merges `grains`, `schedule`, `beacons` and `mine_functions` entry by entry. Every other key
+    /// is replaced.
     fn merge(mut earlier: Self, mut later: Self) -> Self {
-        if let Some(grains) = &mut earlier.grains
-            && let Some(more_grains) = later.grains.take()
-        {
-            grains.extend(more_grains);
+        for (entries, more) in [
+            (&mut earlier.grains, &mut later.grains),
+            (&mut earlier.schedule, &mut later.schedule),
+            (&mut earlier.beacons, &mut later.beacons),
+        ] {
+            if let Some(entries) = entries {
+                entries.extend(more.take().unwrap_or_default());
+            }
         }
 
         // If either layer has a list of names instead of a mapping, the later layer wins.

@@ -55,6 +55,10 @@ pub struct Config {
     pub mine_functions: Vec<MineFunction>,
     /// The time between two mine updates. With `None`, the mine is updated only at startup.
     pub mine_interval: Option<Duration>,
+    /// The configured schedules by name, in Salt's form.
+    pub schedule: Map,
+    /// The configured beacons by name, in Salt's form.
+    pub beacons: Map,
     /// The grains set by the operator. They override the grains detected on the host.
     pub grains: Map,
     /// The minion's region, using the same names as the masters, or empty if not configured. The
@@ -163,6 +167,8 @@ impl Config {
             data_dir: PathBuf::from("/var/lib/saltern/minion"),
             mine_functions: Vec::new(),
             mine_interval: Some(Duration::from_secs(60 * 60)),
+            schedule: Map::new(),
+            beacons: Map::new(),
             grains: Map::new(),
             region: String::new(),
             zone: String::new(),

@@ -59,6 +59,8 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("log_level", json!(keys.log_level)),
         ("mine_functions", json!(keys.mine_functions)),
         ("mine_interval", json!(keys.mine_interval)),
+        ("schedule", json!(keys.schedule)),
+        ("beacons", json!(keys.beacons)),
         ("startup_states", json!(keys.startup_states)),
         ("state_remember_reactions", json!(keys.state_remember_reactions)),
         ("state_root", json!(keys.state_root)),

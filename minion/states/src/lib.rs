@@ -4,6 +4,7 @@
 //! ```text
 //!   run        runs one call: renders, checks and applies states, or makes a plan
 //!   assess     reports how a Salt tree would behave under Saltern, without running it
+//!   definitions  holds the minion's schedules and beacons, and implements their functions
 //!   files      reads the masters' state tree, and caches it on disk
 //!   live       records the output of a followed job while it runs
 //!   masters    lets a running function send requests to the masters through the agent
@@ -16,6 +17,7 @@
 //! belong to the agent in `saltern_minion`.
 
 mod assess;
+pub mod definitions;
 pub mod files;
 pub mod live;
 pub mod masters;

@@ -120,7 +120,7 @@ fn the_advice_is_to_remove_a_key_only_if_it_is_not_needed() {
     for (key, expected) in [
         ("backup_mode", "is a Salt option; move it under `salt_options`"),
         ("master_port", "is a Salt option that has another form; specify the port"),
-        ("beacons", "is a Salt option that is not supported: beacons do not run"),
+        ("mine_enabled", "is a Salt option that is not supported: the minion always updates"),
         ("mysql.host", "move it under `salt_options` if modules or templates read it"),
     ] {
         let advice = unknown::explain::<ServerKeys>(key);

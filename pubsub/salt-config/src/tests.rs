@@ -119,7 +119,7 @@ fn a_key_is_unsupported_only_if_its_value_changes_something() {
         ("mine_enabled: true", "mine_enabled", Class::NotNeeded),
         ("mine_enabled: false", "mine_enabled", Class::Unsupported),
         ("schedule: {__mine_interval: {minutes: 60}}", "schedule", Class::NotNeeded),
-        ("schedule: {nightly: {function: state.apply}}", "schedule", Class::Unsupported),
+        ("schedule: {nightly: {function: state.apply, days: 1}}", "schedule", Class::Converted),
         ("mysql.pass: sdb://vault/mysql", "mysql.pass", Class::Unsupported),
         ("file_roots: {__env__: [/srv/salt]}", "file_roots:__env__", Class::Unsupported),
         ("retry_dns: 0", "retry_dns", Class::NotNeeded),

@@ -116,6 +116,22 @@ pub struct PillarControls {
     pub unsupported: Vec<String>,
 }
 
+/// The schedules and beacons in a minion's pillar.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PillarDefinitions {
+    /// The value of `schedule`, or null.
+    pub schedule: Value,
+    /// The value of `beacons`, or null.
+    pub beacons: Value,
+}
+
+impl fmt::Debug for PillarDefinitions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PillarDefinitions")
+    }
+}
+
 /// The settings that restrict the command lines of jobs. Each is a list of globs, or null if it is
 /// not set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use super::states;
 use super::{Config, MineFunction, SESSION_PORT_DEFAULT};
 use crate::grains;
 use saltern_config_loader::{ConfigLoadError, Schema};
+use saltern_states::definitions::{Kind, check_configured};
 use saltern_wire::io::{Address, AddressError};
 use saltern_wire::{Map, MinionId, Value};
 use std::path::{Path, PathBuf};
@@ -126,6 +127,14 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     if let Some(minutes) = keys.mine_interval {
         config.mine_interval =
             (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
+    }
+
+    config.schedule = keys.schedule.unwrap_or_default();
+    config.beacons = keys.beacons.unwrap_or_default();
+    for (kind, entries) in [(Kind::Schedule, &config.schedule), (Kind::Beacon, &config.beacons)] {
+        check_configured(kind, entries, config.states.salt.bridge).map_err(|problem| {
+            invalid(kind.key(), &format!("{:?}: {}", problem.name, problem.reason))
+        })?;
     }
 
     // The built-in grains in `RESERVED_GRAINS` cannot be overridden.

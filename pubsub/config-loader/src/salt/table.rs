@@ -609,17 +609,13 @@ pub static ROWS: &[Row] = &[
     ),
     // Automation
     row(MASTER, NotNeeded, "scheduler_before_connect", "only a minion reads it"),
+    row(MINION, Same, "schedule", "the minion runs the same schedules"),
+    row(MINION, Same, "beacons", "the minion runs the same beacons"),
     row(
         MINION,
-        Unsupported,
-        "schedule scheduler_before_connect",
-        "scheduled jobs do not run; start them from a systemd timer or cron",
-    ),
-    row(
-        MINION,
-        Unsupported,
-        "beacons beacons_before_connect",
-        "beacons do not run, so their events are not sent",
+        NotNeeded,
+        "scheduler_before_connect beacons_before_connect",
+        "schedules and beacons always start with the minion, and report once it is connected",
     ),
     row(
         MASTER,

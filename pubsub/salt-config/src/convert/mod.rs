@@ -287,6 +287,14 @@ impl Converter<'_> {
                 None
             }
             ("file_roots" | "pillar_roots" | "reactor" | "presence_events", _) => None,
+            // Each entry is set by itself, so that an invalid one does not take the others with it.
+            ("schedule" | "beacons", Role::Minion) if value.is_object() => {
+                let section = if key == "schedule" { "schedule" } else { "beacons" };
+                for (name, entry) in to_mapping(&value) {
+                    self.set_in(section, &format!("{key}:{name}"), &name, entry);
+                }
+                None
+            }
             ("log_level", role) => Some(log_level(&value, role)),
             ("nodegroups", _) => Some(to_mapping(&value).into()),
             (_, Role::Master) => self.rewrite_for_master(key, value),
