@@ -175,6 +175,18 @@ pub enum MinionCommand {
         /// The events, from one or more minions.
         calls: Vec<MinionEvents>,
     },
+    /// Opens the job for a run that a minion has reported of one of its own schedules. Does nothing
+    /// if the minion has already used the number.
+    ScheduledRun {
+        /// The minion that reported the run.
+        minion: Ordinal,
+        /// The number of the report.
+        number: u64,
+        /// The local jid under which the minion knows the run.
+        run: JobId,
+        /// The job, signed by the master that received the report.
+        job: Signed<Job>,
+    },
 }
 
 /// The events that one minion has sent in one call.

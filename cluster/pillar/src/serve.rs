@@ -99,6 +99,9 @@ impl Pillars {
             Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
         };
+
+        // The minion itself has chosen the arguments of a scheduled run, so they are never trusted.
+        let job = job.filter(|job| job.scheduled.is_none());
         let render_request = self.build_request(minion, job.as_ref(), environment, saltenv).await?;
         if controls_only && self.version().is_none() {
             return Ok(controls_part(b"{}", offset));

@@ -65,6 +65,7 @@ impl RelayQueue {
                 | Call::Facts(_)
                 | Call::MineReport(_)
                 | Call::Events(_)
+                | Call::ScheduledRun { .. }
         ) {
             relayed.answer(Err(
                 "a function tried to send a report that only the minion process is allowed to \

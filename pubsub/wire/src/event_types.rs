@@ -127,6 +127,16 @@ pub const EVENT_TYPES: &[EventType] = &[
             ("master", "The numeric id of the master that received the return."),
             SUBMITTER,
             ("cmd", "Always `_return`, as in Salt."),
+            (
+                "schedule",
+                "The name of the minion's schedule. Only the return of a scheduled run has this \
+                 field and the next five. Such a run has no `new` event.",
+            ),
+            ("due_ms", "The time at which the run was due by the minion's clock, in Unix ms."),
+            ("metadata", "The schedule's `metadata`. Absent if it has none."),
+            ("arg", "The same as `fun_args`, which has no `__kwarg__` for a scheduled run."),
+            ("tgt", "The id of the minion."),
+            ("tgt_type", "Always `glob`, as in Salt."),
             TRACE,
         ],
     },

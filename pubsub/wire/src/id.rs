@@ -117,6 +117,9 @@ pub struct JobId(u128);
 /// The exclusive upper bound of jids, which have 20 digits.
 const JOB_ID_END: u128 = 100_000_000_000_000_000_000;
 
+/// The lowest local jid. No master creates such a jid before the year 9000.
+const LOCAL_JOB_ID_MIN: u128 = 90_000_000_000_000_000_000;
+
 /// The number of values that the last two digits of a jid can have. Each master uses its own value
 /// (its slot), so this many masters can create jids at the same time without a collision.
 pub const JOB_SLOTS: u64 = 100;
@@ -132,6 +135,21 @@ impl JobId {
         let day = u128::from(time.civil_day_digits());
         let timestamp = day * 1_000_000_000_000 + time_of_day;
         Self(timestamp - timestamp % u128::from(JOB_SLOTS) + u128::from(slot % JOB_SLOTS))
+    }
+
+    /// Creates the local jid for a scheduled run that a minion starts at `time` without a job. It
+    /// has the digits of `time`, with 9 as the first, and is higher than the minion's `previous`
+    /// one.
+    pub fn local(time: LogicalTime, previous: Option<Self>) -> Self {
+        let of_time = LOCAL_JOB_ID_MIN + Self::mint(time, 0).0 % (JOB_ID_END - LOCAL_JOB_ID_MIN);
+        let after_previous = previous.map_or(0, |previous| (previous.0 + 1) % JOB_ID_END);
+        Self(of_time.max(after_previous))
+    }
+
+    /// Returns whether a minion has created this jid for a scheduled run. Masters have no job with
+    /// such a jid.
+    pub fn is_local(self) -> bool {
+        self.0 >= LOCAL_JOB_ID_MIN
     }
 
     /// Returns the jid as big-endian bytes, which sort in the same order as the jids.

@@ -90,6 +90,7 @@ pub mod pillar;
 pub mod plan;
 pub mod profile;
 pub mod rollback;
+pub mod run_report;
 pub mod sanitize;
 pub mod schedule;
 pub mod session;

@@ -238,6 +238,14 @@ pub enum Call {
     /// Asks whether the minion may send events with this tag. The response is
     /// [`CallResponse::Done`], or [`CallError::Invalid`] if it may not.
     CheckEventTag(String),
+    /// Reports a run of one of the minion's own schedules. The response is [`CallResponse::Run`],
+    /// once the run's job is committed. A minion has only one such call in flight.
+    ScheduledRun {
+        /// The number of the report, which is higher than that of the minion's previous one.
+        number: u64,
+        /// The description of the run.
+        report: Box<crate::run_report::RunReport>,
+    },
 }
 
 /// A master's successful response to a minion's [`Call`].
@@ -261,6 +269,8 @@ pub enum CallResponse {
     Slot(crate::batch::SlotVerdict),
     /// The highest number among the minion's committed events, or 0 if there are none.
     EventNumber(u64),
+    /// The job of a reported run, or the reason why the report needs another number.
+    Run(crate::run_report::RunVerdict),
 }
 
 /// The reason why a master did not carry out a minion's [`Call`]. Nothing was written, except

@@ -440,6 +440,7 @@ fn delete_minion_data(
     let Some(ordinal) = ordinal else { return Ok(()) };
     facts::delete(&mut tx.overlay, ordinal);
     crate::table::minion_events::delete(&mut tx.overlay, ordinal);
+    crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
     super::freeze::forget_minion(tx, ordinal);
     mine::delete(&mut tx.overlay, ordinal);

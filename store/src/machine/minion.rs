@@ -15,9 +15,10 @@ use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 use saltern_wire::{Map, MinionId};
 
-/// Applies a command that carries a minion's grains, or the events of several minions.
+/// Applies a command that carries a minion's grains, one of its scheduled runs, or the events of
+/// several minions.
 ///
-/// Fails if the grains cannot be stored.
+/// Fails if the grains cannot be stored, or if no job can be opened for the run.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &MinionCommand,
@@ -27,6 +28,9 @@ pub(super) fn apply(
             store_facts(tx, minion, incarnation, version, facts)
         }
         MinionCommand::Events { calls } => super::minion_events::apply(tx, calls),
+        MinionCommand::ScheduledRun { minion, number, run, job } => {
+            super::scheduled_runs::apply(tx, *minion, *number, *run, job)
+        }
     }
 }
 

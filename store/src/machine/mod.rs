@@ -44,6 +44,7 @@ mod orphan;
 mod pillar;
 mod record;
 mod retention;
+pub(crate) mod scheduled_runs;
 mod scrub;
 mod secret;
 mod settings;

@@ -50,6 +50,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Facts if super::minion_events::is_subject(key_subject) => {
             decode::<super::minion_events::SenderRow>(table, row).map(drop)
         }
+        Table::Facts if super::scheduled_runs::is_subject(key_subject) => {
+            decode::<super::scheduled_runs::ReporterRow>(table, row).map(drop)
+        }
         Table::Facts => check_row::<FactsRow>(table, key_subject, ORDINAL, row),
         Table::Jobs => {
             let jid = job::jid_of(table, row_key)?;

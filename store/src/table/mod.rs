@@ -37,6 +37,7 @@ pub mod overlay;
 pub(crate) mod pillar;
 pub(crate) mod request;
 pub(crate) mod returns;
+pub(crate) mod scheduled_runs;
 pub(crate) mod timeline;
 pub(crate) mod webhook;
 

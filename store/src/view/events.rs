@@ -401,11 +401,13 @@ impl<'a> Reader<'a> {
         }
         if let Some(job) = job {
             put_job_context(event, job);
+            put_scheduled_run(event, job);
         }
         event.origin = minion.map_or(Origin::Cluster, Origin::Minion);
 
         // Every return repeats the job's arguments.
-        self.bytes += event.data["fun_args"].to_string().len();
+        let repeated = ["fun_args", "arg", "metadata"].map(|field| event.data.get(field));
+        self.bytes += repeated.iter().flatten().map(|value| value.to_string().len()).sum::<usize>();
         Ok(())
     }
 
@@ -465,6 +467,25 @@ fn salt_arguments(job: &Job) -> Vec<Value> {
         arguments.push(Value::Object(keywords));
     }
     arguments
+}
+
+/// Adds the fields that Salt gives the return of a run of a minion's schedule, if `job` is one.
+fn put_scheduled_run(event: &mut Event, job: &Job) {
+    let Some(run) = &job.scheduled else { return };
+    let mut arguments = job.arguments.clone();
+    if !job.keywords.is_empty() {
+        arguments.push(Value::Object(job.keywords.clone()));
+    }
+
+    event.data["schedule"] = json!(run.name);
+    event.data["due_ms"] = json!(run.due_ms);
+    event.data["fun_args"] = json!(arguments);
+    event.data["arg"] = json!(arguments);
+    event.data["tgt"] = job.target.to_salt_value();
+    event.data["tgt_type"] = json!(job.target.kind.as_str());
+    if !run.metadata.is_empty() {
+        event.data["metadata"] = json!(run.metadata);
+    }
 }
 
 /// Gives `event` the cause of `job`, and its `traceparent` if it has one.

@@ -1,13 +1,15 @@
 //! Reads the grains and mine data that minions have reported.
 
 use crate::error::StoreError;
+use crate::machine::scheduled_runs::{has_room, verdict};
 use crate::table::overlay::Read;
-use crate::table::{facts, mine, minion_events, pillar};
+use crate::table::{facts, mine, minion_events, pillar, scheduled_runs};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::set_labels;
-use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value};
+use saltern_wire::run_report::RunVerdict;
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value};
 
 /// The time for which a minion is reported after it has exceeded its rate limit for events: ten
 /// minutes, in microseconds.
@@ -50,6 +52,29 @@ impl Tables {
     /// Fails if the tables cannot be read.
     pub fn last_event_number(&self, ordinal: Ordinal) -> Result<u64, StoreError> {
         self.read_checked(|live| Ok(minion_events::get(&live.kv, ordinal)?.last_number))
+    }
+
+    /// Returns the response to the report `number` of the minion `ordinal` about its scheduled run
+    /// `run`, or `None` if that report has not been applied.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn run_verdict(
+        &self,
+        ordinal: Ordinal,
+        number: u64,
+        run: JobId,
+    ) -> Result<Option<RunVerdict>, StoreError> {
+        let row = self.read_checked(|live| scheduled_runs::get(&live.kv, ordinal))?;
+        Ok(row.and_then(|row| verdict(&row, number, run)))
+    }
+
+    /// Returns whether a job may be opened for another scheduled run of the minion `ordinal`.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn has_room_for_run(&self, ordinal: Ordinal) -> Result<bool, StoreError> {
+        self.read_checked(|live| {
+            Ok(has_room(&live.index, scheduled_runs::get(&live.kv, ordinal)?.as_ref()))
+        })
     }
 
     /// Returns the time at which the minion `ordinal` last exceeded its rate limit for events, or

@@ -205,6 +205,7 @@ fn job_summary(text: &str) -> JobSummary {
         returned: 1,
         failed: 1,
         batch: None,
+        scheduled: None,
         cause: Some(saltern_wire::event::Cause {
             rule: saltern_wire::automation::AutomationId(text.to_owned()),
             event: "7.0".parse().expect("an id"),

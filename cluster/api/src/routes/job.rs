@@ -422,5 +422,6 @@ fn summary(stored: Held) -> JobSummary {
         failed: cast::saturating::<u32>(stored.failed.len()),
         batch: stored.batch,
         cause: stored.job.cause,
+        scheduled: stored.job.scheduled,
     }
 }

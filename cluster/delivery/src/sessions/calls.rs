@@ -67,6 +67,7 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::MineReport(reports) => reports.len() * 1024,
         Call::Events(events) => events.iter().map(|sent| sent.event.bytes()).sum(),
         Call::CheckEventTag(tag) => tag.len(),
+        Call::ScheduledRun { .. } => saltern_wire::run_report::REPORT_BYTES_MAX,
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
         Call::Freeze { .. } => return super::states::FREEZE_COST,
@@ -160,6 +161,9 @@ pub(crate) async fn execute_call(
         }
         Call::Events(events) => super::events::publish(shared, caller, events).await,
         Call::CheckEventTag(tag) => super::events::check_tag(shared, caller, &tag),
+        Call::ScheduledRun { number, report } => {
+            super::scheduled_runs::report(shared, caller, number, *report).await
+        }
         Call::Files(call) => Ok((
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),

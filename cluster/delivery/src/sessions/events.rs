@@ -56,7 +56,7 @@ struct MinionRate {
 }
 
 /// The rate limit's decision about one call.
-enum Admission {
+pub(super) enum Admission {
     /// The call is served. `throttled` is whether it has exceeded the limit.
     Served { throttled: bool },
     /// The minion has to wait this long.
@@ -65,7 +65,13 @@ enum Admission {
 
 impl EventRates {
     /// Charges a call with `count` events of `bytes` bytes to `minion`, unless it has to wait.
-    fn admit(&self, minion: Ordinal, count: usize, bytes: usize, now: Duration) -> Admission {
+    pub(super) fn admit(
+        &self,
+        minion: Ordinal,
+        count: usize,
+        bytes: usize,
+        now: Duration,
+    ) -> Admission {
         let mut rates = self.0.lock();
         if now >= rates.next_sweep {
             rates.next_sweep = now + FORGET_AFTER;

@@ -51,6 +51,7 @@ mod pace;
 pub mod promote;
 mod queue;
 pub mod roster;
+mod scheduled_runs;
 pub mod session;
 mod slots;
 pub mod standby;
@@ -205,6 +206,8 @@ pub struct SessionsState {
     matching: FairWorkers,
     value_memory: values::ValueMemory,
     event_rates: events::EventRates,
+    /// The rate limits for reports of scheduled runs. They have the same size as those for events.
+    run_rates: events::EventRates,
     /// The channel that reports newly admitted, accepted minions to the publishing task.
     pub(crate) admitted: mpsc::Sender<Ordinal>,
     credentials: MasterCredentials,
@@ -291,6 +294,7 @@ impl Sessions {
             matching: FairWorkers::new(replica.blocking_runtime()),
             value_memory: values::ValueMemory::new(),
             event_rates: events::EventRates::default(),
+            run_rates: events::EventRates::default(),
             replica,
             io,
             publisher,

@@ -43,6 +43,7 @@ impl Outbound {
                         | CallResponse::Plan(_)
                         | CallResponse::Freezes(_)
                         | CallResponse::Files(_)
+                        | CallResponse::Run(_)
                         | CallResponse::Slot(_),
                     ),
                 ..

@@ -859,6 +859,7 @@ async fn execute_call_in_order(
         | Call::Return(_)
         | Call::Events(_)
         | Call::CheckEventTag(_)
+        | Call::ScheduledRun { .. }
         | Call::Files(_)
         | Call::MineGet { .. } => None,
     };

@@ -225,6 +225,11 @@ fn unused_request(
 }
 
 impl StartupJobs {
+    /// Returns the service that signs this master's jobs, or `None` while the master is starting.
+    pub(super) fn jobs(&self) -> Option<&Arc<Jobs>> {
+        self.jobs.get()
+    }
+
     /// Records a startup request and returns `true`, unless the minion's previous request was too
     /// recent.
     fn admit(&self, ordinal: Ordinal, now: Duration) -> bool {

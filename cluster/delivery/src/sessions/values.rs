@@ -41,6 +41,8 @@ impl ValueMemory {
             let events = events.iter().map(|sent| &sent.event);
             let values = events.flat_map(|event| event.preload.values().chain([&event.data]));
             values.map(|value| 1 + count_values(value)).sum()
+        } else if let Call::ScheduledRun { report, .. } = call {
+            report.values().map(|value| 1 + count_values(value)).sum()
         } else {
             0
         };

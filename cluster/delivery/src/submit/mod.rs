@@ -15,6 +15,7 @@ mod kill;
 mod plan;
 mod reaction;
 mod resolve;
+mod scheduled;
 
 pub use reaction::PreparedJob;
 
@@ -326,23 +327,6 @@ impl Jobs {
         // from 8 KB to a few bytes.
         targets.optimize();
 
-        // Only a current member of the cluster may sign a job.
-        let Some(master_list) =
-            tables.master_list().and_then(|signed| signed.decode_unverified().ok())
-        else {
-            return Err(ApiError::new(
-                ApiErrorCode::NoQuorum,
-                "this master has not caught up with the cluster yet; try again, or use another \
-                 master",
-            ));
-        };
-
-        if master_list.master(self.replica.id()).is_none() {
-            let message = "this master was removed from the cluster, so nothing was written; use \
-                           another master";
-            return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
-        }
-
         // Build the job. Its jid and opening time are filled in later. A job that applies a plan
         // inherits `by_admin` and the Git revisions of files and pillar from the plan. Any other
         // job that needs revisions gets the current ones.
@@ -357,7 +341,7 @@ impl Jobs {
             .map(|version| if batch_policy.is_some() { PillarVersion::UNKNOWN } else { version });
         let job = Job {
             cluster: self.cluster,
-            generation: master_list.generation,
+            generation: self.generation()?,
             jid: JobId::mint(LogicalTime::ZERO, 0),
             master: self.replica.id(),
             nested: call.nested(),
@@ -386,6 +370,29 @@ impl Jobs {
         };
 
         Ok((job, batch_policy))
+    }
+
+    /// Returns the cluster's generation, for a job that this master signs.
+    ///
+    /// Fails with `NoQuorum` unless this master is a current member of the cluster.
+    fn generation(&self) -> Result<u64, ApiError> {
+        let Some(master_list) =
+            self.replica.tables().master_list().and_then(|signed| signed.decode_unverified().ok())
+        else {
+            return Err(ApiError::new(
+                ApiErrorCode::NoQuorum,
+                "this master has not caught up with the cluster yet; try again, or use another \
+                 master",
+            ));
+        };
+
+        if master_list.master(self.replica.id()).is_none() {
+            let message = "this master was removed from the cluster, so nothing was written; use \
+                           another master";
+            return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
+        }
+
+        Ok(master_list.generation)
     }
 
     /// Gives `job` a new jid and signs it. Fails with `Invalid` if the job is too large.
@@ -544,19 +551,7 @@ pub fn no_match(actor: Option<&Actor>) -> ApiError {
 pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     let function = &submit.function;
-    let is_identifier = |part: &str| {
-        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-    };
-    let part_count = function.split('.').count();
-    if part_count < 2
-        || !function.split('.').all(is_identifier)
-        || function.len() > FUNCTION_NAME_BYTES_MAX
-    {
-        let shown: String = function.chars().take(80).collect();
-        return refuse(format!(
-            "invalid function name {shown:?}; use the form MODULE.FUNCTION, for example test.ping"
-        ));
-    }
+    check_function_name(function).or_else(refuse)?;
 
     if submit.follow && saltern_wire::live::sources_of(function).is_empty() {
         return refuse(format!(
@@ -599,6 +594,24 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
         )),
         Some(_) | None => Ok(()),
     }
+}
+
+/// Fails with a message for the operator unless `function` has the form `MODULE.FUNCTION`.
+fn check_function_name(function: &str) -> Result<(), String> {
+    let is_identifier = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    let part_count = function.split('.').count();
+    if part_count < 2
+        || !function.split('.').all(is_identifier)
+        || function.len() > FUNCTION_NAME_BYTES_MAX
+    {
+        let shown: String = function.chars().take(80).collect();
+        return Err(format!(
+            "invalid function name {shown:?}; use the form MODULE.FUNCTION, for example test.ping"
+        ));
+    }
+    Ok(())
 }
 
 /// Builds the function call for a submission. This is the only place where a job's raw command-line

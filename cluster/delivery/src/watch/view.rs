@@ -202,6 +202,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         failed: cast::saturating::<u32>(failed.len()),
         batch: *batch,
         cause: job.cause.clone(),
+        scheduled: job.scheduled.clone(),
     };
     (summary, job.master)
 }

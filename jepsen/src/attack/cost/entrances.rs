@@ -90,6 +90,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::Freeze { .. }
         | Call::Events(_)
         | Call::CheckEventTag(_)
+        | Call::ScheduledRun { .. }
         | Call::Startup(..) => None,
     }
 }

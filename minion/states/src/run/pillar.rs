@@ -39,7 +39,7 @@ impl RunContext {
         let environment =
             self.option("pillarenv").as_str().map(Environment::new).transpose().map_err(failed)?;
         let request = PillarRequest {
-            job: context.job,
+            job: context.job.filter(|jid| !jid.is_local()),
             environment,
             saltenv: self.option("saltenv").as_str().and_then(|name| name.parse().ok()),
             asked: context.clock.wall_unix_micros(),

@@ -737,6 +737,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             return state.event_error.clone().map_or(Ok(response), Err);
         }
         Call::CheckEventTag(tag) => return Err(CallError::Invalid(format!("{tag} is reserved"))),
+        Call::ScheduledRun { .. } => return Err(CallError::NoQuorum),
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));

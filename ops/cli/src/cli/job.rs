@@ -207,6 +207,11 @@ fn summary_fields(job: &JobSummary) -> Map {
     if let Some(cause) = &job.cause {
         fields.insert("Cause".into(), cause.to_string().into());
     }
+    if let Some(run) = &job.scheduled {
+        let due = saltern_wire::LogicalTime::from_unix_micros(run.due_ms.saturating_mul(1000));
+        fields.insert("Schedule".into(), run.name.clone().into());
+        fields.insert("DueTime".into(), due.to_salt_start_time().into());
+    }
 
     fields
 }
@@ -275,9 +280,10 @@ impl Printable for JobListPage {
                 batch::state_label(job).into(),
                 format!("{}/{}", job.returned, job.targeted),
                 job.failed.to_string(),
-                match &job.cause {
-                    Some(cause) => format!("{} ({})", job.user, cause.rule),
-                    None => job.user.clone(),
+                match (&job.cause, &job.scheduled) {
+                    (Some(cause), _) => format!("{} ({})", job.user, cause.rule),
+                    (None, Some(run)) => format!("{} ({})", job.user, run.name),
+                    (None, None) => job.user.clone(),
                 },
             ]);
         }
@@ -500,6 +506,7 @@ mod tests {
             failed: 1,
             batch: None,
             cause: None,
+            scheduled: None,
         }
     }
 

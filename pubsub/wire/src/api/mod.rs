@@ -236,6 +236,9 @@ pub struct JobSummary {
     /// empty if the caller may not read all minions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<crate::event::Cause>,
+    /// The schedule and the due time, if the job records a run of a minion's own schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<crate::job::ScheduledRun>,
 }
 
 /// One minion's return for a job.

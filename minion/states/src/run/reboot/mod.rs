@@ -129,7 +129,8 @@ impl Engine {
 
         let run_context = &self.run_context;
         let is_real = run_context.option("test") != true && !run_context.is_mocked.get();
-        let has_masters = self.host.context.job.is_some() && run_context.remote.is_some();
+        let has_job = self.host.context.job.is_some_and(|jid| !jid.is_local());
+        let has_masters = has_job && run_context.remote.is_some();
 
         let mut errors = Vec::new();
         for state in low.states().filter(|state| is_reboot_state(state)) {

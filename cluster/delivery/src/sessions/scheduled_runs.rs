@@ -1,0 +1,78 @@
+//! Handles the call with which a minion reports a run of one of its own schedules (ADR 79).
+//!
+//! A minion that exceeds its rate or its share of open jobs loses nothing. The call is refused as
+//! busy before anything is proposed, and the run waits on the minion's disk.
+
+use super::calls::Caller;
+use super::events::Admission;
+use super::{RETRY_AFTER_MS, SessionsState};
+use crate::inbox::{to_call_error, unreadable_table_error};
+use saltern_consensus::handle::ProposeRequest;
+use saltern_store::command::{Command, CommandError, MinionCommand};
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::run_report::RunReport;
+use saltern_wire::session::{CallError, CallResponse};
+use saltern_wire::{LogIndex, cast};
+
+/// The error for a report that the cluster has no room for at the moment.
+const BUSY: CallError = CallError::Busy { retry_after_ms: RETRY_AFTER_MS };
+
+/// Opens a job for the run in `report`, unless the caller has sent this `number` before. Returns
+/// the job, or the highest number that the caller has used.
+///
+/// Fails with `Invalid` if the report is malformed, with `Busy` if the minion has exceeded its rate
+/// or too many jobs are open, and with another `CallError` if the cluster cannot write now.
+pub(super) async fn report(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    number: u64,
+    report: RunReport,
+) -> Result<(CallResponse, LogIndex), CallError> {
+    report.check().map_err(|error| CallError::Invalid(error.to_string()))?;
+
+    let now = shared.io.clock.monotonic();
+    if let Admission::Wait(pause) = shared.run_rates.admit(caller.ordinal, 1, report.bytes(), now) {
+        return Err(CallError::Busy { retry_after_ms: cast::millis(pause) + 1 });
+    }
+
+    // A repeated report needs no log entry. A verdict from outdated tables is still true, because
+    // the minion sends no further report before it has a verdict on this one.
+    let tables = shared.replica.tables();
+    let run = report.run;
+    let verdict = || {
+        tables
+            .run_verdict(caller.ordinal, number, run)
+            .map_err(|error| unreadable_table_error(&error))
+    };
+    if let Some(verdict) = verdict()? {
+        return Ok((CallResponse::Run(verdict), shared.replica.revision()));
+    }
+    if !tables.has_room_for_run(caller.ordinal).map_err(|error| unreadable_table_error(&error))? {
+        return Err(BUSY);
+    }
+
+    let jobs = shared.startups.jobs().ok_or(BUSY)?;
+    let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report).map_err(|error| {
+        if error.code == ApiErrorCode::Invalid {
+            CallError::Invalid(error.message)
+        } else {
+            CallError::NoQuorum
+        }
+    })?;
+
+    let command = MinionCommand::ScheduledRun { minion: caller.ordinal, number, run, job };
+    let proposal =
+        ProposeRequest::bulk(Command::Minion(command)).within(caller.deadline.saturating_sub(now));
+    let committed =
+        shared.replica.propose(proposal).await.map_err(|error| to_call_error(&error))?;
+
+    // Each refusal may pass: the jid was taken, or the last open slot, or the minion's key.
+    match committed.applied {
+        Err(CommandError::NoTargets) => Err(CallError::NotAccepted),
+        Err(_) => Err(BUSY),
+        Ok(_) => {
+            let verdict = verdict()?.ok_or(CallError::Unknown)?;
+            Ok((CallResponse::Run(verdict), committed.revision))
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The jobs that record the runs of a minion's own schedules. No minion ever receives one.
+
+use super::{Jobs, check_function_name};
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::crypto::Signed;
+use saltern_wire::job::Job;
+use saltern_wire::run_report::{RunReport, USER};
+use saltern_wire::target::Target;
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
+
+impl Jobs {
+    /// Builds and signs the job for the run that `minion` has reported. Nothing is written.
+    ///
+    /// The job pins no revisions and is not an admin's, so it entitles the minion to nothing.
+    ///
+    /// Fails with `Invalid` for a malformed function name, and with `NoQuorum` if this master does
+    /// not know the cluster yet.
+    pub(crate) fn sign_scheduled_run(
+        &self,
+        minion: &MinionId,
+        ordinal: Ordinal,
+        RunReport { call, scheduled, returners, .. }: RunReport,
+    ) -> Result<Signed<Job>, ApiError> {
+        check_function_name(&call.function)
+            .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
+
+        let mut job = Job {
+            cluster: self.cluster,
+            generation: self.generation()?,
+            jid: JobId::mint(LogicalTime::ZERO, 0),
+            master: self.replica.id(),
+            function: call.function,
+            arguments: call.arguments,
+            keywords: call.keywords,
+            nested: Vec::new(),
+            revisions: None,
+            pillar_version: None,
+            target: Target::glob(minion.as_str()),
+            targets: [ordinal.0].into_iter().collect(),
+            unmatched: Vec::new(),
+            user: USER.into(),
+            by_admin: false,
+            opened: LogicalTime::ZERO,
+            ttl_ms: self.replica.tables().settings().job_ttl_ms,
+            batched: false,
+            follow: false,
+            trace: None,
+            cause: None,
+            returners,
+            peer: None,
+            scheduled: Some(scheduled),
+        };
+        self.sign(&mut job, 0)
+    }
+}

@@ -1,0 +1,80 @@
+//! Opens one job for each run that a minion reports of its own schedules (ADR 79).
+//!
+//! A minion repeats a report until a master responds, so the same report can reach the log several
+//! times and through different masters. The minion numbers its reports and sends one at a time. The
+//! state machine skips a report whose number is not above the highest so far.
+//!
+//! **Invariants.** The job targets only the reporting minion, and is accepted from the start. It is
+//! therefore never offered, and has no `new` event, as in Salt.
+
+use super::{ApplyError, Transaction, job};
+use crate::command::{CommandError, Effect, Reply};
+use crate::index::Index;
+use crate::table::scheduled_runs::{self, ReporterRow};
+use saltern_wire::crypto::Signed;
+use saltern_wire::job::Job;
+use saltern_wire::run_report::RunVerdict;
+use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::{JobId, Ordinal};
+
+/// The maximum number of open jobs for the scheduled runs of one minion.
+const OPEN_PER_MINION_MAX: usize = 16;
+
+/// Returns the response to the report `number` about `run`, or `None` if the report is new. `row`
+/// is the minion's latest report.
+pub(crate) fn verdict(row: &ReporterRow, number: u64, run: JobId) -> Option<RunVerdict> {
+    if row.run == run {
+        Some(RunVerdict::Opened(row.jid))
+    } else {
+        (number <= row.number).then_some(RunVerdict::NumberUsed { last_number: row.number })
+    }
+}
+
+/// Returns whether a job may be opened for another run of the minion whose latest report is `row`.
+/// Scheduled runs leave half of `open_jobs_max` to operators and rules.
+pub(crate) fn has_room(index: &Index, row: Option<&ReporterRow>) -> bool {
+    open_jobs(index, row).count() < OPEN_PER_MINION_MAX
+        && index.open.len() < index.settings.open_jobs_max.div_ceil(2) as usize
+}
+
+fn open_jobs(index: &Index, row: Option<&ReporterRow>) -> impl Iterator<Item = JobId> {
+    let jobs = row.into_iter().flat_map(|row| row.open.iter().copied());
+    jobs.filter(move |jid| index.open.contains_key(jid))
+}
+
+/// Opens `signed` as the job of the run that `minion` knows as `run`, unless the report with this
+/// `number` has been applied before.
+///
+/// Fails if the minion is not accepted, if the job is invalid, or if too many jobs are open.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    minion: Ordinal,
+    number: u64,
+    run: JobId,
+    signed: &Signed<Job>,
+) -> Result<Reply, ApplyError> {
+    let previous = scheduled_runs::get(&tx.overlay, minion)?;
+    let is_repeated = previous.as_ref().is_some_and(|row| verdict(row, number, run).is_some());
+    if is_repeated && !planted::is(Planted::RunNumberNotChecked) {
+        return Ok(Reply::Done);
+    }
+
+    let job = job::validate_job(tx, signed)?;
+    if job.scheduled.is_none() || !job.targets.iter().eq([minion.0]) {
+        let message = "a scheduled run must target only the minion that reports it; this is a bug";
+        return Err(CommandError::Invalid(message.into()).into());
+    }
+    if !has_room(tx.index, previous.as_ref()) {
+        let message = "too many jobs are open to record a scheduled run; the minion retries later";
+        return Err(CommandError::Limit(message.into()).into());
+    }
+
+    let jid = job.jid;
+    job::open(tx, signed, None, None)?;
+    tx.effects.retain(|effect| !matches!(effect, Effect::JobOpened { .. }));
+    job::accept(tx, &[(jid, minion)])?;
+
+    let open = open_jobs(tx.index, previous.as_ref()).chain([jid]).collect();
+    scheduled_runs::put(&mut tx.overlay, minion, &ReporterRow { number, run, jid, open });
+    Ok(Reply::Done)
+}
