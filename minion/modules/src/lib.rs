@@ -21,6 +21,7 @@ mod account;
 mod alias;
 mod alternatives;
 mod archive;
+pub mod beacons;
 mod cmd;
 mod cp;
 mod cron;

@@ -73,6 +73,16 @@ fn pids(predicate: impl Fn(&Process) -> bool) -> Result<Vec<u32>, FunctionError>
     Ok(pids)
 }
 
+/// Returns the names of the running processes. A zombie does not count as running.
+pub(crate) fn running_names() -> Result<Vec<String>, FunctionError> {
+    let details = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
+    let mut system = System::new().map_err(unreadable)?;
+    system.refresh_processes_specifics(ProcessesToUpdate::All, true, details);
+
+    let is_running = |process: &&Process| process.status() != sysinfo::ProcessStatus::Zombie;
+    Ok(system.processes().values().filter(is_running).map(name).collect())
+}
+
 fn command(process: &Process) -> Vec<String> {
     process.cmd().iter().map(|word| word.to_string_lossy().into()).collect()
 }

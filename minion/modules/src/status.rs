@@ -41,6 +41,19 @@ fn read(path: &str) -> Result<String, FunctionError> {
         .map_err(|error| FunctionError::Failed(format!("cannot read {path}: {error}")))
 }
 
+/// Returns the mount point and the type of each mounted file system.
+pub(crate) fn mounts() -> Result<Vec<(String, String)>, FunctionError> {
+    let mut mounts = Vec::new();
+    for line in read("/proc/self/mounts")?.lines() {
+        if let [_, path, kind, ..] = line.split(' ').collect::<Vec<_>>()[..] {
+            // The kernel escapes spaces and the like in octal.
+            let path = path.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+            mounts.push((path, kind.to_owned()));
+        }
+    }
+    Ok(mounts)
+}
+
 /// Implements `status.diskusage`: returns the total and available bytes for the given paths and
 /// types of file system, or for all mounts if none are given.
 fn diskusage(_: &Context, args: &Args) -> FunctionResult {
@@ -51,12 +64,9 @@ fn diskusage(_: &Context, args: &Args) -> FunctionResult {
     }
 
     let mut paths = requested.clone();
-    for line in read("/proc/self/mounts")?.lines() {
-        if let [_, path, kind, ..] = line.split(' ').collect::<Vec<_>>()[..]
-            && types.iter().any(|glob| Glob::new(glob).matches(kind))
-        {
-            // The kernel escapes spaces and the like in octal.
-            paths.push(path.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\"));
+    for (path, kind) in mounts()? {
+        if types.iter().any(|glob| Glob::new(glob).matches(&kind)) {
+            paths.push(path);
         }
     }
 
