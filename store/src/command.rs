@@ -447,6 +447,11 @@ pub enum AutomationCommand {
     /// Moves the cursors of rules past events that do not concern them. Each item has a rule's
     /// name, the version of its row and its new cursor. An item with an old version is ignored.
     MoveCursors(Vec<(AutomationId, u64, saltern_wire::event::Cursor)>),
+    /// Runs the schedule that the decision's cause names, outside of its times and under its own
+    /// permissions. The run is recorded under this log entry's index.
+    RunSchedule(Box<saltern_wire::automation::step::Decision>),
+    /// Makes the named schedule continue from the current time, whatever its next due time was.
+    ResetSchedule(AutomationId),
 }
 
 /// A command that freezes or unfreezes minions.

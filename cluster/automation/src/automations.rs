@@ -6,8 +6,8 @@ use crate::{explain, retry, status, trial};
 use saltern_wire::access::Actor;
 use saltern_wire::api::ApiError;
 use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
-use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::{Automation, AutomationId, Definition};
+use saltern_wire::automation::reaction::{ReactionRecord, Request};
+use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
 use saltern_wire::{LogIndex, RequestId};
 use std::sync::Arc;
@@ -91,5 +91,40 @@ impl Automations {
         request: RequestId,
     ) -> Result<(ReactionRecord, LogIndex), ApiError> {
         retry::retry(&self.context, actor, id, event, request).await
+    }
+
+    /// Checks that this master has the runner of each schedule in `definitions`.
+    ///
+    /// Fails with `Invalid` for a runner that is not built in, unless Python runners are enabled.
+    pub fn check_schedules(&self, definitions: &[Definition]) -> Result<(), ApiError> {
+        for definition in definitions {
+            if let DefinitionKind::Schedule(schedule) = &definition.kind
+                && let Request::Runner(call) = &schedule.request
+            {
+                self.context.runners.check_available(call).map_err(|error| {
+                    let message = format!(
+                        "schedule {} has no `tgt`, so it calls a runner: {}",
+                        definition.id, error.message
+                    );
+                    ApiError::new(error.code, message)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the schedule `id` now, also if it is paused or disabled, and returns the record of the
+    /// run. The schedule's next due time stays as it is.
+    ///
+    /// Fails with `NotFound` if there is no such schedule, `Conflict` if `maxrunning` leaves
+    /// nothing to run, and `Forbidden` unless `actor` is an admin. After `Unknown`, call again with
+    /// the same `request` id.
+    pub async fn run_schedule(
+        &self,
+        actor: Actor,
+        id: &AutomationId,
+        request: RequestId,
+    ) -> Result<ReactionRecord, ApiError> {
+        crate::schedules::run_now(&self.context, actor, id, request).await
     }
 }

@@ -14,6 +14,7 @@ use crate::dispatch::Dispatcher;
 use crate::kinds::phases::{PhasesKind, value_tags};
 use crate::kinds::presence::PresenceKind;
 use crate::kinds::rule::RuleKind;
+use crate::kinds::schedule::ScheduleKind;
 use crate::kinds::{Kind, Next, awaited_tags};
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
@@ -44,6 +45,10 @@ const CURSORS_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of changed rows by which the supervisor may fall behind before it reads all rows.
 const EFFECTS_WAITING_MAX: usize = 1024;
 
+/// The change of the masters' clocks at which all schedules are woken, in milliseconds. Smaller
+/// differences come from measuring the clocks over the network.
+const CLOCK_CHANGE_MS: u64 = 500;
+
 /// The reason why each blocked automation cannot continue. Only the leader has entries.
 pub(crate) type Waiting = Arc<Mutex<BTreeMap<AutomationId, String>>>;
 
@@ -69,6 +74,9 @@ pub(crate) struct Supervisor {
     storing_cursors: JoinSet<()>,
     /// Whether a row may lack its task, because this master did not lead when it was due to start.
     lacks_tasks: bool,
+    /// The difference in milliseconds between the time of schedules and the monotonic clock, when
+    /// the tasks were last woken because it had changed.
+    clock_offset_ms: i64,
     /// The log index that was applied at the start or at the last snapshot installation. Only a
     /// planted bug uses it.
     started_at: u64,
@@ -85,6 +93,7 @@ impl Supervisor {
             tasks: JoinSet::new(),
             storing_cursors: JoinSet::new(),
             lacks_tasks: true,
+            clock_offset_ms: 0,
         }
     }
 
@@ -120,6 +129,7 @@ impl Supervisor {
                     if self.lacks_tasks || !context.is_leader() {
                         self.sweep();
                     }
+                    self.wake_if_clocks_changed();
 
                     let now = context.io.clock.monotonic();
                     if now >= store_cursors_at {
@@ -146,6 +156,22 @@ impl Supervisor {
                 () = shared.fell_behind.notified() => {}
                 () = std::future::ready(()), if has_more_events => {}
             }
+        }
+    }
+
+    /// Wakes all tasks if the masters' clocks have been set. Schedules sleep by the monotonic
+    /// clock, and this one check spares each of them from reading the time again and again.
+    fn wake_if_clocks_changed(&mut self) {
+        if self.rows.is_empty() {
+            return;
+        }
+        let Ok(now_ms) = crate::kinds::schedule::now_ms(&self.context) else { return };
+
+        let monotonic_ms = saltern_wire::cast::millis(self.context.io.clock.monotonic());
+        let offset_ms = now_ms.wrapping_sub(monotonic_ms).cast_signed();
+        if offset_ms.abs_diff(self.clock_offset_ms) >= CLOCK_CHANGE_MS {
+            self.clock_offset_ms = offset_ms;
+            self.rows.values().for_each(|wake| wake.notify_one());
         }
     }
 
@@ -248,6 +274,7 @@ impl Supervisor {
             }
             DefinitionKind::Rule(rule) => Box::new(RuleKind::new(rule.clone())),
             DefinitionKind::Phases(rule) => Box::new(PhasesKind::new(rule.clone())),
+            DefinitionKind::Schedule(schedule) => Box::new(ScheduleKind::new((**schedule).clone())),
             DefinitionKind::Presence => Box::new(PresenceKind::default()),
             DefinitionKind::Peers(_) => Box::new(crate::kinds::Passive),
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),

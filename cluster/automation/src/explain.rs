@@ -70,6 +70,9 @@ fn describe_skip(reason: SkipReason, event: &Event) -> String {
         SkipReason::OwnCause => "the rule caused the event itself, and is not `recursive`".into(),
         SkipReason::ChainTooLong => format!("the event ends a chain of {CHAIN_MAX} reactions"),
         SkipReason::Gap => "the event was deleted before the rule had read it".into(),
+        SkipReason::Missed | SkipReason::MaxRunning => {
+            saltern_wire::api::reactor::skip_text(reason).into()
+        }
     }
 }
 
@@ -79,7 +82,10 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
         DefinitionKind::Rule(rule) => (!TagPattern::new(&rule.tag).matches(&event.tag))
             .then(|| (Verdict::NoMatch, format!("the tag does not match {}", rule.tag))),
         DefinitionKind::Phases(rule) => why_no_transition(tables, row, rule, event),
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => {
             return None;
         }
     };

@@ -25,6 +25,7 @@ mod kinds;
 mod reaction;
 mod retry;
 pub mod runners;
+mod schedules;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -91,7 +91,7 @@ fn calls_of(files: Vec<RenderedFile>) -> Vec<Call> {
 }
 
 /// Returns the function of `request` as a reaction file names it, such as `local.state.apply`.
-fn function_name(request: &Request) -> String {
+pub(crate) fn function_name(request: &Request) -> String {
     let (client, function) = match request {
         Request::Job(job) => ("local", job.function.as_str()),
         Request::Runner(call) => match call.client {
@@ -123,7 +123,7 @@ pub(crate) async fn plan(
             Ok(Request::Runner(_)) if is_restricted => {
                 untrusted_failure(source.function.as_deref().unwrap_or_default())
             }
-            Ok(Request::Runner(call)) => plan_runner(context, event, call),
+            Ok(Request::Runner(call)) => plan_runner(context, Some(event), call),
         };
 
         let is_failure = matches!(action, Action::Fail(_));
@@ -184,7 +184,10 @@ fn trusts_data(definition: &Definition) -> bool {
     match &definition.kind {
         DefinitionKind::Rule(rule) => rule.trust_data,
         DefinitionKind::Phases(rule) => rule.trust_data,
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => false,
     }
 }
 
@@ -212,7 +215,7 @@ async fn plan_job(
 }
 
 /// Separates the errors of a job that stay from those that may pass.
-fn job_failure(error: ApiError, target: &str) -> Result<Action, Blocked> {
+pub(crate) fn job_failure(error: ApiError, target: &str) -> Result<Action, Blocked> {
     match error.code {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown
@@ -243,13 +246,14 @@ fn untrusted_failure(function: &str) -> Action {
     ))
 }
 
-fn plan_runner(context: &Context, event: &Event, call: RunnerCall) -> Action {
+/// Plans a runner call. `event` is the event that caused the call, if one did.
+pub(crate) fn plan_runner(context: &Context, event: Option<&Event>, call: RunnerCall) -> Action {
     if let Err(error) = check_depth(call.arguments.iter().chain(call.keywords.values())) {
         return fail(error.to_string());
     }
 
     let jid = context.jobs.new_jid();
-    match crate::runners::plan(context.tables(), &call, key_of(event)) {
+    match crate::runners::plan(context.tables(), &call, event.and_then(key_of)) {
         Ok(work) => Action::Runner(Box::new(RunnerAction { jid, call, work })),
         Err(message) => fail(message),
     }

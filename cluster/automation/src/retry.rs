@@ -93,7 +93,10 @@ async fn render_again(
             let values = Values::current(tables, rule, context.replica.now()).await?;
             (event.clone(), values.variables())
         }
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => {
             return Ok(Vec::new());
         }
     };

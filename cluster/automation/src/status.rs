@@ -99,9 +99,10 @@ pub(crate) fn progress(
             backlog.map(|backlog| (backlog, None))
         }
         DefinitionKind::Phases(rule) => phase_progress(tables, row, rule, start),
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
-            Ok((Backlog::default(), None))
-        }
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => Ok((Backlog::default(), None)),
     };
 
     // Whatever blocks this reading also blocks the rule, and must not hide the other rules.
@@ -109,6 +110,14 @@ pub(crate) fn progress(
         waiting_for = Some(reason);
         (Backlog::default(), None)
     });
+
+    let mut schedule = None;
+    if matches!(row.definition.kind, DefinitionKind::Schedule(_)) {
+        match crate::kinds::schedule::status(context, row) {
+            Ok(status) => schedule = Some(status),
+            Err(Blocked(reason)) => waiting_for = Some(reason),
+        }
+    }
 
     let lacks_slots =
         backlog.count > 0 && row.paused.is_none() && tables.free_job_slots(&row.definition.id) == 0;
@@ -119,6 +128,7 @@ pub(crate) fn progress(
         lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),
         waiting_for: waiting_for.or_else(|| lacks_slots.then(|| WAITING_FOR_SLOTS.into())),
         phase,
+        schedule,
     }
 }
 

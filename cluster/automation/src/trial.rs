@@ -47,7 +47,10 @@ pub(crate) async fn try_rule(
             DefinitionKind::Phases(rule) => {
                 try_phases(context, definition, rule, after, limit).await?
             }
-            DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
+            DefinitionKind::Schedule(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Peers(_)
+            | DefinitionKind::Runner(_) => {
                 let message = format!(
                     "{} is not a reactor rule, so it cannot be tried; see `saltern reactor list`",
                     definition.id

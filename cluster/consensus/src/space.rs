@@ -120,6 +120,8 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         Command::Automation(
             AutomationCommand::Step(_)
             | AutomationCommand::MoveCursors(_)
+            | AutomationCommand::RunSchedule(_)
+            | AutomationCommand::ResetSchedule(_)
             | AutomationCommand::Run(_)
             | AutomationCommand::Retry { .. },
         ) => SpaceLevel::Low,

@@ -146,9 +146,27 @@ pub struct Cause {
     pub due_ms: Option<u64>,
 }
 
+impl Cause {
+    /// Returns the word by which messages refer to the automation: `rule` or `schedule`.
+    pub fn noun(&self) -> &'static str {
+        if self.due_ms.is_some() { "schedule" } else { "rule" }
+    }
+
+    /// Returns the id of the event that was reacted to. It is the default id if there is no such
+    /// event, as for the run of a schedule.
+    pub fn triggering_event(&self) -> Cursor {
+        if self.due_ms.is_some() { Cursor::default() } else { self.event }
+    }
+}
+
 impl fmt::Display for Cause {
-    /// Writes the cause as in `rule restart, after event 4711.0 (shop/alarm)`.
+    /// Writes the cause as in `rule restart, after event 4711.0 (shop/alarm)`, or as in
+    /// `schedule nightly, due at 2027-03-01T02:00:00Z`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(due_ms) = self.due_ms {
+            let due = LogicalTime::from_unix_micros(due_ms.saturating_mul(1000)).to_string();
+            return write!(out, "schedule {}, due at {due:.19}Z", self.rule);
+        }
         write!(out, "rule {}", self.rule)?;
 
         // A change of phase may have no event.

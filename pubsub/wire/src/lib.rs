@@ -26,6 +26,7 @@
 //!   state_result        the result of one state, in Salt's format
 //!   profile             timing profiles for the latency between masters
 //!   batch               jobs that run on a limited number of minions at a time
+//!   schedule            the due times of schedules
 //!   live                the output of a job while it runs
 //!   cast                saturating integer conversions
 //!   text                wording shared by the command line and the web UI
@@ -40,7 +41,8 @@
 //! ```
 //!
 //! Nothing in this crate performs I/O, starts a task, reads a clock or draws a random number
-//! (except [`testing`], in tests). Callers pass all of that in as arguments. Every parser of
+//! (except [`testing`], in tests, and [`schedule`], which looks up time zones).
+//! Callers pass all of that in as arguments. Every parser of
 //! untrusted bytes first checks them against [`limits`], and returns an error that names the
 //! offending value. A type whose name ends in `Id` is validated on construction, so every instance
 //! is valid.

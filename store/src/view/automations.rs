@@ -4,11 +4,24 @@ use crate::error::StoreError;
 use crate::machine::automation::{refusal, shares};
 use crate::table::automation;
 use crate::tables::Tables;
+use roaring::RoaringBitmap;
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::step::Action;
-use saltern_wire::automation::{Automation, AutomationId, Definition};
+use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
-use saltern_wire::{JobId, Map, Value};
+use saltern_wire::{JobId, LogicalTime, Map, Value};
+use std::collections::BTreeMap;
+
+/// The minions that have too many unfinished jobs of one automation.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct BusyMinions {
+    /// The ordinals of the minions.
+    pub minions: RoaringBitmap,
+    /// The opening time of the newest job that one of the minions has yet to accept.
+    pub newest_unaccepted: Option<LogicalTime>,
+    /// The opening time of the newest job that one of the minions is running.
+    pub newest_running: Option<LogicalTime>,
+}
 
 impl Tables {
     /// Returns all automations, sorted by name. They include the runner calls in progress.
@@ -55,6 +68,46 @@ impl Tables {
         shares::job_slots_max(&self.live().index)
     }
 
+    /// Returns the number of runner calls in progress that the automation `id` has started.
+    pub fn runner_calls_of(&self, id: &AutomationId) -> u64 {
+        let live = self.live();
+        let rows = live.index.automations.rows.values();
+        let own = rows.filter(|row| {
+            matches!(&row.automation.definition.kind, DefinitionKind::Runner(started)
+                if started.cause.as_ref().is_some_and(|cause| cause.rule == *id))
+        });
+        own.count() as u64
+    }
+
+    /// Returns the minions that have at least `jobs_max` unfinished jobs of the automation `id`.
+    pub fn busy_minions(&self, id: &AutomationId, jobs_max: u32) -> BusyMinions {
+        let live = self.live();
+        let mut busy = BusyMinions::default();
+        if u64::from(live.index.open_jobs_by_rule.held_by(id)) < u64::from(jobs_max) {
+            return busy;
+        }
+
+        let jobs = || live.index.open.values().filter(|job| job.rule.as_ref() == Some(id));
+        let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
+        for job in jobs() {
+            for minion in &(&job.waiting | &job.accepted) | &job.queued {
+                *counts.entry(minion).or_default() += 1;
+            }
+        }
+        let at_limit = counts.into_iter().filter(|(_, count)| *count >= jobs_max);
+        busy.minions = at_limit.map(|(minion, _)| minion).collect();
+
+        for job in jobs() {
+            if !job.waiting.is_disjoint(&busy.minions) {
+                busy.newest_unaccepted = busy.newest_unaccepted.max(Some(job.opened));
+            }
+            if !job.accepted.is_disjoint(&busy.minions) {
+                busy.newest_running = busy.newest_running.max(Some(job.opened));
+            }
+        }
+        busy
+    }
+
     /// Returns the message with which `action` would fail for lack of a permission in `definition`,
     /// or `None` if the rule may perform it.
     ///
@@ -73,7 +126,12 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn reactions_to(&self, event: Cursor) -> Result<Vec<ReactionRecord>, StoreError> {
-        self.read_checked(|live| automation::records_of_event(&live.kv, event))
+        let mut records =
+            self.read_checked(|live| automation::records_of_event(&live.kv, event))?;
+
+        // The id of a schedule's record may equal that of an event, but is unrelated to it.
+        records.retain(|record| record.occurrences.is_none());
+        Ok(records)
     }
 
     /// Returns up to `limit` reactions of the rule `id`, newest first. With `before`, only the

@@ -23,6 +23,7 @@ mod webhooks;
 
 pub use access::StoredToken;
 pub use audit::AuditScanPage;
+pub use automations::BusyMinions;
 pub use batch::Offers;
 pub use cluster::{CertificateAuthority, Counts, JoinedMaster, SecretEpochs};
 pub use jobs::{JobRecord, JobSummary, OrphanPart, OutstandingJob};

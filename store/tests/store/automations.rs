@@ -53,7 +53,12 @@ fn with_sources(actions: Vec<Action>) -> Vec<(ActionSource, Action)> {
 }
 
 fn decision(revision: u64, actions: Vec<Action>) -> Decision {
-    Decision { cause: cause(revision), skipped: None, actions: with_sources(actions) }
+    Decision {
+        cause: cause(revision),
+        skipped: None,
+        actions: with_sources(actions),
+        occurrences: None,
+    }
 }
 
 fn push(config: &Value, based_on: Option<u64>) -> AutomationCommand {

@@ -170,8 +170,13 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         cursor: event,
         memory: [("web1".into(), Some(json!(7))), ("web2".into(), None)].into(),
         decisions: vec![
-            Decision { cause: cause.clone(), skipped: Some(SkipReason::Gap), actions: Vec::new() },
-            Decision { cause: cause.clone(), skipped: None, actions },
+            Decision {
+                cause: cause.clone(),
+                skipped: Some(SkipReason::Gap),
+                actions: Vec::new(),
+                occurrences: None,
+            },
+            Decision { cause: cause.clone(), skipped: None, actions, occurrences: None },
         ],
     };
     let actions = vec![(source, Action::Fail("still broken".into()))];

@@ -489,7 +489,7 @@ impl ScriptRunner {
 
         let source = ActionSource { file: "a.sls".into(), id: Some("ping".into()), function: None };
         let actions = vec![(source, Action::OpenJob { job, batch: None })];
-        Ok(Decision { cause, skipped: None, actions })
+        Ok(Decision { cause, skipped: None, actions, occurrences: None })
     }
 
     /// Returns the jid that the script calls `name`. A name that is used again keeps its first jid.

@@ -88,6 +88,7 @@ pub async fn push(
 ) -> ApiResult<AutomationChanges> {
     let request_id = request_id.bind(&api, &operator, "automation.push", &request)?;
     let definitions = parse(&request.config)?;
+    api.automations.check_schedules(&definitions)?;
 
     // The check and the difference must take the files and definitions that were just pushed at
     // another master into account.
@@ -245,12 +246,15 @@ pub async fn explain(
 /// arguments of a runner call and, unless `operator` is an admin, the allowed URLs and the last
 /// error message.
 fn view(
-    status: AutomationStatus,
+    mut status: AutomationStatus,
     mut automation: Automation,
     operator: &Operator,
 ) -> AutomationView {
     if operator.role != Role::Admin {
         automation.definition.grant.urls.fill(MASK.to_owned());
+        if let DefinitionKind::Schedule(schedule) = &mut automation.definition.kind {
+            schedule.mask_arguments(MASK);
+        }
         if let Some(error) = &mut automation.last_error {
             HIDDEN_FAILURE.clone_into(&mut error.message);
         }
@@ -259,6 +263,9 @@ fn view(
         started.call.arguments.clear();
         started.call.keywords.clear();
         started.actor = None;
+    }
+    if let Some(last) = status.schedule.as_mut().and_then(|schedule| schedule.last.as_mut()) {
+        hide_results(last, operator);
     }
     AutomationView { automation, status }
 }

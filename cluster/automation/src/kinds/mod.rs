@@ -8,6 +8,7 @@ pub(crate) mod phases;
 pub(crate) mod presence;
 pub(crate) mod rule;
 pub(crate) mod runner;
+pub(crate) mod schedule;
 mod step;
 
 pub(crate) use crate::context::Blocked;
@@ -67,9 +68,10 @@ pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
             let due_tag = phases::due_tag(&definition.id).replace(['*', '['], "?");
             phases::event_tags(rule).chain([TagPattern::new(&due_tag)]).collect()
         }
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
-            Vec::new()
-        }
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => Vec::new(),
     }
 }
 

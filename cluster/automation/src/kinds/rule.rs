@@ -156,7 +156,7 @@ impl RuleKind {
 
             let actions = reaction::plan(context, &row.definition, event, calls).await?;
             let acts = reaction::acts(&actions);
-            builder.push(Decision { cause, skipped: None, actions })?;
+            builder.push(Decision { cause, skipped: None, actions, occurrences: None })?;
 
             // A template that renders to nothing does not use up the sender's turn.
             if acts && self.rule.once_within_ms.is_some() {

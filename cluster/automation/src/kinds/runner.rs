@@ -267,7 +267,7 @@ fn final_step(
         due_ms: None,
     };
     actions.push((ActionSource::default(), Action::FinishRunner(storable(result))));
-    let decision = Decision { cause, skipped: None, actions };
+    let decision = Decision { cause, skipped: None, actions, occurrences: None };
     Step { decisions: vec![decision], ..step_from(row) }
 }
 

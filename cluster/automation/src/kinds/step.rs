@@ -72,7 +72,7 @@ impl StepBuilder {
 
 /// Returns the decision to skip the event of `cause`.
 pub(super) fn skip(cause: Cause, reason: SkipReason) -> Decision {
-    Decision { cause, skipped: Some(reason), actions: Vec::new() }
+    Decision { cause, skipped: Some(reason), actions: Vec::new(), occurrences: None }
 }
 
 /// Returns a decision that no event has caused, with one action that no file has asked for.
@@ -84,5 +84,10 @@ pub(super) fn without_event(row: &Automation, action: Action) -> Decision {
         earlier_rules: Vec::new(),
         due_ms: None,
     };
-    Decision { cause, skipped: None, actions: vec![(ActionSource::default(), action)] }
+    Decision {
+        cause,
+        skipped: None,
+        actions: vec![(ActionSource::default(), action)],
+        occurrences: None,
+    }
 }

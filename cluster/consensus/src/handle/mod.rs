@@ -621,8 +621,16 @@ impl Consensus {
     /// Does nothing until a majority has responded, because a single wrong clock could otherwise be
     /// the median.
     pub fn adjust_to_median_clock(&self) {
+        if let Some(median) = self.median_clock() {
+            self.0.stamper.lock().handle_median(median, self.0.clock.monotonic());
+        }
+    }
+
+    /// Returns the median of the wall clocks of the reachable masters, or `None` unless those are a
+    /// majority. Unlike logical time, it jumps when most of the clocks do.
+    pub fn median_clock(&self) -> Option<LogicalTime> {
         if !self.has_probed_majority() {
-            return;
+            return None;
         }
 
         // Estimate each peer's wall clock now, from its offset to this master's monotonic clock.
@@ -637,9 +645,7 @@ impl Consensus {
             offsets.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
         drop(probes);
         clocks.push(self.0.clock.wall_unix_micros());
-        if let Some(median) = median(clocks) {
-            self.0.stamper.lock().handle_median(median, now);
-        }
+        median(clocks)
     }
 
     /// Returns this master's clock.

@@ -50,6 +50,11 @@ pub trait Replica: Send + Sync + 'static {
     /// Returns the cluster's logical time, estimated from the last applied entry and this machine's
     /// monotonic clock.
     fn now(&self) -> LogicalTime;
+    /// Returns the median of the masters' wall clocks, or `None` while the clocks of a majority are
+    /// not known. An implementation without links between masters returns its logical time.
+    fn median_clock(&self) -> Option<LogicalTime> {
+        Some(self.now())
+    }
     /// Subscribes to notices of masters that quarantine themselves (stop serving because they
     /// cannot trust their own data), each with the master's id and the reason. Returns `None` if
     /// the implementation has no links between masters.
@@ -113,6 +118,10 @@ impl Replica for Consensus {
 
     fn now(&self) -> LogicalTime {
         Consensus::now(self)
+    }
+
+    fn median_clock(&self) -> Option<LogicalTime> {
+        Consensus::median_clock(self)
     }
 
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {

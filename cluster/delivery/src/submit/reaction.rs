@@ -3,10 +3,11 @@
 
 use super::resolve::Caller;
 use super::{Jobs, Submitter, check, invocation};
+use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, SubmitJobRequest};
-use saltern_wire::automation::REACTOR_USER;
+use saltern_wire::automation::user_of;
 use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Cause;
@@ -40,13 +41,13 @@ impl Jobs {
         cause: &Cause,
         seed: RequestId,
     ) -> Result<PreparedJob, ApiError> {
-        check(&submit, REACTOR_USER)?;
+        let user = user_of(cause);
+        check(&submit, user)?;
         let call = invocation(&submit)?;
 
-        let submitter =
-            Submitter { actor: None, trace: None, user: REACTOR_USER, explicit_targets: None };
+        let submitter = Submitter { actor: None, trace: None, user, explicit_targets: None };
         let caller = Caller {
-            name: format!("rule {}", cause.rule),
+            name: format!("{} {}", cause.noun(), cause.rule),
             grant: grant.clone(),
             scope: grant.read_scope(),
         };
@@ -55,5 +56,20 @@ impl Jobs {
         job.cause = Some(cause.clone());
         let signed = self.sign(&mut job, 0)?;
         Ok(PreparedJob { job, signed, batch })
+    }
+
+    /// Returns the job `prepared` without `minions`, or `None` if it has no other target.
+    ///
+    /// Fails with `Invalid` if the job has become too large.
+    pub fn leave_out(
+        &self,
+        mut prepared: PreparedJob,
+        minions: &RoaringBitmap,
+    ) -> Result<Option<PreparedJob>, ApiError> {
+        if !prepared.job.targets.is_disjoint(minions) {
+            prepared.job.targets -= minions;
+            prepared.signed = self.sign(&mut prepared.job, 0)?;
+        }
+        Ok(Some(prepared).filter(|prepared| !prepared.job.targets.is_empty()))
     }
 }

@@ -379,7 +379,10 @@ fn templates_of(kind: &DefinitionKind) -> (Vec<String>, Vec<String>) {
                 }
             }
         }
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {}
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => {}
     }
 
     files.sort();

@@ -29,6 +29,31 @@ pub struct AutomationStatus {
     /// The current phase, for a rule with phases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<PhaseStatus>,
+    /// The last and the next run, for a schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleStatus>,
+}
+
+/// The last and the next run of a schedule of the cluster. All times are in Unix milliseconds.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ScheduleStatus {
+    /// The newest record of a run or of skipped occurrences.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<ReactionRecord>,
+    /// The due time of the next occurrence. Absent if the schedule is disabled or has ended, and
+    /// until the leader has seen a new schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_due_ms: Option<u64>,
+    /// The time of the next run, which is its due time plus its splay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_run_ms: Option<u64>,
+    /// The time in milliseconds by which the next run is overdue, or 0.
+    pub late_ms: u64,
+    /// Whether the schedule has no further occurrence.
+    pub has_ended: bool,
+    /// Whether the masters' clocks have been set back since the schedule last moved on. It then
+    /// does not run until they have caught up, or until `saltern schedule reset`.
+    pub is_ahead: bool,
 }
 
 /// The current state of a rule with phases.

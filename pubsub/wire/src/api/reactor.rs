@@ -167,7 +167,10 @@ impl AutomationView {
 pub fn is_rule(kind: &DefinitionKind) -> bool {
     match kind {
         DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => true,
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => false,
     }
 }
 
@@ -181,6 +184,7 @@ pub fn kind_word(kind: &DefinitionKind) -> &'static str {
     match kind {
         DefinitionKind::Rule(_) => "rule",
         DefinitionKind::Phases(_) => "phases",
+        DefinitionKind::Schedule(_) => "schedule",
         DefinitionKind::Presence => "presence",
         DefinitionKind::Peers(_) => "peers",
         DefinitionKind::Runner(_) => "runner",
@@ -205,6 +209,8 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::OwnCause => "caused by the rule itself",
         SkipReason::ChainTooLong => "chain of rules too long",
         SkipReason::Gap => "events deleted before they were read",
+        SkipReason::Missed => "missed",
+        SkipReason::MaxRunning => "`maxrunning` reached",
     }
 }
 

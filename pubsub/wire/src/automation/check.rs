@@ -96,7 +96,7 @@ pub(super) fn check_tags(definitions: &[Definition]) -> Result<(), DefinitionErr
 }
 
 fn error_in(definition: &Definition, problem: String) -> DefinitionError {
-    DefinitionError::new(format!("rule {:?}", definition.id.0), problem)
+    DefinitionError::new(format!("{} {:?}", definition.noun(), definition.id.0), problem)
 }
 
 /// Returns the tag patterns of all events that a definition reads.
@@ -112,9 +112,10 @@ fn tags_of(definition: &Definition) -> Vec<&str> {
             }
             tags
         }
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => {
-            Vec::new()
-        }
+        DefinitionKind::Schedule(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_) => Vec::new(),
     }
 }
 
@@ -138,6 +139,9 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
     match &definition.kind {
         DefinitionKind::Rule(rule) => check_rule(rule),
         DefinitionKind::Phases(rule) => check_phases(rule),
+        DefinitionKind::Schedule(schedule) => {
+            check_not_zero("maxrunning", Some(schedule.max_running.into()))
+        }
         DefinitionKind::Presence => Ok(()),
         DefinitionKind::Peers(peers) => peers.check(&definition.id),
         DefinitionKind::Runner(_) => Err("a runner call cannot be pushed; this is a bug".into()),

@@ -14,6 +14,7 @@
 
 use super::check::{DefinitionError, check_definitions, check_tags};
 use super::definition::{Phase, PhasedRule, Rule, Transition, Trigger, ValueSource};
+use super::schedule::{self, Schedule};
 use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{CallPattern, Grant, Role};
 use crate::target::{Target, TargetKind};
@@ -27,8 +28,8 @@ use std::collections::BTreeMap;
 pub const PRESENCE: &str = "presence";
 
 /// The top-level keys of the file.
-pub const CONFIG_KEYS: [&str; 5] =
-    ["reactor", "reactor_phases", "presence_events", "peer", "peer_run"];
+pub const CONFIG_KEYS: [&str; 6] =
+    ["schedule", "reactor", "reactor_phases", "presence_events", "peer", "peer_run"];
 
 /// Parses the content of a definitions file. An empty file (`null`) defines nothing.
 ///
@@ -39,6 +40,7 @@ pub fn parse(config: &Value) -> Result<Vec<Definition>, DefinitionError> {
     for (key, value) in keys.iter().flatten() {
         match key.as_str() {
             "reactor" => definitions.extend(parse_reactor(value)?),
+            "schedule" => definitions.extend(parse_schedules(value)?),
             "reactor_phases" => {
                 for (name, rule) in read::<Option<Map>>(key, value)?.iter().flatten() {
                     definitions.push(parse_phased_rule(name, rule)?);
@@ -68,6 +70,7 @@ pub fn parse(config: &Value) -> Result<Vec<Definition>, DefinitionError> {
 pub fn to_config(definitions: &[Definition]) -> Value {
     let mut reactor = Vec::new();
     let mut phased = Map::new();
+    let mut schedules = Map::new();
     let mut has_presence = false;
     let mut peer_keys = Map::new();
     for Definition { id, kind, grant } in definitions {
@@ -75,6 +78,13 @@ pub fn to_config(definitions: &[Definition]) -> Value {
             DefinitionKind::Rule(rule) => reactor.push(write_rule(id, rule, grant)),
             DefinitionKind::Phases(rule) => {
                 phased.insert(id.0.clone(), write_phased_rule(rule, grant));
+            }
+            DefinitionKind::Schedule(schedule) => {
+                let mut entry = schedule.write();
+                if !is_default(&Allow::of(grant)) {
+                    entry.insert("allow".into(), json!(Allow::of(grant)));
+                }
+                schedules.insert(id.0.clone(), entry.into());
             }
             DefinitionKind::Presence => has_presence = true,
             DefinitionKind::Peers(peers) => peer_keys = peers.to_config(),
@@ -88,6 +98,9 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     }
     if !phased.is_empty() {
         config.insert("reactor_phases".into(), phased.into());
+    }
+    if !schedules.is_empty() {
+        config.insert("schedule".into(), schedules.into());
     }
     if has_presence {
         config.insert("presence_events".into(), true.into());
@@ -113,14 +126,34 @@ fn refusal(key: &str) -> &'static str {
         _ if key.starts_with("reactor_") => {
             "the reactor has no worker threads or caches to tune; remove the key"
         }
-        _ if ["schedule", "beacons", "windows", "master_job_cache"].contains(&key)
+        _ if ["beacons", "windows", "master_job_cache"].contains(&key)
             || key.starts_with("event_return")
             || key.starts_with("returner") =>
         {
             "this version does not support the feature yet; remove the key"
         }
-        _ => "the key is unknown; use reactor, reactor_phases or presence_events",
+        _ => "the key is unknown; use schedule, reactor, reactor_phases or presence_events",
     }
+}
+
+/// Parses Salt's map of schedules.
+fn parse_schedules(value: &Value) -> Result<Vec<Definition>, DefinitionError> {
+    let place = "key \"schedule\"";
+    let entries = schedule::entries(read::<Option<Map>>(place, value)?.unwrap_or_default());
+
+    let mut definitions = Vec::new();
+    for (name, mut entry) in entries.map_err(|problem| DefinitionError::new(place, problem))? {
+        let place = format!("schedule {name:?}");
+        let allow = entry.shift_remove("allow").map(|allow| read::<Allow>(&place, &allow));
+        let schedule =
+            Schedule::parse(entry).map_err(|error| DefinitionError::new(&place, error))?;
+        definitions.push(Definition {
+            id: AutomationId(name),
+            kind: DefinitionKind::Schedule(Box::new(schedule)),
+            grant: allow.transpose()?.unwrap_or_default().into_grant(),
+        });
+    }
+    Ok(definitions)
 }
 
 /// Parses Salt's list of tags with their reaction files.
@@ -581,7 +614,7 @@ mod tests {
         };
         let from = |from: &str| rule(&json!({ "files": "a.sls", "from": from }));
         for (config, expected) in [
-            (json!({ "schedule": {} }), "does not support the feature yet; remove the key"),
+            (json!({ "windows": {} }), "does not support the feature yet; remove the key"),
             (json!({ "thorium_roots": {} }), "Thorium is not supported"),
             (json!({ "nodegroups": {} }), "node groups are a cluster setting"),
             (json!({ "reactor_roots": {} }), "belongs to a master's configuration"),

@@ -2,6 +2,7 @@
 
 use super::AutomationId;
 use super::runner::StartedRunner;
+use super::schedule::Schedule;
 use crate::access::Grant;
 use crate::target::Target;
 use schemars::JsonSchema;
@@ -21,6 +22,13 @@ pub struct Definition {
     pub grant: Grant,
 }
 
+impl Definition {
+    /// Returns the word by which messages refer to the automation, such as `rule`.
+    pub fn noun(&self) -> &'static str {
+        if matches!(self.kind, DefinitionKind::Schedule(_)) { "schedule" } else { "rule" }
+    }
+}
+
 /// The task of an automation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -29,6 +37,8 @@ pub enum DefinitionKind {
     Rule(Rule),
     /// Moves between phases as events arrive and conditions hold.
     Phases(PhasedRule),
+    /// Opens a job or calls a runner at set times.
+    Schedule(Box<Schedule>),
     /// Sends `salt/presence/change` when minions have come or gone.
     Presence,
     /// Allows minions to call other minions and runners. The automation takes no steps.

@@ -20,6 +20,7 @@ pub mod definition;
 pub mod peers;
 pub mod reaction;
 pub mod runner;
+pub mod schedule;
 pub mod step;
 
 pub use crate::id::AutomationId;
@@ -37,6 +38,11 @@ use std::collections::BTreeMap;
 
 /// The user name of the jobs and runner calls that rules cause, as in Salt.
 pub const REACTOR_USER: &str = "Reactor";
+
+/// Returns the user name of a job or runner call that has this `cause`.
+pub fn user_of(cause: &crate::event::Cause) -> &'static str {
+    if cause.due_ms.is_some() { schedule::SCHEDULE_USER } else { REACTOR_USER }
+}
 
 /// An automation as the replicated state stores it, without its memory.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -2,6 +2,7 @@
 
 use super::AutomationId;
 use super::runner::RunnerCall;
+use super::schedule::Occurrences;
 use crate::event::Cursor;
 use crate::submission::SubmitJobRequest;
 use crate::{JobId, LogicalTime, Value};
@@ -55,7 +56,7 @@ pub struct ActionSource {
     pub function: Option<String>,
 }
 
-/// The reason why a rule skipped an event whose tag it matches.
+/// The reason why a rule skipped an event whose tag it matches, or a schedule an occurrence.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -73,6 +74,10 @@ pub enum SkipReason {
     ChainTooLong,
     /// Events were deleted before the rule had read them. This counts once for the whole gap.
     Gap,
+    /// An occurrence of a schedule could not run on time, and its policy `missed` dropped it.
+    Missed,
+    /// The earlier runs of a schedule had reached its `maxrunning`.
+    MaxRunning,
 }
 
 /// The stored record of what one rule did about one event.
@@ -92,6 +97,10 @@ pub struct ReactionRecord {
     /// The actions and their outcomes. It is empty if the files rendered to nothing.
     #[serde(default)]
     pub actions: Vec<ActionRecord>,
+    /// The occurrences that the record is about, if the automation is a schedule. `event` is then
+    /// only the id of the record, and `tag` is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub occurrences: Option<Occurrences>,
 }
 
 /// One action of a reaction, with its outcome.

@@ -3,6 +3,7 @@
 use super::AutomationId;
 use super::reaction::{ActionSource, SkipReason};
 use super::runner::RunnerAction;
+use super::schedule::Occurrences;
 use crate::Value;
 use crate::batch::BatchPolicy;
 use crate::crypto::Signed;
@@ -46,6 +47,9 @@ pub struct Decision {
     /// The actions to carry out, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<(ActionSource, Action)>,
+    /// The occurrences that the decision is about, if the automation is a schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub occurrences: Option<Occurrences>,
 }
 
 /// One thing that a step does.

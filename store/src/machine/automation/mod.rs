@@ -4,6 +4,7 @@
 //!   mod        admins push definitions, and pause and resume them
 //!   step       the fenced step of the leader, and an operator's retry
 //!   runner     runner and wheel calls, with their events
+//!   schedule   the records of a schedule's runs, and an operator's extra run and reset
 //!   shares     the limits on open jobs and on runner calls in progress
 //!   history    the records of reactions, and the results of runner calls
 //! ```
@@ -18,6 +19,7 @@
 
 mod history;
 mod runner;
+mod schedule;
 pub(crate) mod shares;
 mod step;
 
@@ -63,6 +65,8 @@ pub(super) fn apply(
         AutomationCommand::Step(step) => step::apply(tx, step)?,
         AutomationCommand::MoveCursors(moves) => move_cursors(tx, moves),
         AutomationCommand::Retry { id, cause, actions } => step::retry(tx, id, cause, actions)?,
+        AutomationCommand::RunSchedule(decision) => schedule::run(tx, decision, &actor.name)?,
+        AutomationCommand::ResetSchedule(id) => schedule::reset(tx, id)?,
         AutomationCommand::Run(action) => {
             reply = Reply::Runner(runner::run_for(tx, actor, action)?)
         }
@@ -86,6 +90,8 @@ pub(super) fn authorize(
         | AutomationCommand::SetPaused { .. }
         | AutomationCommand::Step(_)
         | AutomationCommand::MoveCursors(_)
+        | AutomationCommand::RunSchedule(_)
+        | AutomationCommand::ResetSchedule(_)
         | AutomationCommand::Retry { .. } => granted.require(actor_name, Role::Admin),
     }
 }
@@ -106,6 +112,8 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
         AutomationCommand::Retry { id, cause, .. } => {
             ("reactor.retry", format!("{id} for event {}", cause.event))
         }
+        AutomationCommand::RunSchedule(run) => ("schedule.run", run.cause.rule.to_string()),
+        AutomationCommand::ResetSchedule(id) => ("schedule.reset", id.to_string()),
         AutomationCommand::Run(action) => runner::describe(action),
     }
 }

@@ -179,7 +179,7 @@ pub(super) fn finish(
     // The rule keeps its version. No step depends on the counts, and slow runners must not void
     // the rule's steps.
     if let Some(mut row) = tx.index.automations.rows.get(&cause.rule).cloned() {
-        history::count(&mut row.automation, tx.time, cause.event, &outcome);
+        history::count(&mut row.automation, tx.time, cause.triggering_event(), &outcome);
         automation::put(&mut tx.overlay, &mut tx.index.automations, row);
     }
     Ok(())
@@ -310,7 +310,8 @@ fn tag_of(started: &StartedRunner, suffix: &str) -> String {
 }
 
 fn user_of(started: &StartedRunner) -> &str {
-    started.actor.as_ref().map_or(REACTOR_USER, |actor| actor.name.as_str())
+    let automatic = started.cause.as_ref().map_or(REACTOR_USER, saltern_wire::automation::user_of);
+    started.actor.as_ref().map_or(automatic, |actor| actor.name.as_str())
 }
 
 /// Sends an event on behalf of the operator or rule that made the call.

@@ -8,7 +8,7 @@
 //! - A problem that stays, such as a missing permission, is recorded as the action's outcome. The
 //!   other actions run and the cursor moves, so that one bad event cannot block a rule.
 
-use super::{history, runner, shares};
+use super::{history, runner, schedule, shares};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -76,8 +76,11 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
     for (name, value) in &step.memory {
         automation::put_memory(&mut tx.overlay, &step.id, name, value.as_ref());
     }
-    for decision in &step.decisions {
-        decide(tx, &mut row, decision)?;
+    for (position, decision) in (0..).zip(&step.decisions) {
+        match decision.occurrences.clone() {
+            Some(occurrences) => schedule::decide(tx, &mut row, decision, occurrences, position)?,
+            None => decide(tx, &mut row, decision)?,
+        }
     }
     pause_if_looping(tx, &mut row, &step.decisions)?;
 
@@ -181,7 +184,7 @@ fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, Comman
 
 /// Checks everything that could keep the `reactions` of the automation `id` from running now, but
 /// not later: its shares, the ids of its jobs and calls, their master and their revisions.
-fn check_resources(
+pub(super) fn check_resources(
     tx: &Transaction<'_>,
     id: &AutomationId,
     reactions: &[&Actions],
@@ -332,6 +335,7 @@ fn decide(
         time: tx.time,
         skipped: None,
         actions: Vec::new(),
+        occurrences: None,
     });
     record.actions.extend(actions);
     record.skipped = decision.skipped.filter(|_| record.actions.is_empty());
@@ -340,7 +344,7 @@ fn decide(
 
 /// Performs the actions of one reaction, adds them to the counts in `row`, and returns their
 /// outcomes.
-fn perform_all(
+pub(super) fn perform_all(
     tx: &mut Transaction<'_>,
     row: &mut AutomationRow,
     cause: &Cause,
@@ -364,7 +368,7 @@ fn perform_all(
         let is_report = matches!(action, Action::SendEvent { .. })
             && matches!(row.automation.definition.kind, DefinitionKind::Phases(_));
         if !is_report {
-            history::count(&mut row.automation, tx.time, cause.event, &outcome);
+            history::count(&mut row.automation, tx.time, cause.triggering_event(), &outcome);
         }
         records.push(ActionRecord { source: source.clone(), outcome });
     }
@@ -411,7 +415,7 @@ pub(crate) fn refusal(
     definition: &Definition,
     action: &Action,
 ) -> Result<Option<CommandError>, StoreError> {
-    let caller = format!("rule {}", definition.id);
+    let caller = format!("{} {}", definition.noun(), definition.id);
     let allowed = match action {
         // A job that is malformed or has no targets is refused when it is opened.
         Action::OpenJob { job, .. } => match job.decode_unverified() {
@@ -423,7 +427,7 @@ pub(crate) fn refusal(
         Action::Runner(call) => runner::authorize(&definition.grant, &caller, call),
         Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => Ok(()),
     };
-    Ok(allowed.err().map(denied))
+    Ok(allowed.err().map(|error| denied(definition, error)))
 }
 
 fn open_job(
@@ -457,7 +461,10 @@ fn audit_call(
     }
 
     let (action, target) = runner::describe(call);
-    let target = format!("{target}, for event {}", cause.event);
+    let target = match cause.due_ms {
+        Some(_) => format!("{target}, for {cause}"),
+        None => format!("{target}, for event {}", cause.event),
+    };
     let outcome = if let ActionOutcome::Failed(message) = outcome { message } else { DONE };
     audit::record_rule_action(tx, &cause.rule, action, &target, outcome)
 }
@@ -494,9 +501,12 @@ fn has_event(cause: &Cause) -> bool {
 }
 
 /// Converts a denial, and replaces its remedy, which is written for the holder of a token.
-fn denied(denied: Denied) -> CommandError {
+fn denied(definition: &Definition, denied: Denied) -> CommandError {
     let message = denied.to_string();
     let problem = message.rsplit_once("; ").map_or(message.as_str(), |(problem, _)| problem);
+    if matches!(definition.kind, DefinitionKind::Schedule(_)) {
+        return CommandError::Denied(format!("{problem}; change the schedule, or its `allow`"));
+    }
     CommandError::Denied(format!("{problem}; change the reaction file, or the rule's `allow`"))
 }
 

@@ -343,7 +343,7 @@ impl Exit<'_> {
         let source = ActionSource { function: Some(change), ..ActionSource::default() };
         actions.push((source, announcement));
 
-        builder.push(Decision { cause, skipped: None, actions })?;
+        builder.push(Decision { cause, skipped: None, actions, occurrences: None })?;
         enter(&mut builder.step, &self.transition.to, now);
         Ok(builder.step)
     }

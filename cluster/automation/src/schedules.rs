@@ -1,0 +1,57 @@
+//! Runs a schedule of the cluster at an operator's request, outside of its times.
+
+use crate::context::Context;
+use crate::kinds::schedule::{now_ms, plan_run};
+use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_store::command::{AutomationCommand, Command};
+use saltern_wire::RequestId;
+use saltern_wire::access::Actor;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::{AutomationId, DefinitionKind};
+use saltern_wire::event::Cursor;
+
+/// Runs the schedule `id` now, and returns the record of the run.
+pub(crate) async fn run_now(
+    context: &Context,
+    actor: Actor,
+    id: &AutomationId,
+    request: RequestId,
+) -> Result<ReactionRecord, ApiError> {
+    let tables = context.tables();
+    context.replica.confirm(PROPOSE_TIMEOUT).await?;
+    let not_found = || {
+        let message = format!("no schedule is named {:?}; see `saltern schedule list`", id.0);
+        ApiError::new(ApiErrorCode::NotFound, message)
+    };
+
+    // A repeated request would find its own run unfinished, so it gets its first result.
+    let (revision, applied) = match tables.stored_reply(request)? {
+        Some(first) => first,
+        None => {
+            let definition = tables.automation(id).ok_or_else(not_found)?.definition;
+            let DefinitionKind::Schedule(schedule) = &definition.kind else {
+                return Err(not_found());
+            };
+
+            let now_ms = now_ms(context)?;
+            let decision = plan_run(context, &definition, schedule, now_ms, false).await?;
+            if decision.skipped.is_some() {
+                let message = format!(
+                    "schedule {id} was not run, because its earlier runs have reached maxrunning; \
+                     wait for them to finish, see `saltern schedule history {id}`"
+                );
+                return Err(ApiError::new(ApiErrorCode::Conflict, message));
+            }
+
+            let command = Command::Automation(AutomationCommand::RunSchedule(Box::new(decision)));
+            let proposal = ProposeRequest::control(command).with_id(request).on_behalf_of(actor);
+            let committed = context.replica.propose(proposal).await?;
+            (committed.revision, committed.applied)
+        }
+    };
+    applied?;
+
+    let newest = tables.reactions_of(id, Some(Cursor::after_entry(revision.0)), 1)?.pop();
+    newest.filter(|record| record.event.revision == revision.0).ok_or_else(not_found)
+}

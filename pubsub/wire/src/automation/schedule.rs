@@ -1,0 +1,274 @@
+//! Schedules of the cluster, which open a job or call a runner at set times, and their entries in
+//! the key `schedule` of the definitions.
+//!
+//! ```yaml
+//! schedule:
+//!   update-files: {function: fileserver.update, minutes: 5}       # a runner
+//!   nightly: {function: state.apply, tgt: '*', cron: '0 2 * * *'} # a job
+//! ```
+
+use super::catalog::classify;
+use super::reaction::Request;
+use super::runner::{Client, RunnerCall};
+use crate::batch::{Batch, BatchSize};
+use crate::schedule::Timing;
+use crate::submission::SubmitJobRequest;
+use crate::target::{Budget, Target, TargetKind};
+use crate::{Map, Value};
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// The user name of the jobs and runner calls of the cluster's schedules.
+pub const SCHEDULE_USER: &str = "Scheduler";
+
+/// The keys that Salt allows beside the schedules, as defaults for all of them.
+const SHARED_KEYS: [&str; 3] = ["enabled", "splay", "skip_during_range"];
+
+/// The keys that apply only to a job.
+const JOB_KEYS: [&str; 6] = ["tgt_type", "delimiter", "batch", "subset", "timeout", "returner"];
+
+/// A schedule of the cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Schedule {
+    /// The times at which the schedule runs.
+    pub timing: Timing,
+    /// The job or the runner call of each run.
+    pub request: Request,
+    /// Whether the schedule has occurrences. A disabled schedule runs only on request.
+    pub enabled: bool,
+    /// The maximum number of unfinished runs: on each minion for a job, and in total for a runner.
+    pub max_running: u32,
+    /// Notes for operators, such as the team that owns the schedule.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub metadata: Map,
+}
+
+/// The occurrences of a schedule that one record describes: one that ran, or some that were
+/// skipped.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Occurrences {
+    /// The due time of the first occurrence, in Unix milliseconds.
+    pub due_ms: u64,
+    /// The end of the span that the record covers, in Unix milliseconds. Every occurrence from
+    /// `due_ms` up to and including this time belongs to the record.
+    pub until_ms: u64,
+    /// The number of occurrences. Above 2,000, it may be a lower bound.
+    pub count: u64,
+    /// The number of targeted minions that were left out, because they had reached `maxrunning`.
+    #[serde(default)]
+    pub busy_minions: u64,
+    /// The operator who asked for the run, if it was outside of the schedule's times.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
+}
+
+impl Occurrences {
+    /// Describes the one occurrence that is due at `due_ms`.
+    pub fn one(due_ms: u64) -> Self {
+        Self { due_ms, until_ms: due_ms, count: 1, ..Self::default() }
+    }
+}
+
+impl Schedule {
+    /// Returns the function that the schedule runs, as `module.function`.
+    pub fn function(&self) -> &str {
+        match &self.request {
+            Request::Job(job) => &job.function,
+            Request::Runner(call) => &call.function,
+        }
+    }
+
+    /// Returns the target of the schedule's jobs, or `None` if it calls a runner.
+    pub fn target(&self) -> Option<&Target> {
+        match &self.request {
+            Request::Job(job) => Some(&job.target),
+            Request::Runner(_) => None,
+        }
+    }
+
+    /// Replaces the value of each argument with `mask`, because arguments may contain passwords.
+    pub fn mask_arguments(&mut self, mask: &str) {
+        let (arguments, keywords) = match &mut self.request {
+            Request::Job(job) => (&mut job.arguments, &mut job.keywords),
+            Request::Runner(call) => (&mut call.arguments, &mut call.keywords),
+        };
+        arguments.iter_mut().chain(keywords.values_mut()).for_each(|value| *value = mask.into());
+    }
+
+    /// Parses one entry of `schedule`, without its keys `allow` and `name`.
+    pub(super) fn parse(mut entry: Map) -> Result<Self, String> {
+        let timing = Timing::parse(&entry)?;
+        entry.retain(|key, _| !Timing::KEYS.contains(&key.as_str()));
+
+        let request = take_request(&mut entry)?;
+        let enabled = take(&mut entry, "enabled", "true or false")?.unwrap_or(true);
+        let max_running = take_count(&mut entry, "maxrunning")?.unwrap_or(1);
+        let metadata = take(&mut entry, "metadata", "a map")?.unwrap_or_default();
+
+        for key in ["jid_include", "return_job"] {
+            if take(&mut entry, key, "true")? == Some(false) {
+                return Err(format!(
+                    "{key} is false, but the cluster records every run; remove it"
+                ));
+            }
+        }
+        if let Some(key) = entry.keys().next() {
+            return Err(Timing::refusal(key).map_or_else(
+                || format!("the key {key:?} is not supported; see the reference of schedules"),
+                str::to_owned,
+            ));
+        }
+        Ok(Self { timing, request, enabled, max_running, metadata })
+    }
+
+    /// Returns the entry from which [`Self::parse`] reads this schedule, without default values.
+    pub(super) fn write(&self) -> Map {
+        let mut entry = Map::new();
+        let mut put = |key: &str, value: Value, default: Value| {
+            if value != default {
+                entry.insert(key.into(), value);
+            }
+        };
+
+        let (arguments, keywords) = match &self.request {
+            Request::Job(job) => (&job.arguments, &job.keywords),
+            Request::Runner(call) => (&call.arguments, &call.keywords),
+        };
+        put("function", json!(self.function()), Value::Null);
+        put("args", json!(arguments), json!([]));
+        put("kwargs", json!(keywords), json!({}));
+
+        if let Request::Job(job) = &self.request {
+            put("tgt", json!(job.target.expression), Value::Null);
+            put("tgt_type", json!(job.target.kind.as_str()), json!("glob"));
+            put("delimiter", json!(job.target.delimiter), Value::Null);
+            put("batch", json!(job.batch.map(|batch| batch.size)), Value::Null);
+            put("subset", json!(job.subset), Value::Null);
+            put("timeout", json!(job.ttl_ms.map(|ttl_ms| ttl_ms / 1000)), Value::Null);
+            put("returner", json!(job.returners), json!([]));
+        }
+        put("enabled", json!(self.enabled), json!(true));
+        put("maxrunning", json!(self.max_running), json!(1));
+        put("metadata", json!(self.metadata), json!({}));
+
+        entry.extend(self.timing.write());
+        entry
+    }
+}
+
+/// Returns the name and the keys of each schedule in `schedules`, the value of the key `schedule`.
+/// The keys that stand beside the schedules are added to each of them.
+pub(super) fn entries(mut schedules: Map) -> Result<Vec<(String, Map)>, String> {
+    let shared = SHARED_KEYS.map(|key| (key, schedules.shift_remove(key)));
+    let mut entries = Vec::new();
+    for (name, entry) in schedules {
+        let Value::Object(mut entry) = entry else {
+            return Err(Timing::refusal(&name).map_or_else(
+                || format!("the schedule {name:?} is not a map; give it a function and a time"),
+                str::to_owned,
+            ));
+        };
+
+        for (key, value) in &shared {
+            // As in Salt, a shared `enabled: false` overrides the schedule's own value.
+            if let Some(value) = value
+                && (!entry.contains_key(*key) || (*key == "enabled" && *value != true))
+            {
+                entry.insert((*key).into(), value.clone());
+            }
+        }
+        let name = take(&mut entry, "name", "a string")?.unwrap_or(name);
+        entries.push((name, entry));
+    }
+    Ok(entries)
+}
+
+/// Takes the keys that describe the job, or the runner call if there is no `tgt`.
+fn take_request(entry: &mut Map) -> Result<Request, String> {
+    let key = ["function", "func", "fun"].into_iter().find(|key| entry.contains_key(*key));
+    let function: Option<String> = take(entry, key.unwrap_or_default(), "a string")?;
+    let function = function.filter(|name| name.contains('.')).ok_or(
+        "it names no function; add `function` in the form MODULE.FUNCTION, such as state.apply",
+    )?;
+    let arguments = take(entry, "args", "a list")?.unwrap_or_default();
+    let keywords = take(entry, "kwargs", "a map")?.unwrap_or_default();
+
+    if !entry.contains_key("tgt") {
+        if let Some(key) = JOB_KEYS.iter().find(|key| entry.contains_key(**key)) {
+            return Err(format!("{key} applies only to a job; add `tgt`, or remove {key}"));
+        }
+
+        // The reactor uses this name internally, to run a file with the data of an event.
+        if function == "reactor.python" {
+            return Err("reactor.python is not a runner; write a runner in _runners".into());
+        }
+        let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
+        classify(&call).map_err(|error| error.to_string())?;
+        return Ok(Request::Runner(call));
+    }
+
+    let size = entry.shift_remove("batch").map(|size| {
+        let text = size.as_str().map_or_else(|| size.to_string(), str::to_owned);
+        text.parse::<BatchSize>().map_err(|error| error.to_string())
+    });
+    let batch = |size| Batch { size, wait_ms: 0, failhard: false, minions_min: 0 };
+    Ok(Request::Job(Box::new(SubmitJobRequest {
+        target: take_target(entry)?,
+        function,
+        arguments,
+        keywords,
+        raw_arguments: Vec::new(),
+        ttl_ms: take_count(entry, "timeout")?.map(|seconds| u64::from(seconds) * 1000),
+        batch: size.transpose()?.map(batch),
+        subset: take_count(entry, "subset")?,
+        follow: false,
+        returners: take_list(entry, "returner")?,
+    })))
+}
+
+fn take_target(entry: &mut Map) -> Result<Target, String> {
+    let kind = match take::<String>(entry, "tgt_type", "a string")? {
+        Some(name) => TargetKind::parse(&name).map_err(|error| error.to_string())?,
+        None => TargetKind::Glob,
+    };
+    let expression = if kind == TargetKind::List {
+        take_list(entry, "tgt")?.join(",")
+    } else {
+        take(entry, "tgt", "a string, or `tgt_type: list`")?.unwrap_or_default()
+    };
+    if expression.is_empty() {
+        return Err("tgt is empty; name the minions, or remove tgt to call a runner".into());
+    }
+
+    let target = Target { kind, expression, delimiter: take(entry, "delimiter", "a string")? };
+    target.precheck(&mut Budget::small()).map_err(|error| format!("in `tgt`: {error}"))?;
+    Ok(target)
+}
+
+/// Takes a list of names, which may also be one string with commas between them.
+fn take_list(entry: &mut Map, key: &str) -> Result<Vec<String>, String> {
+    if let Some(Value::String(text)) = entry.get(key).cloned() {
+        entry.shift_remove(key);
+        return Ok(text.split(',').map(|name| name.trim().to_owned()).collect());
+    }
+    Ok(take(entry, key, "a name or a list of names")?.unwrap_or_default())
+}
+
+fn take_count(entry: &mut Map, key: &str) -> Result<Option<u32>, String> {
+    let count = take::<std::num::NonZeroU32>(entry, key, "a whole number above zero")?;
+    Ok(count.map(u32::from))
+}
+
+/// Takes the value of `key`, which should be `expected`. The error does not repeat the value,
+/// because an argument may be a password.
+fn take<T: DeserializeOwned>(
+    entry: &mut Map,
+    key: &str,
+    expected: &str,
+) -> Result<Option<T>, String> {
+    let value = entry.shift_remove(key).unwrap_or_default();
+    serde_json::from_value(value)
+        .map_err(|_| format!("the value of {key} is invalid; use {expected}"))
+}

@@ -1,0 +1,97 @@
+//! The records of a schedule's runs, and an operator's commands on a schedule.
+//!
+//! The leader keeps a schedule's next due time in its memory, and moves it with the fenced step
+//! that opens the run. The state machine knows no calendar and no time zone.
+
+use super::{history, step};
+use crate::command::CommandError;
+use crate::error::StoreError;
+use crate::machine::{ApplyError, Transaction};
+use crate::table::automation::AutomationRow;
+use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::schedule::Occurrences;
+use saltern_wire::automation::step::Decision;
+use saltern_wire::automation::{AutomationId, DefinitionKind};
+use saltern_wire::event::{Cause, Cursor};
+
+/// Carries out and records a decision about `occurrences` of the schedule in `row`. `position` is
+/// the number of earlier decisions in the same log entry.
+pub(super) fn decide(
+    tx: &mut Transaction<'_>,
+    row: &mut AutomationRow,
+    decision: &Decision,
+    occurrences: Occurrences,
+    position: u32,
+) -> Result<(), StoreError> {
+    // No event causes a run, so its record gets an id from the log entry. A runner call finds the
+    // record again by its cause.
+    let id = Cursor { revision: tx.log_index, position };
+    let rule = row.automation.definition.id.clone();
+    let due_ms = Some(occurrences.due_ms);
+    let cause = Cause { rule, event: id, due_ms, ..decision.cause.clone() };
+
+    let actions = match decision.skipped {
+        Some(reason) => {
+            let skipped = row.automation.counts.skipped.entry(reason).or_default();
+            *skipped = skipped.saturating_add(occurrences.count);
+            Vec::new()
+        }
+        None => step::perform_all(tx, row, &cause, &decision.actions)?,
+    };
+
+    let record = ReactionRecord {
+        rule: cause.rule,
+        event: id,
+        tag: String::new(),
+        time: tx.time,
+        skipped: decision.skipped,
+        actions,
+        occurrences: Some(occurrences),
+    };
+    history::put_record(tx, &record)
+}
+
+/// Carries out an extra run on behalf of the operator `by`, also if the schedule is paused.
+///
+/// Fails with `NotFound` if there is no such schedule, and with `Limit` if the run may succeed
+/// later.
+pub(super) fn run(
+    tx: &mut Transaction<'_>,
+    decision: &Decision,
+    by: &str,
+) -> Result<(), ApplyError> {
+    let id = &decision.cause.rule;
+    let mut row = schedule_row(tx, id)?;
+    step::check_resources(tx, id, &[decision.actions.as_slice()])?;
+
+    let occurrences = decision.occurrences.clone().unwrap_or_default();
+    let occurrences = Occurrences { requested_by: Some(by.to_owned()), ..occurrences };
+    decide(tx, &mut row, decision, occurrences, 0)?;
+
+    // A step that is on its way has not counted this run against `maxrunning`.
+    super::store_new_version(tx, row);
+    Ok(())
+}
+
+/// Makes a schedule continue from the current time, whatever its next due time was.
+///
+/// Fails with `NotFound` if there is no such schedule.
+pub(super) fn reset(tx: &mut Transaction<'_>, id: &AutomationId) -> Result<(), CommandError> {
+    let mut row = schedule_row(tx, id)?;
+    row.automation.began = Cursor::after_entry(tx.log_index);
+    row.automation.cursor = row.automation.began;
+    super::store_new_version(tx, row);
+    Ok(())
+}
+
+fn schedule_row(tx: &Transaction<'_>, id: &AutomationId) -> Result<AutomationRow, CommandError> {
+    let is_schedule = |row: &&AutomationRow| {
+        matches!(row.automation.definition.kind, DefinitionKind::Schedule(_))
+    };
+    tx.index.automations.rows.get(id).filter(is_schedule).cloned().ok_or_else(|| {
+        CommandError::NotFound(format!(
+            "no schedule is named {:?}; see `saltern schedule list`",
+            format!("{:.255}", id.0)
+        ))
+    })
+}
