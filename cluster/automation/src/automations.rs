@@ -33,6 +33,12 @@ impl Automations {
         Self { context, waiting }
     }
 
+    /// Makes every returner write to the destination that `open` returns, so that a simulation can
+    /// check what is written. Only the first call has an effect.
+    pub fn replace_destinations(&self, open: crate::returners::Opener) {
+        self.context.returners.replace(open);
+    }
+
     /// Returns the progress of `automation`, with the values of a rule with phases. Only the leader
     /// knows every reason for waiting. If the tables cannot be read, that is given as the reason.
     pub async fn status(&self, automation: &Automation) -> AutomationStatus {

@@ -1,5 +1,6 @@
 //! The parts of a master that automations work with.
 
+use crate::returners::Returners;
 use crate::runners::Runners;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
@@ -28,6 +29,8 @@ pub struct Context {
     pub presence: Presence,
     /// The runner and wheel functions.
     pub runners: Runners,
+    /// The means to open the destinations of returners.
+    pub returners: Returners,
 }
 
 impl Context {

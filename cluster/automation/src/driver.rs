@@ -13,6 +13,7 @@ use crate::context::{Blocked, Context};
 use crate::dispatch::Dispatcher;
 use crate::kinds::phases::{PhasesKind, value_tags};
 use crate::kinds::presence::PresenceKind;
+use crate::kinds::returner::ReturnerKind;
 use crate::kinds::rule::RuleKind;
 use crate::kinds::schedule::ScheduleKind;
 use crate::kinds::{Kind, Next, awaited_tags};
@@ -277,6 +278,7 @@ impl Supervisor {
             DefinitionKind::Schedule(schedule) => Box::new(ScheduleKind::new((**schedule).clone())),
             DefinitionKind::Presence => Box::new(PresenceKind::default()),
             DefinitionKind::Peers(_) => Box::new(crate::kinds::Passive),
+            DefinitionKind::Returner(returner) => Box::new(ReturnerKind::new(row, returner)),
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),
         }
     }

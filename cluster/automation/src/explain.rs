@@ -85,6 +85,7 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
+        | DefinitionKind::Returner(_)
         | DefinitionKind::Runner(_) => {
             return None;
         }

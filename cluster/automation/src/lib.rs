@@ -24,6 +24,7 @@ mod filter;
 mod kinds;
 mod reaction;
 mod retry;
+pub mod returners;
 pub mod runners;
 mod schedules;
 mod status;

@@ -187,6 +187,7 @@ fn trusts_data(definition: &Definition) -> bool {
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
+        | DefinitionKind::Returner(_)
         | DefinitionKind::Runner(_) => false,
     }
 }

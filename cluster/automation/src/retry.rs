@@ -96,6 +96,7 @@ async fn render_again(
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
+        | DefinitionKind::Returner(_)
         | DefinitionKind::Runner(_) => {
             return Ok(Vec::new());
         }

@@ -5,13 +5,17 @@ use crate::dispatch::Dispatcher;
 use crate::filter::TagPattern;
 use crate::kinds::phases::values::Values;
 use crate::kinds::phases::{Exits, Position};
+use crate::kinds::returner::totals;
 use crate::kinds::{WAITING_FOR_SLOTS, awaited_tags, read_page};
+use crate::returners::select::Selector;
 use saltern_store::Tables;
 use saltern_wire::api::automation::{AutomationStatus, PhaseStatus};
 use saltern_wire::automation::definition::PhasedRule;
+use saltern_wire::automation::returner::Returner;
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_wire::event::{Cursor, Event};
 use saltern_wire::{LogicalTime, cast};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// The maximum number of pages of events that are read, for all rules together, to find the first
@@ -99,6 +103,9 @@ pub(crate) fn progress(
             backlog.map(|backlog| (backlog, None))
         }
         DefinitionKind::Phases(rule) => phase_progress(tables, row, rule, start),
+        DefinitionKind::Returner(returner) => {
+            return returner_status(context, row, returner, start);
+        }
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
@@ -129,6 +136,41 @@ pub(crate) fn progress(
         waiting_for: waiting_for.or_else(|| lacks_slots.then(|| WAITING_FOR_SLOTS.into())),
         phase,
         schedule,
+        returner: None,
+    }
+}
+
+/// Returns the progress of a returner. Its failures are in its row, so every master knows them.
+fn returner_status(
+    context: &Context,
+    row: &Automation,
+    returner: &Returner,
+    start: Option<Cursor>,
+) -> AutomationStatus {
+    let tables = context.tables();
+    let selector = RefCell::new(Selector::new(&row.definition.id.0, returner));
+    let is_selected = |event: &Event| -> Result<bool, Blocked> {
+        Ok(selector.borrow_mut().select(tables, event.clone())?.is_some())
+    };
+    let progress = backlog(tables, start, &|tag| selector.borrow().wants(tag), is_selected)
+        .and_then(|backlog| Ok((backlog, totals(tables, &row.definition.id)?)));
+    let (backlog, totals) = match progress {
+        Ok(progress) => progress,
+        Err(Blocked(reason)) => {
+            return AutomationStatus { waiting_for: Some(reason), ..AutomationStatus::default() };
+        }
+    };
+
+    let now = context.replica.now();
+    let failing_since = totals.failing_since.filter(|_| row.paused.is_none());
+    AutomationStatus {
+        lag_events: backlog.count,
+        is_lag_partial: backlog.is_partial,
+        lag_ms: backlog.first.map_or(0, |time| cast::millis(now.since(time))),
+        waiting_for: failing_since
+            .map(|since| format!("waiting for the destination, which has failed since {since}")),
+        returner: Some(totals),
+        ..AutomationStatus::default()
     }
 }
 

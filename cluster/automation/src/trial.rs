@@ -50,6 +50,7 @@ pub(crate) async fn try_rule(
             DefinitionKind::Schedule(_)
             | DefinitionKind::Presence
             | DefinitionKind::Peers(_)
+            | DefinitionKind::Returner(_)
             | DefinitionKind::Runner(_) => {
                 let message = format!(
                     "{} is not a reactor rule, so it cannot be tried; see `saltern reactor list`",

@@ -361,6 +361,10 @@ impl Node {
             reactions: Arc::new(pillar.reactions()),
             presence: presence.clone(),
             runners: runners.clone(),
+            returners: saltern_automation::returners::Returners::new(
+                credentials.name.clone(),
+                Arc::clone(&credentials.ring),
+            ),
         };
         let automations = Automations::start(automation_context, &tasks, &stop);
 

@@ -80,7 +80,7 @@ pub struct Job {
     /// The event and the rule that caused the job, or `None` if a user submitted it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<crate::event::Cause>,
-    /// The names of the returners that get the job and its returns (`--return`).
+    /// The names of the returners that get the job's returns (`--return`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returners: Vec<String>,
     /// The minion that asked for the job through `publish.*`, or `None` if no minion did.

@@ -41,7 +41,7 @@ pub struct SubmitJobRequest {
     /// /v1/jobs/{jid}/output` can stream it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follow: bool,
-    /// The names of the returners that get the job and its returns, like Salt's `--return`.
+    /// The names of the returners that get the job's returns, like Salt's `--return`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returners: Vec<String>,
 }

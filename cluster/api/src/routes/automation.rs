@@ -243,8 +243,8 @@ pub async fn explain(
 }
 
 /// Combines `automation` with its progress, and removes the parts that may contain passwords: the
-/// arguments of a runner call and, unless `operator` is an admin, the allowed URLs and the last
-/// error message.
+/// arguments of a runner call and, unless `operator` is an admin, the allowed URLs, the options
+/// of a returner and the last error message.
 fn view(
     mut status: AutomationStatus,
     mut automation: Automation,
@@ -254,6 +254,9 @@ fn view(
         automation.definition.grant.urls.fill(MASK.to_owned());
         if let DefinitionKind::Schedule(schedule) = &mut automation.definition.kind {
             schedule.mask_arguments(MASK);
+        }
+        if let DefinitionKind::Returner(returner) = &mut automation.definition.kind {
+            returner.options.values_mut().for_each(|value| *value = MASK.into());
         }
         if let Some(error) = &mut automation.last_error {
             HIDDEN_FAILURE.clone_into(&mut error.message);

@@ -6,6 +6,7 @@
 mod feed;
 pub(crate) mod phases;
 pub(crate) mod presence;
+pub(crate) mod returner;
 pub(crate) mod rule;
 pub(crate) mod runner;
 pub(crate) mod schedule;
@@ -17,6 +18,7 @@ pub(crate) use step::WAITING_FOR_SLOTS;
 
 use crate::context::Context;
 use crate::filter::TagPattern;
+use crate::returners::select::tag_globs;
 use saltern_wire::automation::{Automation, Definition, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
 use std::collections::BTreeMap;
@@ -63,6 +65,9 @@ impl Kind for Passive {
 pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
     match &definition.kind {
         DefinitionKind::Rule(rule) => vec![TagPattern::new(&rule.tag)],
+        DefinitionKind::Returner(returner) => {
+            tag_globs(returner).into_iter().map(TagPattern::new).collect()
+        }
         DefinitionKind::Phases(rule) => {
             // A `?` stands in for each character of the rule's name that is special in a glob.
             let due_tag = phases::due_tag(&definition.id).replace(['*', '['], "?");

@@ -188,6 +188,7 @@ impl World {
         Context {
             replica: self.replica.replica(),
             jobs: Arc::clone(&self.jobs),
+            returners: crate::returners::Returners::default(),
             reactions: Arc::clone(&self.renderer) as Arc<dyn Renderer>,
             runners: crate::runners::Runners::new(
                 self.replica.replica(),

@@ -382,6 +382,7 @@ fn templates_of(kind: &DefinitionKind) -> (Vec<String>, Vec<String>) {
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
+        | DefinitionKind::Returner(_)
         | DefinitionKind::Runner(_) => {}
     }
 

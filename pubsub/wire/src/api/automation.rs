@@ -29,6 +29,9 @@ pub struct AutomationStatus {
     /// The current phase, for a rule with phases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<PhaseStatus>,
+    /// The totals and the health of a returner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub returner: Option<ReturnerStatus>,
     /// The last and the next run, for a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleStatus>,
@@ -54,6 +57,22 @@ pub struct ScheduleStatus {
     /// Whether the masters' clocks have been set back since the schedule last moved on. It then
     /// does not run until they have caught up, or until `saltern schedule reset`.
     pub is_ahead: bool,
+}
+
+/// The totals and the health of a returner. The totals can lack a batch for each change of leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReturnerStatus {
+    /// The number of events, jobs and returns that were written, including the stubs.
+    pub written: u64,
+    /// The number of those that the destination refused, and that were replaced by a stub.
+    pub stubs: u64,
+    /// The id of the last event that was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_written: Option<crate::event::Cursor>,
+    /// The cluster time since which every attempt to write has failed. Absent if the last attempt
+    /// succeeded. The automation's last error gives the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<LogicalTime>,
 }
 
 /// The current state of a rule with phases.

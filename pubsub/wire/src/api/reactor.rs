@@ -170,6 +170,7 @@ pub fn is_rule(kind: &DefinitionKind) -> bool {
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
+        | DefinitionKind::Returner(_)
         | DefinitionKind::Runner(_) => false,
     }
 }
@@ -187,6 +188,7 @@ pub fn kind_word(kind: &DefinitionKind) -> &'static str {
         DefinitionKind::Schedule(_) => "schedule",
         DefinitionKind::Presence => "presence",
         DefinitionKind::Peers(_) => "peers",
+        DefinitionKind::Returner(_) => "returner",
         DefinitionKind::Runner(_) => "runner",
     }
 }

@@ -115,6 +115,7 @@ fn tags_of(definition: &Definition) -> Vec<&str> {
         DefinitionKind::Schedule(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
+        | DefinitionKind::Returner(_)
         | DefinitionKind::Runner(_) => Vec::new(),
     }
 }
@@ -142,7 +143,7 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
         DefinitionKind::Schedule(schedule) => {
             check_not_zero("maxrunning", Some(schedule.max_running.into()))
         }
-        DefinitionKind::Presence => Ok(()),
+        DefinitionKind::Presence | DefinitionKind::Returner(_) => Ok(()),
         DefinitionKind::Peers(peers) => peers.check(&definition.id),
         DefinitionKind::Runner(_) => Err("a runner call cannot be pushed; this is a bug".into()),
     }

@@ -35,7 +35,9 @@ pub const CONFIG_KEYS: [&str; 6] =
 ///
 /// Fails at the first unknown key or invalid value, with its place in the file.
 pub fn parse(config: &Value) -> Result<Vec<Definition>, DefinitionError> {
-    let keys: Option<Map> = read("the definitions", config)?;
+    let mut keys: Option<Map> = read("the definitions", config)?;
+    let returners = keys.as_mut().map(super::returner::parse).transpose()?;
+
     let mut definitions = Vec::new();
     for (key, value) in keys.iter().flatten() {
         match key.as_str() {
@@ -60,6 +62,8 @@ pub fn parse(config: &Value) -> Result<Vec<Definition>, DefinitionError> {
         definitions.extend(super::peers::parse(keys)?);
     }
 
+    definitions.extend(returners.unwrap_or_default());
+
     check_definitions(&definitions)?;
     check_tags(&definitions)?;
     Ok(definitions)
@@ -72,6 +76,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     let mut phased = Map::new();
     let mut schedules = Map::new();
     let mut has_presence = false;
+    let mut returner_keys = Map::new();
     let mut peer_keys = Map::new();
     for Definition { id, kind, grant } in definitions {
         match kind {
@@ -88,6 +93,9 @@ pub fn to_config(definitions: &[Definition]) -> Value {
             }
             DefinitionKind::Presence => has_presence = true,
             DefinitionKind::Peers(peers) => peer_keys = peers.to_config(),
+            DefinitionKind::Returner(returner) => {
+                super::returner::write(&mut returner_keys, &id.0, returner);
+            }
             DefinitionKind::Runner(_) => {}
         }
     }
@@ -106,6 +114,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
         config.insert("presence_events".into(), true.into());
     }
     config.extend(peer_keys);
+    config.extend(returner_keys);
     config.into()
 }
 
@@ -126,10 +135,11 @@ fn refusal(key: &str) -> &'static str {
         _ if key.starts_with("reactor_") => {
             "the reactor has no worker threads or caches to tune; remove the key"
         }
-        _ if ["beacons", "windows", "master_job_cache"].contains(&key)
-            || key.starts_with("event_return")
-            || key.starts_with("returner") =>
-        {
+        "event_return_queue" | "event_return_queue_max_seconds" => {
+            "a returner collects events into batches by itself, and writes each within a second; \
+             remove the key"
+        }
+        _ if ["beacons", "windows"].contains(&key) => {
             "this version does not support the feature yet; remove the key"
         }
         _ => "the key is unknown; use schedule, reactor, reactor_phases or presence_events",

@@ -43,6 +43,8 @@ pub enum DefinitionKind {
     Presence,
     /// Allows minions to call other minions and runners. The automation takes no steps.
     Peers(super::peers::Peers),
+    /// Copies events, jobs and returns to a system outside the cluster.
+    Returner(Box<super::returner::Returner>),
     /// Finishes one runner call. The automation is deleted with its result.
     Runner(Box<StartedRunner>),
 }

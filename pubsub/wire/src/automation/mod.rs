@@ -19,6 +19,7 @@ mod config;
 pub mod definition;
 pub mod peers;
 pub mod reaction;
+pub mod returner;
 pub mod runner;
 pub mod schedule;
 pub mod step;

@@ -312,9 +312,15 @@ fn decide(
 
             // Reactions have been lost, so `doctor` and the alerts must treat a gap as a failure.
             if reason == SkipReason::Gap {
-                let message = "events were deleted before the rule had read them; do by hand what \
-                               the rule would have done"
-                    .to_owned();
+                let kind = &row.automation.definition.kind;
+                let message = if matches!(kind, DefinitionKind::Returner(_)) {
+                    "events were deleted before the returner had written them, so the destination \
+                     lacks them; raise keep_events_seconds to outlast such an outage"
+                } else {
+                    "events were deleted before the rule had read them; do by hand what the rule \
+                     would have done"
+                }
+                .to_owned();
                 let error = LastError { time: tx.time, event: Cursor::default(), message };
                 row.automation.last_error = Some(error);
             }

@@ -1,0 +1,161 @@
+//! Returners, which copy events, jobs and returns to a system outside the cluster (ADR 81).
+//!
+//! A returner is an automation whose cursor follows the event log. The leader writes to the
+//! destination, so minions need neither a route to it nor its password.
+
+mod config;
+pub mod postgres;
+
+pub(super) use config::{parse, write};
+
+use super::AutomationId;
+use crate::{Map, Value};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of returners. The leader keeps a connection and a batch for each.
+pub const RETURNERS_MAX: usize = 32;
+
+/// The maximum length of a returner's name and of its module's name, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+
+/// The key with which an option names a secret instead of a value, as in `{secret: NAME}`.
+const SECRET_KEY: &str = "secret";
+
+/// The definition of a returner. Its name is the name of its automation.
+///
+/// Besides what the fields select, it gets the returns of the jobs that name it (`--return`).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Returner {
+    /// The name of the module that writes to the destination, such as `pgjsonb`.
+    pub module: String,
+    /// The module's options. A value of the form `{"secret": NAME}` stands for that secret's value.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub options: Map,
+    /// The events that the returner gets (`event_return`), or `None` if it gets none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events: Option<EventSelection>,
+    /// Whether the returner gets every job and every return (`master_job_cache`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job_cache: bool,
+}
+
+/// The tags of the events that a returner gets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EventSelection {
+    /// The globs of which a tag must match one. An empty list selects every tag.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub whitelist: Vec<String>,
+    /// The globs of which a tag must match none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blacklist: Vec<String>,
+}
+
+impl Returner {
+    /// Returns the names of the secrets that the options use.
+    pub fn secrets(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        let mut unvisited: Vec<&Value> = self.options.values().collect();
+        while let Some(value) = unvisited.pop() {
+            match (secret_name(value), value) {
+                (Some(name), _) => names.push(name),
+                (None, Value::Object(fields)) => unvisited.extend(fields.values()),
+                (None, Value::Array(items)) => unvisited.extend(items),
+                (None, _) => {}
+            }
+        }
+        names
+    }
+
+    /// Returns the options with each `{"secret": NAME}` replaced by `value_of(NAME)`.
+    pub fn options_with(&self, value_of: &dyn Fn(&str) -> String) -> Map {
+        replace_secrets(&self.options, value_of)
+    }
+}
+
+fn replace_secrets(fields: &Map, value_of: &dyn Fn(&str) -> String) -> Map {
+    fields.iter().map(|(key, value)| (key.clone(), replace_in(value, value_of))).collect()
+}
+
+fn replace_in(value: &Value, value_of: &dyn Fn(&str) -> String) -> Value {
+    match (secret_name(value), value) {
+        (Some(name), _) => value_of(name).into(),
+        (None, Value::Object(fields)) => replace_secrets(fields, value_of).into(),
+        (None, Value::Array(items)) => {
+            items.iter().map(|item| replace_in(item, value_of)).collect()
+        }
+        (None, plain) => plain.clone(),
+    }
+}
+
+/// Returns `NAME` if `value` has the form `{"secret": NAME}`.
+pub fn secret_name(value: &Value) -> Option<&str> {
+    value.as_object().filter(|fields| fields.len() == 1)?.get(SECRET_KEY)?.as_str()
+}
+
+/// Returns whether the option `name` holds a password, and must therefore name a secret.
+pub fn is_password_option(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let words = ["pass", "passwd", "password", "token", "secret", "apikey", "authorization"];
+    name.rsplit(['_', '.', '-']).next().is_some_and(|last| words.contains(&last))
+        || name.replace('-', "_").ends_with("api_key")
+}
+
+/// Returns the name of the automation for the returner `name`.
+pub fn id_of(name: &str) -> AutomationId {
+    AutomationId(name.to_owned())
+}
+
+/// Checks that `name` can be the name of a returner or of its module.
+///
+/// Fails with a message that names the value and the remedy.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    if is_plain && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(format!(
+        "invalid returner name {:?}; use 1 to {NAME_BYTES_MAX} letters, digits, '_' or '-'",
+        format!("{name:.80}")
+    ))
+}
+
+/// Parses the value of `--return`, `ret` or `returner`: names separated by commas, a list of names,
+/// or null. Returns each name once.
+///
+/// Fails if a name is invalid or if there are more than [`RETURNERS_MAX`].
+pub fn parse_names(value: &Value) -> Result<Vec<String>, String> {
+    let mut names: Vec<String> = Vec::new();
+    for item in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
+        let text = item.as_str().or(item.is_null().then_some("")).ok_or_else(|| {
+            let shown = format!("{:.80}", item.to_string());
+            format!("{shown} does not name a returner; specify a name or a list of names")
+        })?;
+
+        for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+            check_name(name)?;
+            if !names.iter().any(|known| known == name) {
+                names.push(name.to_owned());
+            }
+            if names.len() > RETURNERS_MAX {
+                return Err(too_many());
+            }
+        }
+    }
+    Ok(names)
+}
+
+fn too_many() -> String {
+    format!("there are more than {RETURNERS_MAX} returners; remove some")
+}
+
+/// Validates the options of `returner`, if its module is built in.
+fn check_options(returner: &Returner) -> Result<(), String> {
+    match postgres::Columns::of_module(&returner.module) {
+        Some(columns) => {
+            let options = returner.options_with(&|_| SECRET_KEY.to_owned());
+            postgres::Options::parse(columns, &options).map(drop)
+        }
+        None => Ok(()),
+    }
+}
