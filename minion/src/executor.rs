@@ -21,9 +21,10 @@ use saltern_states::{PendingReboot, RunLocation, StateSettings};
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::{Clock, Disk};
-use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::job::{Job, Outcome, OutcomeKind, ScheduledRun};
 use saltern_wire::live::{OutputPage, OutputRequest};
 use saltern_wire::pillar::PillarVersion;
+use saltern_wire::schedule::TimeZone;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,9 @@ pub struct JobSpec {
     /// the job, but left out of the copy of this struct that is stored on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<(Arc<Map>, StateSettings)>,
+    /// The schedule and the due time, if this is a run of one of the minion's own schedules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<ScheduledRun>,
 }
 
 impl Encoded for JobSpec {
@@ -101,13 +105,15 @@ impl JobSpec {
             follow: job.follow,
             pid: 0,
             host: None,
+            scheduled: None,
         }
     }
 
     /// Returns the copy of this description that may be stored on disk.
     ///
     /// For a state run, each mapping among the arguments is replaced by `{omitted: true}`, because
-    /// it may be pillar data. A run that continues after a reboot has that data in its seal.
+    /// it may be pillar data. A run that continues after a reboot has that data in its seal. Any
+    /// other scheduled run loses all its arguments, because they may come from the pillar.
     pub fn for_disk(&self) -> Self {
         let mut stored = Self { host: None, ..self.clone() };
         if saltern_wire::catalog::is_in_state_module(&self.function) {
@@ -116,6 +122,9 @@ impl JobSpec {
                     *argument = serde_json::json!({"omitted": true});
                 }
             }
+        } else if self.scheduled.is_some() {
+            stored.arguments.clear();
+            stored.keywords.clear();
         }
         stored
     }
@@ -145,6 +154,16 @@ pub trait Executor: Send + Sync + 'static {
     /// a blackout. With `None`, as for simulated minions, the agent itself obeys no controls.
     fn location(&self) -> Option<RunLocation> {
         None
+    }
+
+    /// Returns the host's time zone, which applies to schedules that name none.
+    fn time_zone(&self) -> TimeZone {
+        TimeZone::UTC
+    }
+
+    /// Masks the secrets that the minion knows in `value`.
+    fn mask(&self, value: &mut Value) {
+        let _ = value;
     }
 
     /// Repairs the parts of the data directory that jobs need. Returns the problem that remains, or

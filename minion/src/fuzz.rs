@@ -212,6 +212,7 @@ fn fuzz_dir_files() {
         revisions: None,
         host: None,
         follow: false,
+        scheduled: None,
     };
 
     let master_list = StoredMasterList {

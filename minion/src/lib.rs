@@ -9,6 +9,7 @@
 //! | `attach`, `delivery` | Which master to attach to and which outcomes to send (no I/O) |
 //! | `dir`, `journal`, `outbox`, `event_outbox` | The files in the data directory |
 //! | `mine`, `grains` | The data that the minion publishes about itself |
+//! | `schedule` | When the minion's own schedules run, and which runs are not reported yet |
 //! | `executor`, `supervisor` | The processes that run jobs |
 //! | `refusals` | Counters of rejected messages |
 //! | `modules` | The execution functions |
@@ -42,6 +43,7 @@ pub mod mine;
 pub mod outbox;
 mod record_file;
 pub mod refusals;
+pub mod schedule;
 pub mod supervisor;
 pub mod trust;
 

@@ -205,6 +205,21 @@ impl Outbox {
         Ok(())
     }
 
+    /// Makes the outcome of `from` the outcome of the job `to`. After a crash, the outbox may have
+    /// it under both jids.
+    ///
+    /// Fails if the file cannot be copied or removed.
+    pub fn rename(&mut self, from: JobId, to: JobId) -> Result<(), OutboxError> {
+        let path = self.dir.join(from.to_string());
+        let read = self.disk.read(&path, FILE_BYTES_MAX);
+        let bytes = read.map_err(|source| OutboxError { path, source })?.unwrap_or_default();
+
+        let path = self.dir.join(to.to_string());
+        self.disk.replace(&path, &bytes).map_err(|source| OutboxError { path, source })?;
+        self.discover(to)?;
+        self.remove(from)
+    }
+
     /// Moves the outcome of job `jid` to `JID.aside`, where an operator can find it and the agent
     /// no longer sends it.
     ///

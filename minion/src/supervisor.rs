@@ -107,6 +107,14 @@ impl Executor for SupervisedExecutor {
         Some(RunLocation { masters: Some(masters), ..RunLocation::local(self.dir.root().into()) })
     }
 
+    fn time_zone(&self) -> saltern_wire::schedule::TimeZone {
+        grains::local_time_zone()
+    }
+
+    fn mask(&self, value: &mut saltern_wire::Value) {
+        KnownSecrets::load(self.dir.root()).mask_json(value);
+    }
+
     fn check_dir(&self) -> Option<DataDirProblem> {
         Reserve::of(self.dir.root()).repair(&self.dir)
     }

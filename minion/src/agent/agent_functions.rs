@@ -367,7 +367,7 @@ fn describe(spec: &JobSpec) -> Value {
         arguments.push(Value::Object(spec.keywords.clone()));
     }
 
-    json!({
+    let mut description = json!({
         "jid": spec.jid,
         "fun": spec.function,
         "arg": arguments,
@@ -375,7 +375,11 @@ fn describe(spec: &JobSpec) -> Value {
         "tgt": spec.target.expression,
         "tgt_type": spec.target.kind.as_str(),
         "user": spec.user,
-    })
+    });
+    if let Some(run) = &spec.scheduled {
+        description["schedule"] = json!(run.name);
+    }
+    description
 }
 
 fn jid(args: &Args) -> Result<JobId, FunctionError> {

@@ -81,6 +81,8 @@ enum CallPurpose {
     Mine(Vec<(String, MineStamp)>),
     /// A delivery of events up to this number, which is 0 if the call has no events.
     Events(u64),
+    /// A report of the scheduled run with this local jid.
+    Run(JobId),
     /// A call that the agent relays for a running function.
     Relayed(RelayedCall),
 }
@@ -235,6 +237,14 @@ impl AgentCore {
             messages.extend(self.next_events(now));
         }
 
+        // Report a run of the minion's own schedules, with one such call in flight at a time.
+        if subscribed
+            && self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Run(_))) == 0
+            && let Some((run, call)) = self.next_run_report(now)
+        {
+            messages.push(self.begin_call(call, CallPurpose::Run(run), now));
+        }
+
         // Pass on the calls that running functions make to the master.
         while subscribed && let Some(relayed) = self.calls.next_relayed() {
             messages.push(self.begin_call(
@@ -374,6 +384,7 @@ impl AgentCore {
             | CallPurpose::Facts(_)
             | CallPurpose::Mine(_)
             | CallPurpose::Events(_)
+            | CallPurpose::Run(_)
             | CallPurpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
@@ -457,6 +468,8 @@ impl AgentCore {
         match purpose {
             // The jobs are still in `to_accept` or `to_claim`, and the events in their outbox.
             CallPurpose::Accept(_) | CallPurpose::Claim(_) | CallPurpose::Events(_) => {}
+            // The scheduler returns the same report until it has a response.
+            CallPurpose::Run(_) => {}
             CallPurpose::Return(flight, charge) => {
                 self.calls.credit.release(charge);
                 self.delivery.handle_failed(&flight);
@@ -531,6 +544,13 @@ impl AgentCore {
                     self.calls.events_not_before = now + pause.max(BACKOFF_BASE / 2);
                     return;
                 }
+
+                // The same holds for the limits on scheduled runs. Many minions may be waiting.
+                if matches!(purpose, CallPurpose::Run(_)) {
+                    let jitter = jittered(pause / 2, self.random());
+                    self.scheduled.pause_reports(now + pause.max(BACKOFF_BASE / 2) + jitter);
+                    return;
+                }
                 self.handle_unanswered(purpose);
                 self.back_off(now, Some(pause));
             }
@@ -573,6 +593,9 @@ impl AgentCore {
             (CallPurpose::Mine(stamps), CallResponse::Done) => self.mine.handle_committed(&stamps),
             (CallPurpose::Events(_), CallResponse::EventNumber(number)) => {
                 self.events.handle_committed(number);
+            }
+            (CallPurpose::Run(run), CallResponse::Run(verdict)) => {
+                self.handle_run_verdict(run, verdict);
             }
             // A running function made this call and waits for the response.
             (CallPurpose::Relayed(relayed), response) => relayed.answer(Ok(response)),
@@ -622,6 +645,7 @@ impl AgentCore {
                 self.events.remove_through(last_number);
                 self.calls.events_not_before = self.io.clock.monotonic() + EVENT_RETRY_PAUSE;
             }
+            CallPurpose::Run(run) => self.handle_run_rejected(run, reason),
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }

@@ -9,6 +9,7 @@ use super::calls::Calls;
 use super::grain_store::GrainStore;
 use super::loop_handle::{LoopHandle, LoopRequest};
 use super::outcomes::PendingCleanup;
+use super::scheduler::ScheduledRuns;
 use super::stall::StallDetector;
 use super::{StartError, agent_functions};
 use crate::attach::{
@@ -22,12 +23,13 @@ use crate::event_outbox::EventOutbox;
 use crate::executor::{Executor, JobSpec, killed_outcome};
 use crate::freshness::Freshness;
 use crate::job_rules::{Action, JobCapacity, Rules};
-use crate::journal::{Journal, JournalHealth};
+use crate::journal::{Journal, JournalError, JournalHealth};
 use crate::ledger::LedgerStatus;
 use crate::mine::MineValues;
 use crate::modules::{self, Context};
 use crate::outbox::Outbox;
 use crate::refusals::{Refusals, RefusedFrameTotals, reason_of_job};
+use crate::schedule::Scheduler;
 use crate::trust::Trust;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -48,6 +50,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The file in the data directory that records which masters answered at which address.
 const ROUTES_FILE: &str = "routes";
+
+/// The file in the data directory that records the due times and the runs of the minion's
+/// schedules.
+const RUN_LOG_FILE: &str = "scheduled_runs";
 
 /// The interval for polling jobs whose processes were started by an earlier agent process. This
 /// agent gets no notification when they end.
@@ -132,6 +138,7 @@ pub(super) struct AgentCore {
     pub(super) facts: GrainStore,
     /// The minion's schedules and beacons.
     pub(super) definitions: DefinitionStore,
+    pub(super) scheduled: ScheduledRuns,
     pub(super) running: BTreeMap<JobId, RunningJob>,
     /// The time at which the minion last connected to a master for its primary session.
     pub(super) connected_at: Duration,
@@ -239,6 +246,10 @@ impl AgentCore {
         let definitions =
             DefinitionStore::open(dir.clone(), &config.schedule, &config.beacons, has_bridge)?;
 
+        let path = dir.root().join(RUN_LOG_FILE);
+        let scheduler = Scheduler::open(config.id.clone(), io.disk.clone(), path.clone())
+            .map_err(|source| JournalError { path, source })?;
+
         let (request_sender, request_receiver) = mpsc::channel(64);
         let (ended, ended_receiver) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
@@ -248,6 +259,7 @@ impl AgentCore {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
             events: EventOutbox::open(io.disk.clone(), io.clock.clone(), dir.event_outbox())?,
             has_announced_start: false,
+            scheduled: ScheduledRuns::new(scheduler),
             mine: MineValues::open(dir.clone(), incarnation_record.incarnation)?,
             facts: GrainStore::open(
                 dir.clone(),
@@ -300,6 +312,7 @@ impl AgentCore {
         };
 
         core.recover()?;
+        core.recover_schedules()?;
         Ok((core, LoopReceivers { requests: request_receiver, ended: ended_receiver }))
     }
 
@@ -308,8 +321,8 @@ impl AgentCore {
     /// job that is no longer running and has no outcome is reported as interrupted.
     fn recover(&mut self) -> Result<(), StartError> {
         // Queue the outcomes in the on-disk outbox for delivery. Delete those that the masters have
-        // already committed (`Settled`).
-        for jid in self.outbox.jobs().collect::<Vec<_>>() {
+        // already committed (`Settled`). An outcome under a local jid has no job yet.
+        for jid in self.outbox.jobs().filter(|jid| !jid.is_local()).collect::<Vec<_>>() {
             if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. })) {
                 self.outbox.remove(jid)?;
                 self.dir.remove_job_markers(jid)?;
@@ -374,8 +387,8 @@ impl AgentCore {
     /// the data directory is unwritable, the outbox is too large or too old, or too many jobs are
     /// running.
     pub(super) fn check_capacity(&mut self) -> JobCapacity {
-        if let Some(DataDirProblem { text, refuses_jobs: true }) = self.check_dir() {
-            return JobCapacity { refusal_reason: Some(text) };
+        if let Some(reason) = self.refusal_of_host() {
+            return JobCapacity { refusal_reason: Some(reason) };
         }
 
         // The outbox holds the job outcomes that the masters have not committed yet. Find its size
@@ -385,9 +398,6 @@ impl AgentCore {
         let oldest = self.rules.ledger().open_jobs().find(|(jid, _, _)| self.outbox.contains(*jid));
         let age = oldest.map_or(Duration::ZERO, |(_, opened, _)| self.rules.time().since(opened));
 
-        // Count the batched jobs that wait for a slot too, because they start without another
-        // check.
-        let running = self.running.len() + self.to_claim.len();
         let reason = if outbox_bytes >= config.outbox_bytes_max {
             Some(format!(
                 "its unsent job results ({outbox_bytes} bytes) have reached outbox_bytes_max \
@@ -401,17 +411,30 @@ impl AgentCore {
                  exceeds outbox_age_seconds_max; check that the minion is connected and that the \
                  cluster has a quorum"
             ))
-        } else if running >= config.jobs_running_max {
-            Some(format!(
-                "the number of running jobs ({running}) has reached jobs_running_max ({}); try \
-                 again later, or raise the limit",
-                config.jobs_running_max
-            ))
         } else {
             None
         };
 
         JobCapacity { refusal_reason: reason }
+    }
+
+    /// Returns the reason why the host cannot start a job now, or `None` if it can. The reason is
+    /// that the data directory is unwritable, or that too many jobs are running.
+    pub(super) fn refusal_of_host(&mut self) -> Option<String> {
+        if let Some(DataDirProblem { text, refuses_jobs: true }) = self.check_dir() {
+            return Some(text);
+        }
+
+        // Count the batched jobs that wait for a slot too, because they start without another
+        // check.
+        let running = self.running.len() + self.to_claim.len();
+        (running >= self.config.jobs_running_max).then(|| {
+            format!(
+                "the number of running jobs ({running}) has reached jobs_running_max ({}); try \
+                 again later, or raise the limit",
+                self.config.jobs_running_max
+            )
+        })
     }
 
     /// Checks and repairs the data directory, and returns any remaining problem. Logs each change
@@ -513,19 +536,24 @@ impl AgentCore {
             trace,
             "starting job"
         );
+        self.start_spec(job_spec);
+    }
 
+    /// Starts `job_spec` in the executor. If that fails, stores the failure as the job's outcome.
+    pub(super) fn start_spec(&mut self, job_spec: JobSpec) {
+        let jid = job_spec.jid;
         let context = self.context();
         let host = Some((context.grains.clone(), self.config.states.clone()));
         match self.executor.start(JobSpec { host, ..job_spec.clone() }, context, self.ended.clone())
         {
             Ok(()) => {
                 self.running
-                    .insert(job.jid, RunningJob { spec: Some(job_spec), ..RunningJob::default() });
+                    .insert(jid, RunningJob { spec: Some(job_spec), ..RunningJob::default() });
             }
             Err(error) => {
                 let text = format!("the minion could not start a process for the job: {error}");
                 let result = Err(modules::FunctionError::Failed(text));
-                self.store_outcome(job.jid, modules::outcome(&job.function, result, 0));
+                self.store_outcome(jid, modules::outcome(&job_spec.function, result, 0));
             }
         }
     }
@@ -646,6 +674,8 @@ impl AgentCore {
             }
         }
 
+        self.poll_schedules(now);
+
         // Update the reported progress of state runs, and schedule the next update.
         if self.next_progress.is_some_and(|due| now >= due) {
             let progress =
@@ -706,6 +736,7 @@ impl AgentCore {
             .into_iter()
             .chain(mine)
             .chain(self.next_progress)
+            .chain(self.scheduled.deadline())
             .chain(self.settling.deadline())
             .min()
     }

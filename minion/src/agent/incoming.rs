@@ -446,6 +446,7 @@ impl AgentCore {
         connection.vitals.handle_keepalive(keepalive, now);
         let actions = self.rules.handle_time(keepalive.time);
         self.perform(actions);
+        self.check_schedule_clock(keepalive.time);
         ConnectionAction::Stay
     }
 }

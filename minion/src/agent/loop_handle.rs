@@ -31,6 +31,8 @@ pub(super) enum LoopRequest {
     Refusals(oneshot::Sender<Map>),
     /// Reply immediately, to show that the loop is responsive.
     Ping(oneshot::Sender<()>),
+    /// Ask the scheduler about the minion's own schedules, or change their runs.
+    Schedule(super::scheduler::ScheduleRequest),
     /// List the running jobs.
     Running(oneshot::Sender<Vec<JobSpec>>),
     /// Kill a job. The reply is the pid of the job's process, or `None` if the job is not running.

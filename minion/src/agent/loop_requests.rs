@@ -51,6 +51,7 @@ impl AgentCore {
                 ));
             }
             LoopRequest::Ping(reply) => drop(reply.send(())),
+            LoopRequest::Schedule(request) => self.handle_schedule_request(request),
             LoopRequest::Running(reply) => drop(reply.send(self.running_job_specs())),
             LoopRequest::Kill(jid, reply) => drop(reply.send(self.kill(jid))),
             LoopRequest::EditGrains { function, args, reply, committed } => {
@@ -70,6 +71,14 @@ impl AgentCore {
                     (Some(spec), Some(started)) => Some(JobSpec { pid: started.pid, ..spec }),
                     (spec, started) => spec.or(started),
                 }
+            })
+            .map(|spec| {
+                // The arguments of a schedule may come from the pillar.
+                if spec.scheduled.is_none() {
+                    return spec;
+                }
+                let call = self.shown_call(&spec);
+                JobSpec { arguments: call.arguments, keywords: call.keywords, ..spec }
             })
             .collect()
     }

@@ -11,6 +11,7 @@
 //! - `controls` applies a blackout to the agent's own functions, and reads `mine_functions` from
 //!   the pillar.
 //! - `events` takes events into the event outbox, and sends the start event.
+//! - `scheduler` starts the runs of the minion's own schedules, and reports them.
 //! - `calls` sends requests to the master and handles the responses.
 //! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
 //!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
@@ -37,10 +38,13 @@ mod outcomes;
 mod reboot;
 mod relay;
 mod run;
+mod scheduler;
 mod stall;
 mod standby;
 mod startup;
 mod subscription;
+
+pub use scheduler::ScheduleHandle;
 
 use crate::config::Config;
 use crate::dir::DataDirError;
@@ -210,6 +214,11 @@ impl AgentHandle {
     /// writable, or the agent is stopping.
     pub async fn send_event(&self, event: MinionEvent) -> Result<(), String> {
         self.loop_handle.send_event(event).await.map_err(|error| error.to_string())?
+    }
+
+    /// Returns the handle of the scheduler that runs the minion's own schedules.
+    pub fn schedules(&self) -> ScheduleHandle {
+        self.loop_handle.schedules()
     }
 
     /// Returns a receiver that is notified whenever the agent's status changes.

@@ -46,10 +46,7 @@ impl AgentCore {
     /// the write fails, holds the outcome in memory and retries later.
     pub(super) fn store_outcome(&mut self, jid: JobId, outcome: Outcome) {
         match self.outbox.put(jid, &outcome) {
-            Ok(()) => {
-                self.running.remove(&jid);
-                self.delivery.add(jid, OutcomeLocation::Disk);
-            }
+            Ok(()) => self.queue_outcome(jid),
             Err(error) => {
                 self.log_refusal("outbox_unwritable", &error);
                 let running = RunningJob {
@@ -59,6 +56,17 @@ impl AgentCore {
                 };
                 self.running.insert(jid, running);
             }
+        }
+    }
+
+    /// Queues the outcome of the finished job `jid`, which is in the outbox. The outcome of a
+    /// scheduled run with a local jid has to wait until the masters have a job for it.
+    fn queue_outcome(&mut self, jid: JobId) {
+        self.running.remove(&jid);
+        if jid.is_local() {
+            self.handle_run_finished(jid);
+        } else {
+            self.delivery.add(jid, OutcomeLocation::Disk);
         }
     }
 
@@ -102,8 +110,7 @@ impl AgentCore {
         match self.outbox.discover(jid) {
             Ok(false) => false,
             Ok(true) => {
-                self.running.remove(&jid);
-                self.delivery.add(jid, OutcomeLocation::Disk);
+                self.queue_outcome(jid);
                 true
             }
             Err(error) => {
@@ -142,7 +149,8 @@ impl AgentCore {
                 LedgerStatus::Accepted { function, .. } | LedgerStatus::Claimed { function, .. },
             ) => function.clone(),
             Some(LedgerStatus::Refused { .. } | LedgerStatus::Settled { .. }) | None => {
-                "the function".into()
+                let spec = self.running.get(&jid).and_then(|running| running.spec.as_ref());
+                spec.map_or_else(|| "the function".into(), |spec| spec.function.clone())
             }
         };
 

@@ -318,6 +318,22 @@ impl Rules {
         vec![Action::Journal(vec![entry]), start_action(job), Action::Accept(jid)]
     }
 
+    /// Accepts the job `jid`, which the masters have opened for a state run of one of the minion's
+    /// own schedules. Returns the action that must succeed before `function` starts. `now` is the
+    /// time on the minion's clock, which stands in for the cluster time until that is known.
+    pub fn handle_scheduled_run(
+        &mut self,
+        jid: JobId,
+        function: &str,
+        now: LogicalTime,
+    ) -> Vec<Action> {
+        // No master ever offers this job, so it counts as expired at once.
+        let opened = self.time.max(now);
+        let entry = Entry::Accepted { jid, opened, expires: self.time, function: function.into() };
+        self.ledger.apply(&entry);
+        vec![Action::Journal(vec![entry])]
+    }
+
     /// Runs a job without side effects, unless it was seen before or too many such jobs are
     /// running.
     fn decide_pure(&mut self, job: Job) -> Vec<Action> {

@@ -23,7 +23,7 @@ pub use facts::{
 };
 pub(crate) use lookup::lookup;
 pub(crate) use states::STATES;
-pub use system::SALT_VERSION;
+pub use system::{SALT_VERSION, local_time_zone};
 
 use super::{Args, ArgumentError, Context, Function, FunctionResult};
 use saltern_wire::{Map, Value};

@@ -102,15 +102,20 @@ fn locale_info() -> Value {
     })
 }
 
-/// Returns the current abbreviation of the host's time zone, such as `CEST`.
-fn time_zone_abbreviation() -> String {
+/// Returns the host's time zone, or UTC if it cannot be read.
+pub fn local_time_zone() -> TimeZone {
     // `TimeZone::system` lists the whole time zone database, so it is only used with `TZ`.
-    let zone = if std::env::var_os("TZ").is_some() {
+    if std::env::var_os("TZ").is_some() {
         TimeZone::system()
     } else {
         let bytes = std::fs::read("/etc/localtime").unwrap_or_default();
         TimeZone::tzif("local", &bytes).unwrap_or(TimeZone::UTC)
-    };
+    }
+}
+
+/// Returns the current abbreviation of the host's time zone, such as `CEST`.
+fn time_zone_abbreviation() -> String {
+    let zone = local_time_zone();
 
     // Like every other fact, the time comes from the kernel: it is the boot time plus the uptime.
     let statistics = read_or_empty("/proc/stat");
