@@ -96,6 +96,7 @@ fn sample_commands() -> Vec<(&'static str, Command)> {
     ];
     commands.extend(sample_event_commands());
     commands.extend(sample_automation_commands(opened));
+    commands.extend(sample_schedule_commands());
     commands
 }
 
@@ -117,6 +118,43 @@ fn sample_event_commands() -> [(&'static str, Command); 3] {
         ("minion_events", Command::Minion(MinionCommand::Events { calls })),
         ("webhook_deliver", Command::Webhook(delivery)),
     ]
+}
+
+/// Returns samples of the commands on schedules.
+fn sample_schedule_commands() -> [(&'static str, Command); 3] {
+    let config = json!({ "schedule": {
+        "nightly": {
+            "function": "state.apply", "tgt": "web*", "batch": 2, "cron": "0 2 * * *", "splay": 60,
+            "timezone": "UTC", "missed": "all", "catch_up": "2h", "metadata": { "team": "shop" },
+        },
+        "files": {
+            "function": "fileserver.update", "minutes": 5,
+            "range": { "start": "8:00", "end": "17:00" },
+        },
+    }});
+    let definitions = automation::parse(&config).unwrap();
+
+    let id = AutomationId("nightly".into());
+    let cause = Cause {
+        rule: id.clone(),
+        event: Cursor::default(),
+        tag: String::new(),
+        earlier_rules: Vec::new(),
+        due_ms: Some(7),
+    };
+    let run = Decision {
+        cause,
+        skipped: None,
+        actions: vec![(ActionSource::default(), Action::Fail("broken".into()))],
+        occurrences: Some(automation::schedule::Occurrences::one(7)),
+    };
+
+    [
+        ("schedule_push", AutomationCommand::Push { definitions, based_on: None }),
+        ("schedule_run", AutomationCommand::RunSchedule(Box::new(run))),
+        ("schedule_reset", AutomationCommand::ResetSchedule(id)),
+    ]
+    .map(|(name, command)| (name, Command::Automation(command)))
 }
 
 /// Returns samples that contain every kind of definition, action and runner call.
@@ -233,6 +271,9 @@ fn populated(storage: &TestStorage) -> TestReplica {
         "master_refound",
         "job_deliver",
         "automation_cursors",
+        "schedule_push",
+        "schedule_run",
+        "schedule_reset",
     ];
     for (_, command) in sample_commands().into_iter().filter(|(name, _)| !skipped.contains(name)) {
         let item = replica

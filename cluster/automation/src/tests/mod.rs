@@ -5,6 +5,7 @@ mod phases;
 mod python;
 mod rules;
 mod runners;
+mod schedules;
 
 use crate::context::{Blocked, Renderer};
 use crate::{Automations, Context};

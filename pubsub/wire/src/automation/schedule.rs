@@ -200,10 +200,6 @@ fn take_request(entry: &mut Map) -> Result<Request, String> {
             return Err(format!("{key} applies only to a job; add `tgt`, or remove {key}"));
         }
 
-        // The reactor uses this name internally, to run a file with the data of an event.
-        if function == "reactor.python" {
-            return Err("reactor.python is not a runner; write a runner in _runners".into());
-        }
         let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
         classify(&call).map_err(|error| error.to_string())?;
         return Ok(Request::Runner(call));
@@ -271,4 +267,69 @@ fn take<T: DeserializeOwned>(
     let value = entry.shift_remove(key).unwrap_or_default();
     serde_json::from_value(value)
         .map_err(|_| format!("the value of {key} is invalid; use {expected}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{parse, to_config};
+    use super::*;
+
+    #[test]
+    fn every_key_of_a_schedule_survives_an_export() {
+        let config = json!({ "schedule": {
+            "files": { "function": "fileserver.update", "minutes": 5, "enabled": false },
+            "nightly": {
+                "function": "state.apply", "args": ["web"], "kwargs": { "test": true },
+                "tgt": "os|Debian", "tgt_type": "grain", "delimiter": "|", "batch": "10%",
+                "subset": 3, "timeout": 60, "maxrunning": 2, "metadata": { "team": "shop" },
+                "cron": "0 2 * * *", "missed": "skip", "allow": { "targets": ["web-*"] },
+            },
+        }});
+
+        assert_eq!(to_config(&parse(&config).unwrap()), config);
+    }
+
+    #[test]
+    fn the_keys_beside_the_schedules_apply_to_each() {
+        let config = json!({ "schedule": {
+            "enabled": false,
+            "splay": 10,
+            "a": { "fun": "manage.up", "hours": 1, "enabled": true },
+            "b": { "name": "c", "function": "manage.up", "hours": 1, "splay": 20 },
+        }});
+
+        let expected = json!({ "schedule": {
+            "a": { "function": "manage.up", "hours": 1, "enabled": false, "splay": 10 },
+            "c": { "function": "manage.up", "hours": 1, "enabled": false, "splay": 20 },
+        }});
+        assert_eq!(to_config(&parse(&config).unwrap()), expected);
+    }
+
+    #[test]
+    fn mistakes_in_a_schedule_are_refused_by_name() {
+        for (key, value, expected) in [
+            ("function", json!("state.orchestrate"), "state.orchestrate is not supported"),
+            ("function", json!("ping"), "it names no function"),
+            ("function", json!("reactor.python"), "change the rules with"),
+            ("hours", json!(0), "cannot use schedule \"a\": the interval is zero"),
+            ("batch", json!(2), "batch applies only to a job"),
+            ("tgt", json!(""), "tgt is empty"),
+            ("args", json!("secret"), "the value of args is invalid; use a list"),
+            ("maxrunning", json!(0), "a whole number above zero"),
+            ("return_job", json!(false), "the cluster records every run"),
+            ("window", json!("night"), "is not supported; see the reference of schedules"),
+            ("run_explicit", json!([]), "run_explicit is not supported"),
+            ("skip_explicit", json!([]), "skip_explicit is not supported"),
+            ("skip_function", json!("a.b"), "skip_function is not supported"),
+            ("run_after_skip_range", json!(true), "run_after_skip_range is not supported"),
+        ] {
+            let mut entry = json!({ "function": "manage.up", "hours": 1 });
+            entry[key] = value;
+            let error = parse(&json!({ "schedule": { "a": entry } })).expect_err(expected);
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+
+        let error = parse(&json!({ "schedule": { "a": 5 } })).unwrap_err();
+        assert!(error.problem.contains("is not a map; give it a function and a time"), "{error}");
+    }
 }

@@ -414,3 +414,214 @@ impl Period {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Value;
+    use serde_json::json;
+
+    fn parse(entry: &Value) -> Result<Timing, String> {
+        Timing::parse(entry.as_object().unwrap())
+    }
+
+    /// Returns the calendar of `entry` in Central European Time. In 2027, its clocks change on 28
+    /// March and on 31 October, at 01:00 UTC.
+    fn calendar(entry: &Value) -> Calendar {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        Calendar::new(&parse(entry).unwrap(), zone).unwrap()
+    }
+
+    /// Converts a time in UTC such as `01-04T12:00` of the year 2027.
+    fn at(time: &str) -> u64 {
+        unix_ms(format!("2027-{time}:00Z").parse().unwrap()).unwrap()
+    }
+
+    /// Asserts the first due times of a schedule that is defined at `start`. An empty string at the
+    /// end of `expected` means that the schedule has ended.
+    #[track_caller]
+    fn assert_due_times(entry: &Value, start: &str, expected: &[&str]) {
+        let calendar = calendar(entry);
+        let mut due = calendar.first(at(start));
+        for time in expected {
+            assert_eq!(due, (!time.is_empty()).then(|| at(time)), "{entry}: expected {time}");
+            due = due.and_then(|due| calendar.next_after(due));
+        }
+    }
+
+    #[test]
+    fn only_an_interval_runs_on_start_by_default() {
+        let start = "01-04T12:00";
+        let interval = json!({ "hours": 1, "minutes": "30" });
+        assert_due_times(&interval, start, &[start, "01-04T13:30", "01-04T15:00"]);
+        assert_due_times(&json!({ "days": 1, "run_on_start": false }), start, &["01-05T12:00"]);
+        assert_due_times(&json!({ "cron": "5/15 * * * *" }), start, &["01-04T12:05", "01-04T12:20"]);
+        let cron = json!({ "cron": "@daily", "run_on_start": true });
+        assert_due_times(&cron, start, &[start, "01-04T23:00"]);
+    }
+
+    #[test]
+    fn times_are_read_in_the_forms_that_trees_use() {
+        // 4 January 2027 is a Monday.
+        let start = "01-04T12:00";
+        for (when, expected) in [
+            ("5:00pm", ["01-04T16:00", "01-05T16:00"]),
+            ("12 AM", ["01-04T23:00", "01-05T23:00"]),
+            ("12:30:00", ["01-05T11:30", "01-06T11:30"]),
+            ("Sunday 5:00am", ["01-10T04:00", "01-17T04:00"]),
+            ("sat", ["01-08T23:00", "01-15T23:00"]),
+            ("2027-02-01T17:00:00", ["02-01T16:00", ""]),
+            ("2/1/2027 5:00pm", ["02-01T16:00", ""]),
+            ("2027-02-01T17:00:00-05:00", ["02-01T22:00", ""]),
+        ] {
+            assert_due_times(&json!({ "when": when }), start, &expected);
+        }
+
+        let list = json!({ "when": ["Tuesday 5:00am", "1:00am"] });
+        assert_due_times(&list, start, &["01-05T00:00", "01-05T04:00", "01-06T00:00"]);
+        let once = json!({ "once": "01.02.2027 17:00", "once_fmt": "%d.%m.%Y %H:%M" });
+        assert_due_times(&once, start, &["02-01T16:00", ""]);
+        assert_due_times(&json!({ "once": "2020-01-01T00:00:00" }), start, &[""]);
+        assert_due_times(&json!({ "when": "17:00", "timezone": "UTC" }), start, &["01-04T17:00"]);
+    }
+
+    #[test]
+    fn a_time_of_day_runs_once_on_the_days_of_clock_changes() {
+        for entry in [json!({ "cron": "30 2 * * *" }), json!({ "when": "2:30am" })] {
+            assert_due_times(&entry, "03-27T12:00", &["03-28T01:00", "03-29T00:30"]);
+            assert_due_times(&entry, "10-30T12:00", &["10-31T00:30", "11-01T01:30"]);
+        }
+
+        // An hourly schedule follows the elapsed time instead.
+        let hourly = json!({ "cron": "30 * * * *" });
+        assert_due_times(&hourly, "10-31T00:00", &["10-31T00:30", "10-31T01:30", "10-31T02:30"]);
+    }
+
+    #[test]
+    fn ranges_and_dates_restrict_the_occurrences() {
+        let start = "01-04T12:00";
+        let night = json!({ "start": "10pm", "end": "2am" });
+        let in_range = json!({ "hours": 3, "range": night });
+        assert_due_times(&in_range, start, &["01-04T21:00", "01-05T00:00", "01-05T21:00"]);
+
+        let skipping = json!({ "cron": "0 * * * *", "skip_during_range": night });
+        let inverted = json!({
+            "cron": "0 * * * *", "range": { "start": "10pm", "end": "2am", "invert": true },
+        });
+        for entry in [skipping, inverted] {
+            assert_due_times(&entry, "01-04T19:30", &["01-04T20:00", "01-05T01:00"]);
+        }
+
+        let dates = json!({ "days": 1, "after": "2027-02-01 9:00", "until": "2027-02-03 9:00" });
+        assert_due_times(&dates, start, &["02-01T08:00", "02-02T08:00", ""]);
+        let daily = json!({ "cron": "0 * * * *", "after": "8:00", "until": "10:00" });
+        assert_due_times(&daily, start, &["01-05T07:00", "01-05T08:00", "01-06T07:00"]);
+    }
+
+    #[test]
+    fn each_policy_decides_about_missed_occurrences() {
+        // The schedule was due at 10:00, and nothing has run until 13:20.
+        let due = |mut entry: Value, missed: &str| {
+            entry["missed"] = missed.into();
+            calendar(&entry).due(at("01-04T10:00"), at("01-04T13:20"))
+        };
+        let expect = |run: Option<&str>, missed, next| Due {
+            run: run.map(at),
+            missed,
+            next: Some(at(next)),
+        };
+
+        for entry in [json!({ "minutes": 30 }), json!({ "cron": "*/30 * * * *" })] {
+            assert_eq!(due(entry.clone(), "once"), expect(Some("01-04T13:00"), 6, "01-04T13:30"));
+            assert_eq!(due(entry.clone(), "all"), expect(Some("01-04T12:30"), 5, "01-04T13:00"));
+            assert_eq!(due(entry, "skip"), expect(None, 7, "01-04T13:30"));
+        }
+
+        // Only an interval catches up without a limit.
+        let late = expect(Some("01-04T10:00"), 0, "01-05T10:00");
+        assert_eq!(due(json!({ "days": 1 }), "once"), late);
+        assert_eq!(due(json!({ "when": "11:00", "catch_up": "4h" }), "once"), late);
+        for missed in ["once", "all"] {
+            assert_eq!(due(json!({ "when": "11:00" }), missed), expect(None, 1, "01-05T10:00"));
+        }
+    }
+
+    #[test]
+    fn a_jump_of_decades_still_finds_the_latest_occurrence() {
+        let first = at("01-04T10:00");
+        let last = first + 50 * 365 * 86_400_000;
+        let endless = json!({ "minutes": 1, "after": "2020-01-01" });
+        for entry in [json!({ "cron": "* * * * *" }), endless] {
+            let due = calendar(&entry).due(first, last + 30_000);
+            assert_eq!((due.run, due.next), (Some(last), Some(last + 60_000)), "{entry}");
+            assert!((COUNTED_MAX - 1..COUNTED_MAX + 10).contains(&due.missed));
+        }
+    }
+
+    #[test]
+    fn splay_is_repeatable_and_spreads_minions_over_its_bounds() {
+        let calendar = calendar(&json!({ "seconds": 5, "splay": { "start": 10, "end": 20 } }));
+        let splay_of = |number: u32| {
+            let minion = MinionId::new(format!("web-{number}").as_str()).unwrap();
+            calendar.splay_ms("highstate", Some(&minion), 0)
+        };
+
+        let seconds: std::collections::BTreeSet<u64> =
+            (0..500).map(|number| splay_of(number).min(19_999) / 1000).collect();
+        assert!(seconds.into_iter().eq(10..20));
+        assert_eq!(splay_of(1), splay_of(1));
+        assert_eq!(calendar.next_after(0), Some(20_000), "the splay extends a shorter interval");
+    }
+
+    #[test]
+    fn a_timing_is_written_as_it_was_read() {
+        let range = json!({ "start": "8:00", "end": "9:00" });
+        for (entry, words) in [
+            (json!({ "minutes": 5, "splay": 30 }), "every 5 minutes"),
+            (json!({ "hours": 1, "missed": "all", "catch_up": "2h" }), "every hour"),
+            (json!({ "when": "5pm", "timezone": "UTC" }), "at 5pm (UTC)"),
+            (
+                json!({ "cron": "0 * * * *", "skip_during_range": range }),
+                "cron 0 * * * *, except from 8:00 to 9:00",
+            ),
+        ] {
+            let timing = parse(&entry).unwrap();
+            assert_eq!(Value::Object(timing.write()), entry);
+            assert_eq!(timing.to_string(), words);
+        }
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_the_reason() {
+        let range = |start, end| json!({ "hours": 1, "range": { "start": start, "end": end } });
+        for (entry, expected) in [
+            (json!({}), "does not say when it runs"),
+            (json!({ "seconds": 0 }), "the interval is zero"),
+            (json!({ "seconds": -1 }), "seconds has the invalid value -1"),
+            (json!({ "seconds": 5, "cron": "* * * * *" }), "cannot be combined with cron"),
+            (json!({ "cron": "61 * * * *" }), "invalid cron expression"),
+            (json!({ "cron": "0 * * * * *" }), "write five fields"),
+            (json!({ "cron": "0 0 30 2 *" }), "the schedule never occurs"),
+            (json!({ "when": "2am", "after": "8am" }), "the schedule never occurs"),
+            (json!({ "when": "teatime" }), "when has the invalid time \"teatime\""),
+            (json!({ "when": "13pm" }), "has the invalid time"),
+            (json!({ "when": 1020 }), "a time in quotes"),
+            (json!({ "when": vec!["5pm"; 101] }), "when has more than 100 times"),
+            (json!({ "once": "5pm" }), "has no date; write it like"),
+            (json!({ "once": "5pm", "once_fmt": "%Y" }), "does not match once_fmt"),
+            (json!({ "days": 1, "once_fmt": "%Y" }), "once_fmt has no effect without once"),
+            (json!({ "days": 1, "timezone": "Mars/Base" }), "unknown time zone \"Mars/Base\""),
+            (json!({ "days": 1, "splay": { "start": 2, "end": 1 } }), "before its start at 2"),
+            (json!({ "days": 1, "missed": "twice" }), "use once, all or skip"),
+            (json!({ "days": 1, "missed": "skip", "catch_up": 5 }), "catch_up has no effect"),
+            (json!({ "days": 1, "catch_up": 0 }), "catch_up is less than a second"),
+            (json!({ "days": 1, "catch_up": "soon" }), "catch_up: invalid duration"),
+            (json!({ "days": 1, "after": "Monday" }), "names a day of the week"),
+            (range("Monday 8:00", "9:00"), "have different forms"),
+            (range("2027-02-01", "2027-01-01"), "make the end later than the start"),
+        ] {
+            let message = parse(&entry).expect_err(expected);
+            assert!(message.contains(expected), "{message}");
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Tests of the cluster's schedules. No minion answers, so every job stays unfinished.
+
+use super::*;
+use crate::kinds::step_from;
+use saltern_wire::RequestId;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::automation::ScheduleStatus;
+use saltern_wire::automation::schedule::Occurrences;
+
+/// Returns the definitions with a schedule called `shop`, which pings web-1 every ten seconds.
+/// `changes` replaces its keys, and a null removes one.
+fn every_ten_seconds(changes: &Value) -> Value {
+    let mut entry = json!({
+        "function": "test.ping", "tgt": "web-1", "seconds": 10, "maxrunning": 100, "timeout": 3600,
+    });
+    let keys = entry.as_object_mut().unwrap();
+    keys.extend(changes.as_object().unwrap().clone());
+    keys.retain(|_, value| !value.is_null());
+    json!({ "schedule": { "shop": entry } })
+}
+
+impl World {
+    /// Returns the due time of each job, in seconds after that of the first.
+    fn due_seconds(&self) -> Vec<u64> {
+        let jobs = self.opened().into_iter();
+        let times: Vec<u64> = jobs.map(|job| job.cause.unwrap().due_ms.unwrap()).collect();
+        times.iter().map(|due_ms| (due_ms - times[0]) / 1000).collect()
+    }
+
+    /// Returns the records of the schedule, oldest first.
+    fn history(&self) -> Vec<ReactionRecord> {
+        let newest_first = self.replica.tables().reactions_of(&id("shop"), None, 100).unwrap();
+        newest_first.into_iter().rev().collect()
+    }
+
+    async fn schedule_status(&self, driver: &Driver) -> ScheduleStatus {
+        driver.status(&self.row("shop")).await.schedule.unwrap()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_occurrence_opens_one_job_even_under_two_leaders() {
+    let world = World::new(&every_ten_seconds(&json!({})));
+    let drivers = [world.start(), world.start()];
+    pass(25).await;
+
+    assert_eq!(world.due_seconds(), [0, 10, 20]);
+    let job = world.opened().remove(2);
+    let cause = job.cause.unwrap();
+    assert_eq!(job.user, "Scheduler");
+    assert!(cause.to_string().starts_with("schedule shop, due at 2026-11-23T00:06:"), "{cause}");
+
+    let status = world.schedule_status(&drivers[0]).await;
+    assert_eq!(status.next_run_ms, cause.due_ms.map(|due_ms| due_ms + 10_000));
+    assert_eq!(status.last.unwrap().actions[0].outcome, ActionOutcome::Opened(job.jid));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_follows_the_policy_for_missed_occurrences() {
+    for (changes, runs, missed) in [
+        (json!({}), vec![0, 30], 2),
+        (json!({ "missed": "all" }), vec![0, 10, 20, 30], 0),
+        (json!({ "missed": "all", "catch_up": 20 }), vec![0, 20, 30], 1),
+        (json!({ "catch_up": 2 }), vec![0], 3),
+    ] {
+        let world = World::new(&every_ten_seconds(&changes));
+        let driver = world.start();
+        pass(1).await;
+        drop(driver);
+        pass(34).await;
+
+        let _driver = world.start();
+        pass(1).await;
+
+        assert_eq!(world.due_seconds(), runs, "{changes}");
+        assert_eq!(world.skipped(SkipReason::Missed), missed, "{changes}");
+        let counts = world.history().into_iter().map(|record| record.occurrences.unwrap().count);
+        assert_eq!(counts.sum::<u64>(), 4, "every occurrence is in a record");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn missed_occurrences_wait_for_each_other() {
+    let changes = json!({ "missed": "all", "maxrunning": 1, "run_on_start": false });
+    let world = World::new(&every_ten_seconds(&changes));
+    let driver = world.start();
+    pass(1).await;
+    drop(driver);
+    pass(30).await;
+
+    let driver = world.start();
+    pass(2).await;
+    let reason = driver.status(&world.row("shop")).await.waiting_for.unwrap();
+    assert!(reason.contains("waiting for the previous run before it catches up"), "{reason}");
+    assert_eq!((world.opened().len(), world.skipped(SkipReason::MaxRunning)), (1, 0));
+
+    // The minion is offline, so the wait ends.
+    pass(6).await;
+    assert_eq!(world.skipped(SkipReason::MaxRunning), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn maxrunning_leaves_out_only_the_busy_minions() {
+    let world = World::new(&every_ten_seconds(&json!({ "maxrunning": 1 })));
+    let _driver = world.start();
+    pass(1).await;
+    world.push(&every_ten_seconds(&json!({ "maxrunning": 1, "tgt": "web-*" })));
+    pass(24).await;
+
+    let jobs = world.opened();
+    assert_eq!((jobs.len(), jobs[1].targets.len()), (2, 1));
+    assert!(jobs[0].targets.is_disjoint(&jobs[1].targets));
+
+    let history = world.history();
+    assert_eq!(history[1].occurrences.as_ref().unwrap().busy_minions, 1);
+    assert_eq!(history[2].skipped, Some(SkipReason::MaxRunning));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_runner_reports_its_result_and_does_not_overlap() {
+    let entry = json!({ "function": "test.sleep", "args": [15], "seconds": 10 });
+    let world = World::new(&json!({ "schedule": { "shop": entry } }));
+    let _driver = world.start();
+    pass(22).await;
+
+    let history = world.history();
+    assert!(matches!(history[0].actions[0].outcome, ActionOutcome::Returned { .. }), "{history:?}");
+    assert_eq!(history[1].skipped, Some(SkipReason::MaxRunning));
+    assert!(matches!(history[2].actions[0].outcome, ActionOutcome::Started(_)));
+    assert!(world.replica.tables().reactions_to(history[0].event).unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_run_is_recorded_and_the_schedule_goes_on() {
+    for (changes, expected) in [
+        (json!({ "tgt": "db-*" }), "no accepted minion matches"),
+        (json!({ "allow": { "functions": ["pkg.*"] } }), "change the schedule, or its `allow`"),
+    ] {
+        let world = World::new(&every_ten_seconds(&changes));
+        let _driver = world.start();
+        pass(15).await;
+
+        assert_failed(&world.history()[1].actions[0].outcome, expected);
+        assert_eq!(world.row("shop").counts.failed, 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edit_continues_from_the_last_run_and_a_disabled_schedule_misses_nothing() {
+    let world = World::new(&every_ten_seconds(&json!({})));
+    let _driver = world.start();
+    pass(5).await;
+    world.push(&every_ten_seconds(&json!({ "seconds": 20 })));
+    pass(20).await;
+    assert_eq!(world.due_seconds(), [0, 20]);
+
+    world.push(&every_ten_seconds(&json!({ "enabled": false })));
+    pass(75).await;
+    world.push(&every_ten_seconds(&json!({})));
+    pass(1).await;
+    assert_eq!((world.due_seconds(), world.skipped(SkipReason::Missed)), (vec![0, 20, 100], 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_writes_nothing_until_its_splay_has_passed() {
+    let changes = json!({ "seconds": 7200, "splay": { "start": 600, "end": 600 } });
+    let world = World::new(&every_ten_seconds(&changes));
+    let _driver = world.start();
+    pass(1).await;
+    let revision = world.replica.revision();
+
+    pass(598).await;
+    assert_eq!(world.replica.revision(), revision);
+    pass(2).await;
+    assert_eq!(world.opened().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_brings_back_a_schedule_that_is_ahead_of_the_clock() {
+    let world = World::new(&every_ten_seconds(&json!({})));
+    let driver = world.start();
+    pass(1).await;
+
+    // Store what a step would have stored while the clocks were a day ahead.
+    let tables = world.replica.tables();
+    let mut position = tables.automation_memory_value(&id("shop"), "position").unwrap().unwrap();
+    for key in ["stored_ms", "handled_ms", "next_due_ms", "next_run_ms"] {
+        position[key] = (position[key].as_u64().unwrap() + 86_400_000).into();
+    }
+    let mut step = step_from(&world.row("shop"));
+    step.memory.insert("position".into(), Some(position));
+    world.apply(AutomationCommand::Step(step));
+    pass(99).await;
+    assert!(world.schedule_status(&driver).await.is_ahead);
+
+    world.apply(AutomationCommand::ResetSchedule(id("shop")));
+    pass(11).await;
+    assert_eq!(world.due_seconds(), [0, 110]);
+    assert!(!world.schedule_status(&driver).await.is_ahead);
+
+    let unknown = Command::Automation(AutomationCommand::ResetSchedule(id("other")));
+    let error = world.replica.apply(unknown, None).applied.unwrap_err();
+    assert!(error.to_string().contains("no schedule is named"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_records_the_occurrences_that_it_drops() {
+    let world = World::new(&every_ten_seconds(&json!({})));
+    let driver = world.start();
+    pass(1).await;
+    drop(driver);
+    pass(34).await;
+
+    world.apply(AutomationCommand::ResetSchedule(id("shop")));
+    let _driver = world.start();
+    pass(11).await;
+    assert_eq!((world.due_seconds(), world.skipped(SkipReason::Missed)), (vec![0, 45], 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_can_run_a_disabled_schedule_once_for_each_request() {
+    let world = World::new(&every_ten_seconds(&json!({ "enabled": false, "maxrunning": 1 })));
+    let driver = world.start();
+    pass(1).await;
+    let run = async |name: &str, request: u8| {
+        let request = RequestId::from_bytes([request; 16]);
+        driver.automations.run_schedule(admin("ann"), &id(name), request).await
+    };
+
+    let record = run("shop", 1).await.unwrap();
+    assert_eq!(run("shop", 1).await.unwrap(), record);
+    assert_eq!(world.opened().len(), 1);
+    let Occurrences { requested_by, .. } = record.occurrences.unwrap();
+    assert_eq!(requested_by.as_deref(), Some("ann"));
+
+    let busy = run("shop", 2).await.unwrap_err();
+    assert!(busy.message.contains("its earlier runs have reached maxrunning"), "{busy:?}");
+    assert_eq!(run("other", 3).await.unwrap_err().code, ApiErrorCode::NotFound);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_with_an_unreadable_position_waits_and_says_so() {
+    let world = World::new(&every_ten_seconds(&json!({})));
+    let mut step = step_from(&world.row("shop"));
+    step.memory.insert("position".into(), Some(json!("damaged")));
+    world.apply(AutomationCommand::Step(step));
+    let driver = world.start();
+    pass(1).await;
+
+    let reason = driver.status(&world.row("shop")).await.waiting_for.unwrap();
+    assert!(reason.contains("cannot read the next due time of schedule"), "{reason}");
+    assert!(world.opened().is_empty());
+}
