@@ -4,6 +4,7 @@
 //! and must fail. Two more lose their coordinator, the `saltern drill run` process, halfway
 //! through.
 
+use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_client::server::Server;
@@ -231,6 +232,65 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
     test_cluster.cluster.wait_for_connected(0, 4).await?;
     check_reports_are_stored(&test_cluster).await?;
     the_audit_log_names_each_drill_once(&test_cluster).await
+}
+
+/// Follows the two examples of the guide to schedules: a drift check, and a drill in which the
+/// leader that has opened the drill's own job crashes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schedules_check_for_drift_and_run_a_drill() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(3, 2).await?;
+    let cluster = allow_drills(&mut test_cluster).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let lab = test_cluster.dir.path();
+    let fleet = &test_cluster.cluster.fleet;
+    let push = |schedules: Value| {
+        let definitions = serde_json::json!({ "schedule": schedules });
+        std::fs::write(lab.join("automation.yaml"), definitions.to_string())?;
+        anyhow::Ok("saltern automation push $LAB/automation.yaml --yes")
+    };
+
+    // A function without a target is a runner, and a mistyped one is refused at once.
+    let mistyped = serde_json::json!({ "up": { "function": "manage.upp", "hours": 1 } });
+    shell.check_output(push(mistyped)?, 64, &["has no `tgt`, so it calls a runner"])?;
+
+    // The scheduled plan finds a file that was changed by hand.
+    let motd = lab.join("motd");
+    let state = format!("{}:\n  file.managed: [{{contents: hello}}]\n", motd.display());
+    std::fs::create_dir(lab.join("tree"))?;
+    std::fs::write(lab.join("tree/motd.sls"), state)?;
+    shell.retry("saltern files push $LAB/tree")?;
+    shell.retry("saltern run minion-1 state.apply motd")?;
+    std::fs::write(&motd, "changed")?;
+
+    shell.retry(push(serde_json::json!({ "drift": {
+        "function": "state.plan", "args": ["motd"], "tgt": "minion-1", "hours": 1,
+    }}))?)?;
+    let socket = fleet.masters[0].socket();
+    let drift = format!("curl -s --unix-socket {} http://m/v1/drift", socket.display());
+    shell.retry(&format!("{drift} | grep file.managed"))?;
+
+    // The drill runs once, and its job returns to the new leader.
+    let scenario = serde_json::to_string(&shortened_scenario("leader-crash")?)?;
+    std::fs::write(lab.join("drill.yaml"), scenario)?;
+    let command = format!(
+        "echo started >> starts; {} drill run drill.yaml --confirm {cluster} --reports reports",
+        fleet.binaries().cli.display()
+    );
+    let options =
+        serde_json::json!({ "cwd": lab, "env": { "SALTERN_SERVER": fleet.server_list() } });
+    shell.retry(push(serde_json::json!({ "drill": {
+        "function": "cmd.shell", "args": [command], "kwargs": options, "tgt": "minion-2", "days": 7,
+    }}))?)?;
+
+    let history = format!(
+        "curl -s --unix-socket {} http://m/v1/automations/drill/reactions",
+        socket.display()
+    );
+    let jid = shell.retry(&format!("{history} | grep -o '[0-9]\\{{20\\}}'"))?;
+    let shown = format!("saltern job show {}", jid.trim());
+    shell.retry(&format!("({shown} || true) | grep 'The leader crashes: pass'"))?;
+    assert_eq!(std::fs::read_to_string(lab.join("starts"))?, "started\n");
+    Ok(())
 }
 
 /// Checks that a drill (a scripted fault exercise) is refused while `drills_allowed` is off, and

@@ -455,7 +455,11 @@ mod tests {
         let interval = json!({ "hours": 1, "minutes": "30" });
         assert_due_times(&interval, start, &[start, "01-04T13:30", "01-04T15:00"]);
         assert_due_times(&json!({ "days": 1, "run_on_start": false }), start, &["01-05T12:00"]);
-        assert_due_times(&json!({ "cron": "5/15 * * * *" }), start, &["01-04T12:05", "01-04T12:20"]);
+        assert_due_times(
+            &json!({ "cron": "5/15 * * * *" }),
+            start,
+            &["01-04T12:05", "01-04T12:20"],
+        );
         let cron = json!({ "cron": "@daily", "run_on_start": true });
         assert_due_times(&cron, start, &[start, "01-04T23:00"]);
     }
