@@ -62,7 +62,7 @@ pub(super) fn record_proposal(
     append(tx, actor, truncate_audit_text(&action), truncate_audit_text(&target), outcome)
 }
 
-/// Appends an audit entry for something that the reactor rule `rule` did.
+/// Appends an audit entry for something that the reactor rule or schedule `rule` did.
 ///
 /// Fails only on a storage error.
 pub(super) fn record_rule_action(
@@ -72,7 +72,9 @@ pub(super) fn record_rule_action(
     target: &str,
     outcome: &str,
 ) -> Result<(), StoreError> {
-    let actor = Actor { name: format!("rule {rule}"), role: Role::Operator, token: None };
+    let row = tx.index.automations.rows.get(rule);
+    let noun = row.map_or("rule", |row| row.automation.definition.noun());
+    let actor = Actor { name: format!("{noun} {rule}"), role: Role::Operator, token: None };
     append(tx, &actor, action.into(), truncate_audit_text(target), truncate_audit_text(outcome))
 }
 

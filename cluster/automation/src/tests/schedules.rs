@@ -2,10 +2,17 @@
 
 use super::*;
 use crate::kinds::step_from;
-use saltern_wire::RequestId;
+use saltern_consensus::ca::CaSigningError;
+use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest, Quorum};
+use saltern_consensus::pki::signer::Signable;
+use saltern_consensus::raft::subscribers::Observer;
+use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::automation::ScheduleStatus;
 use saltern_wire::automation::schedule::Occurrences;
+use saltern_wire::crypto::Signature;
+use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
+use tokio::sync::broadcast;
 
 /// Returns the definitions with a schedule called `shop`, which pings web-1 every ten seconds.
 /// `changes` replaces its keys, and a null removes one.
@@ -250,4 +257,95 @@ async fn a_schedule_with_an_unreadable_position_waits_and_says_so() {
     let reason = driver.status(&world.row("shop")).await.waiting_for.unwrap();
     assert!(reason.contains("cannot read the next due time of schedule"), "{reason}");
     assert!(world.opened().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_is_too_large_for_a_step_fails() {
+    let argument = "x".repeat(crate::reaction::STEP_BYTES_MAX);
+    let entry = json!({ "function": "test.arg", "args": [argument], "hours": 1 });
+    let world = World::new(&json!({ "schedule": { "shop": entry } }));
+    let _driver = world.start();
+    pass(1).await;
+
+    assert_failed(&world.history()[0].actions[0].outcome, "does not fit into a log entry");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_follows_the_masters_clocks_and_repeats_nothing() {
+    let world = World::new(&every_ten_seconds(&json!({ "seconds": 3600 })));
+    let clocks = Arc::new(SetClocks { replica: world.replica.replica(), ahead: Mutex::new(None) });
+    let replica = Arc::clone(&clocks) as Arc<dyn Replica>;
+    let driver = Driver::start(Context { replica, ..world.context() });
+    let set_hours_ahead = async |hours: u64| {
+        *clocks.ahead.lock() = Some(Duration::from_secs(hours * 3600));
+        pass(3).await;
+    };
+
+    pass(1).await;
+    let reason = driver.status(&world.row("shop")).await.waiting_for.unwrap();
+    assert!(reason.contains("waiting for the clocks of a majority of the masters"), "{reason}");
+
+    // The schedule is asleep for an hour when the clocks jump.
+    set_hours_ahead(0).await;
+    set_hours_ahead(3).await;
+    assert_eq!((world.due_seconds(), world.skipped(SkipReason::Missed)), (vec![0, 10_800], 2));
+
+    set_hours_ahead(0).await;
+    assert!(world.schedule_status(&driver).await.is_ahead);
+    set_hours_ahead(3).await;
+    assert_eq!(world.opened().len(), 2);
+}
+
+/// A replica whose masters' wall clocks a test can set.
+struct SetClocks {
+    replica: Arc<dyn Replica>,
+    /// The lead of the clocks over logical time, or `None` if they are unknown.
+    ahead: Mutex<Option<Duration>>,
+}
+
+#[async_trait::async_trait]
+impl Replica for SetClocks {
+    fn median_clock(&self) -> Option<LogicalTime> {
+        self.ahead.lock().map(|ahead| self.now().plus(ahead))
+    }
+
+    fn id(&self) -> MasterId {
+        self.replica.id()
+    }
+
+    fn tables(&self) -> &Arc<Tables> {
+        self.replica.tables()
+    }
+
+    fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
+        self.replica.subscribe()
+    }
+
+    fn observe(&self, observer: Observer) {
+        self.replica.observe(observer);
+    }
+
+    fn revision(&self) -> LogIndex {
+        self.replica.revision()
+    }
+
+    fn quorum(&self) -> Quorum {
+        self.replica.quorum()
+    }
+
+    fn now(&self) -> LogicalTime {
+        self.replica.now()
+    }
+
+    async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {
+        self.replica.sign(subject).await
+    }
+
+    async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError> {
+        self.replica.confirm(within).await
+    }
+
+    async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
+        self.replica.propose(request).await
+    }
 }

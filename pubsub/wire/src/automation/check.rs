@@ -1,6 +1,7 @@
 //! Validates the definitions of automations.
 
 use super::definition::{PhasedRule, Rule, Trigger};
+use super::reaction::Request;
 use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{AccessError, Grant};
 use crate::event_types::{EVENT_TYPES, Source, tag_matches};
@@ -63,7 +64,7 @@ pub fn check_definitions(definitions: &[Definition]) -> Result<(), DefinitionErr
         }
         check_definition(definition).map_err(|problem| error_in(definition, problem))?;
     }
-    Ok(())
+    check_schedule_returners(definitions)
 }
 
 /// Checks that no rule waits for an event that it can never get. The list of such events may differ
@@ -89,6 +90,27 @@ pub(super) fn check_tags(definitions: &[Definition]) -> Result<(), DefinitionErr
                 ),
                 _ => continue,
             };
+            return Err(error_in(definition, problem));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each returner that a schedule names is among `definitions`.
+fn check_schedule_returners(definitions: &[Definition]) -> Result<(), DefinitionError> {
+    let is_defined = |name: &str| {
+        let mut named = definitions.iter().filter(|each| each.id.0 == name);
+        named.any(|each| matches!(each.kind, DefinitionKind::Returner(_)))
+    };
+
+    for definition in definitions {
+        if let DefinitionKind::Schedule(schedule) = &definition.kind
+            && let Request::Job(job) = &schedule.request
+            && let Some(name) = job.returners.iter().find(|name| !is_defined(name))
+        {
+            let problem = format!(
+                "it names the returner {name:?}, which is not defined; add the key returner.{name}"
+            );
             return Err(error_in(definition, problem));
         }
     }

@@ -9,6 +9,7 @@
 
 use super::catalog::classify;
 use super::reaction::Request;
+use super::returner::parse_names;
 use super::runner::{Client, RunnerCall};
 use crate::batch::{Batch, BatchSize};
 use crate::schedule::Timing;
@@ -174,6 +175,7 @@ pub(super) fn entries(mut schedules: Map) -> Result<Vec<(String, Map)>, String> 
         for (key, value) in &shared {
             // As in Salt, a shared `enabled: false` overrides the schedule's own value.
             if let Some(value) = value
+                && !value.is_null()
                 && (!entry.contains_key(*key) || (*key == "enabled" && *value != true))
             {
                 entry.insert((*key).into(), value.clone());
@@ -220,7 +222,7 @@ fn take_request(entry: &mut Map) -> Result<Request, String> {
         batch: size.transpose()?.map(batch),
         subset: take_count(entry, "subset")?,
         follow: false,
-        returners: take_list(entry, "returner")?,
+        returners: parse_names(&entry.shift_remove("returner").unwrap_or_default())?,
     })))
 }
 
@@ -328,6 +330,10 @@ mod tests {
             let error = parse(&json!({ "schedule": { "a": entry } })).expect_err(expected);
             assert!(error.to_string().contains(expected), "{error}");
         }
+
+        let entry = json!({ "function": "test.ping", "tgt": "*", "hours": 1, "returner": "db" });
+        let error = parse(&json!({ "schedule": { "a": entry } })).unwrap_err();
+        assert!(error.problem.contains("which is not defined; add the key returner.db"), "{error}");
 
         let error = parse(&json!({ "schedule": { "a": 5 } })).unwrap_err();
         assert!(error.problem.contains("is not a map; give it a function and a time"), "{error}");
