@@ -9,11 +9,17 @@
 //! cluster's highest number, so a minion whose disk was replaced by an older copy is still heard.
 //! An event leaves the outbox only when it is committed. A full outbox refuses new events.
 //!
+//! Beacons are the exception, because they cannot wait and a newer report is worth more. Their
+//! events may fill half of the outbox. Beyond that the oldest are dropped, and one event counts
+//! them. A beacon's event gets its number only when it is about to be sent. Until then it may be
+//! dropped, and other events go ahead of it (ADR 80).
+//!
 //! Committed events stay in the file until it is rewritten. After a restart, the master's first
 //! response removes them again.
 
 use crate::outbox::OutboxError;
 use crate::record_file;
+use saltern_wire::MinionId;
 use saltern_wire::cast;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::fault_point;
@@ -29,6 +35,13 @@ use std::time::Duration;
 
 /// The maximum total size of the waiting events, in bytes. They are also held in memory.
 const WAITING_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum total size of the waiting events of beacons, in bytes.
+const BEACON_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
+
+/// The additional size of the beacon events that are dropped when there are too many, in bytes.
+/// Dropping rewrites the file, which must not happen for every new event.
+const BEACON_BYTES_SLACK: usize = BEACON_BYTES_MAX / 8;
 
 /// The size of the committed events up to which a file that still has waiting events is not
 /// rewritten, in bytes.
@@ -65,12 +78,23 @@ impl Encoded for Record {
 struct WaitingEvent {
     id: u64,
     number: Option<u64>,
+    origin: Origin,
     /// The event's encoded [`Record::Event`], which takes far less memory than the decoded data.
     body: Vec<u8>,
     /// The monotonic time at which this process queued or loaded the event.
     since: Duration,
     /// The event's age at that time.
     earlier_age: Duration,
+}
+
+/// The sender of an event, which decides whether the event may be dropped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// A function or the agent.
+    Function,
+    Beacon,
+    /// The outbox itself, which has dropped this number of beacon events.
+    Dropped(u64),
 }
 
 /// The reason why the outbox did not take an event.
@@ -88,13 +112,16 @@ pub enum QueueError {
     Write(#[from] io::Error),
 }
 
-/// The events that wait for the masters, oldest first. Those that have a number come first.
+/// The events that wait for the masters. Those that have a number come first, and those of beacons
+/// last. Each group has its oldest event first.
 pub struct EventOutbox {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     path: PathBuf,
     waiting: VecDeque<WaitingEvent>,
     waiting_bytes: usize,
+    /// The part of `waiting_bytes` that belongs to beacons.
+    beacon_bytes: usize,
     /// The size of the committed events that are still in the file.
     committed_bytes: usize,
     next_id: u64,
@@ -120,11 +147,12 @@ impl EventOutbox {
         // The monotonic clock does not survive a reboot, so the wall clock gives the ages.
         let mut by_id: BTreeMap<u64, WaitingEvent> = BTreeMap::new();
         let load = |record: Record| match record {
-            Record::Event { id, queued_unix_us, .. } => {
+            Record::Event { id, queued_unix_us, ref event } => {
                 let age_us = clock.wall_unix_micros().saturating_sub(queued_unix_us);
                 let event = WaitingEvent {
                     id,
                     number: None,
+                    origin: Origin::of(event),
                     body: encode(&record),
                     since: clock.monotonic(),
                     earlier_age: Duration::from_micros(age_us),
@@ -147,13 +175,14 @@ impl EventOutbox {
         // An event whose number was damaged gets a new one, so it must go behind the others.
         let next_id = by_id.last_key_value().map_or(0, |(id, _)| id.saturating_add(1));
         let mut waiting: Vec<WaitingEvent> = by_id.into_values().collect();
-        waiting.sort_by_key(|event| event.number.unwrap_or(u64::MAX));
+        waiting.sort_by_key(|event| (event.number.unwrap_or(u64::MAX), event.is_droppable()));
 
         Ok(Self {
             disk,
             clock,
             path,
             waiting_bytes: waiting.iter().map(|event| event.body.len()).sum(),
+            beacon_bytes: waiting.iter().map(WaitingEvent::beacon_bytes).sum(),
             waiting: waiting.into(),
             committed_bytes: 0,
             next_id,
@@ -162,24 +191,25 @@ impl EventOutbox {
         })
     }
 
-    /// Adds `event`, which must be valid, and returns when it is on disk.
+    /// Adds the valid `event` of a function, and returns when it is on disk.
     ///
     /// Fails if the outbox is full or cannot be written.
     pub fn push(&mut self, event: MinionEvent) -> Result<(), QueueError> {
-        let mut event = self.prepare(event);
+        let mut event = self.prepare(MinionEvent { is_beacon: false, ..event });
         let bytes = event.body.len();
         if self.waiting_bytes + bytes > WAITING_BYTES_MAX {
             return Err(QueueError::Full(self.waiting.len()));
         }
 
         // Writing the number together with the event saves a sync.
-        event.number = self.next_number(self.waiting.len());
+        let index = self.first_droppable();
+        event.number = self.next_number(index);
         let mut records = Vec::new();
         event.append_to(&mut records);
-        self.waiting.push_back(event);
+        self.waiting.insert(index, event);
 
         if let Err(error) = self.write(&records) {
-            self.waiting.pop_back();
+            self.waiting.remove(index);
             return Err(error.into());
         }
         fault_point!("event.save.after");
@@ -192,8 +222,36 @@ impl EventOutbox {
     pub fn push_own(&mut self, event: MinionEvent) {
         let event = self.prepare(event);
         self.waiting_bytes += event.body.len();
-        self.waiting.push_back(event);
+        self.waiting.insert(self.first_droppable(), event);
         self.needs_rewrite = true;
+    }
+
+    /// Adds valid events of the beacons of `minion`, and returns when they are on disk. If beacons
+    /// then exceed their share of the outbox, their oldest events are dropped.
+    ///
+    /// Fails if the file cannot be written. The events stay in memory, and are sent once it can.
+    pub fn push_beacon_events(
+        &mut self,
+        minion: &MinionId,
+        events: Vec<MinionEvent>,
+    ) -> Result<(), QueueError> {
+        let mut records = Vec::new();
+        for event in events {
+            let event = WaitingEvent { origin: Origin::Beacon, ..self.prepare(event) };
+            event.append_to(&mut records);
+            self.waiting_bytes += event.body.len();
+            self.beacon_bytes += event.body.len();
+            self.waiting.push_back(event);
+        }
+
+        // Beacons keep a small share even if other events have filled the outbox.
+        let unused = WAITING_BYTES_MAX.saturating_sub(self.waiting_bytes - self.beacon_bytes);
+        let share = unused.clamp(2 * BEACON_BYTES_SLACK, BEACON_BYTES_MAX);
+        let excess = self.beacon_bytes.saturating_sub(share);
+        if excess > 0 {
+            self.drop_beacon_events(minion, excess + BEACON_BYTES_SLACK);
+        }
+        Ok(self.write(&records)?)
     }
 
     /// Returns the events for the next call to the master, or `None` if no event is waiting. The
@@ -254,6 +312,7 @@ impl EventOutbox {
         while let Some(event) = self.waiting.pop_front_if(is_done) {
             fault_point!("event.remove.before");
             self.waiting_bytes -= event.body.len();
+            self.beacon_bytes -= event.beacon_bytes();
             self.committed_bytes += event.body.len();
         }
 
@@ -280,6 +339,41 @@ impl EventOutbox {
         self.waiting.is_empty()
     }
 
+    /// Returns the index from which all events are beacon events without a number.
+    fn first_droppable(&self) -> usize {
+        self.waiting.partition_point(|event| !event.is_droppable())
+    }
+
+    /// Drops the oldest beacon events that have no number, until `bytes` are free or none is left.
+    /// Queues one event that counts them. The next write makes both changes at once.
+    fn drop_beacon_events(&mut self, minion: &MinionId, bytes: usize) {
+        let mut count = 0;
+        let mut freed = 0;
+        self.waiting.retain(|event| match event.origin {
+            Origin::Beacon if event.number.is_none() && freed < bytes => {
+                count += 1;
+                freed += event.body.len();
+                self.waiting_bytes -= event.body.len();
+                self.beacon_bytes -= event.body.len();
+                false
+            }
+            // An earlier count that has never been sent becomes part of the new one.
+            Origin::Dropped(earlier) if event.number.is_none() => {
+                count += earlier;
+                self.waiting_bytes -= event.body.len();
+                false
+            }
+            Origin::Function | Origin::Beacon | Origin::Dropped(_) => true,
+        });
+
+        tracing::warn!(
+            dropped = count,
+            "dropping the oldest beacon events, because too many are waiting; check that the \
+             minion is connected, and raise the interval of beacons that report often"
+        );
+        self.push_own(MinionEvent::of_dropped_beacon_events(minion, count));
+    }
+
     /// Encodes `event` under a new id.
     fn prepare(&mut self, event: MinionEvent) -> WaitingEvent {
         let id = self.next_id;
@@ -289,6 +383,7 @@ impl EventOutbox {
         WaitingEvent {
             id,
             number: None,
+            origin: Origin::of(&event),
             body: encode(&Record::Event { id, queued_unix_us, event: Box::new(event) }),
             since: self.clock.monotonic(),
             earlier_age: Duration::ZERO,
@@ -333,7 +428,28 @@ impl EventOutbox {
     }
 }
 
+impl Origin {
+    fn of(event: &MinionEvent) -> Self {
+        match event.dropped_beacon_events() {
+            Some(count) => Self::Dropped(count),
+            None if event.is_beacon => Self::Beacon,
+            None => Self::Function,
+        }
+    }
+}
+
 impl WaitingEvent {
+    /// Returns whether the event is a beacon's and has never been sent. An event with a number may
+    /// already be committed, so it can neither be counted as dropped nor give its number away.
+    fn is_droppable(&self) -> bool {
+        self.origin == Origin::Beacon && self.number.is_none()
+    }
+
+    /// Returns the size that the event counts towards the share of beacons, in bytes.
+    fn beacon_bytes(&self) -> usize {
+        if self.origin == Origin::Beacon { self.body.len() } else { 0 }
+    }
+
     /// Appends the records of the event and of its number to `out`.
     fn append_to(&self, out: &mut Vec<u8>) {
         record_file::append(out, &self.body);
@@ -462,6 +578,63 @@ mod tests {
         assert_eq!(next_call(&mut outbox), ["a1", "a2"]);
         outbox.handle_committed(2);
         outbox.push(large).expect("there is space again");
+    }
+
+    /// Queues an event of 60 kB for each of `numbers`, with the tag `salt/beacon/m/b/NUMBER-`.
+    fn push_beacon_events(outbox: &mut EventOutbox, numbers: std::ops::Range<u64>) {
+        let minion = MinionId::new("m").expect("an id");
+        let event = |number| {
+            let data = json!({"tag": format!("{number}-"), "raw": "x".repeat(60_000)});
+            MinionEvent::of_beacon(&minion, "b", data)
+        };
+        outbox.push_beacon_events(&minion, numbers.map(event).collect()).expect("written");
+    }
+
+    #[test]
+    fn other_events_go_ahead_of_the_beacon_events_that_have_not_been_sent() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut outbox = open(&disk);
+        outbox.handle_committed(0);
+        push_beacon_events(&mut outbox, 0..3);
+        assert_eq!(next_call(&mut outbox), ["salt/beacon/m/b/0-1", "salt/beacon/m/b/1-2"]);
+
+        push(&mut outbox, "a");
+        outbox.handle_session_over();
+        push(&mut outbox, "b");
+
+        for mut outbox in [open(&disk), outbox] {
+            outbox.handle_committed(2);
+            assert_eq!(next_call(&mut outbox), ["a3", "b4", "salt/beacon/m/b/2-5"]);
+        }
+    }
+
+    #[test]
+    fn the_oldest_beacon_events_are_dropped_and_one_event_counts_them() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut outbox = open(&disk);
+        outbox.handle_committed(0);
+        push_beacon_events(&mut outbox, 0..1);
+        assert_eq!(next_call(&mut outbox), ["salt/beacon/m/b/0-1"]);
+
+        push_beacon_events(&mut outbox, 1..150);
+        let mut outbox = open(&disk);
+        push_beacon_events(&mut outbox, 150..200);
+        assert!(outbox.beacon_bytes <= BEACON_BYTES_MAX);
+        push(&mut outbox, "a");
+
+        let mut outbox = open(&disk);
+        outbox.handle_committed(0);
+        let mut sent = Vec::new();
+        while let Some(events) = outbox.next_call().expect("written") {
+            outbox.handle_committed(events.last().expect("an event").number);
+            sent.extend(events.into_iter().map(|sent| sent.event));
+        }
+
+        let dropped = sent[1].dropped_beacon_events().expect("a count");
+        let mut expected = ["salt/beacon/m/b/0-", "salt/beacon/m/_dropped", "a"].map(String::from).to_vec();
+        expected.extend((dropped + 1..200).map(|number| format!("salt/beacon/m/b/{number}-")));
+        assert_eq!(sent.into_iter().map(|event| event.tag).collect::<Vec<_>>(), expected);
+        assert_eq!(outbox.beacon_bytes, 0);
     }
 
     #[test]

@@ -10,9 +10,9 @@
 
 use crate::codec::Encoded;
 use crate::event::{EventError, check_tag};
-use crate::limits::EVENT_BYTES_MAX;
+use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
 use crate::target::Glob;
-use crate::value::check_depth;
+use crate::value::{check_depth, is_hidden};
 use crate::{JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -31,7 +31,13 @@ const PATTERNS_MAX: usize = 64;
 /// The fields of the envelope that only the masters write.
 const ENVELOPE_FIELDS: [&str; 5] = ["id", "tag", "data", "cmd", "_stamp"];
 
-/// An event as a minion's function produces it.
+/// The start of the tag of every beacon event.
+const BEACON_TAG_START: &str = "salt/beacon/";
+
+/// The end of the tag of the event that counts dropped beacon events.
+const DROPPED_TAG_END: &str = "_dropped";
+
+/// An event as a minion's function or beacon produces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MinionEvent {
     /// The event's tag.
@@ -44,6 +50,9 @@ pub struct MinionEvent {
     /// The job that sends the event. If a reaction opened that job, the event has the same cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobId>,
+    /// Whether a beacon sends the event. As in Salt, its data then has no envelope.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_beacon: bool,
 }
 
 impl Encoded for MinionEvent {
@@ -82,7 +91,45 @@ pub enum InvalidEvent {
 impl MinionEvent {
     /// Creates an event that belongs to no job.
     pub fn new(tag: impl Into<String>, data: Value) -> Self {
-        Self { tag: tag.into(), data, preload: Map::new(), job: None }
+        Self { tag: tag.into(), data, preload: Map::new(), job: None, is_beacon: false }
+    }
+
+    /// Creates a valid event from the mapping `data` that the beacon `name` has reported.
+    ///
+    /// As in Salt, the key `tag` of the data becomes the end of the event's tag. A tag that is too
+    /// long is shortened. Data that is too large is replaced by the key `omitted` with the reason.
+    pub fn of_beacon(minion: &MinionId, name: &str, mut data: Value) -> Self {
+        let end = data.as_object_mut().and_then(|data| data.shift_remove("tag"));
+        let end = end.map(|end| end.as_str().map_or_else(|| end.to_string(), str::to_owned));
+        Self::under_beacon_tag(minion, &format!("{name}/{}", end.unwrap_or_default()), data)
+    }
+
+    /// Creates the event which says that the beacon `name` has failed with `error`.
+    pub fn of_failed_beacon(minion: &MinionId, name: &str, error: &str) -> Self {
+        let data = json!({"beacon": name, "error": error});
+        Self::under_beacon_tag(minion, &format!("_error/{name}"), data)
+    }
+
+    /// Creates the event which says that `minion` has dropped `count` events of its beacons.
+    pub fn of_dropped_beacon_events(minion: &MinionId, count: u64) -> Self {
+        Self::under_beacon_tag(minion, DROPPED_TAG_END, json!({"dropped": count}))
+    }
+
+    /// Returns the count of an event from [`Self::of_dropped_beacon_events`], and `None` for any
+    /// other event.
+    pub fn dropped_beacon_events(&self) -> Option<u64> {
+        let is_notice = self.is_beacon && self.tag.split('/').skip(3).eq([DROPPED_TAG_END]);
+        self.data.get("dropped").filter(|_| is_notice)?.as_u64()
+    }
+
+    /// Creates a valid beacon event with the tag `salt/beacon/MINION/END`.
+    fn under_beacon_tag(minion: &MinionId, end: &str, data: Value) -> Self {
+        let tag = shorten_tag(&format!("{BEACON_TAG_START}{minion}/{end}"));
+        let mut event = Self { is_beacon: true, ..Self::new(tag, data) };
+        if let Err(error) = event.check() {
+            event.data = json!({"omitted": error.to_string()});
+        }
+        event
     }
 
     /// Returns the size in bytes that the event counts towards limits, which is its length as JSON.
@@ -108,6 +155,13 @@ impl MinionEvent {
     /// Returns the data that reactions and the event stream see, in Salt's format and without
     /// `_stamp`.
     pub fn envelope(&self, sender: &MinionId) -> Value {
+        if self.is_beacon && self.tag.starts_with(BEACON_TAG_START) {
+            let mut data = self.data.as_object().cloned().unwrap_or_default();
+            data.shift_remove("_stamp");
+            data.insert("id".into(), json!(sender));
+            return data.into();
+        }
+
         let mut envelope = self.preload.clone();
         envelope.insert("id".into(), json!(sender));
         envelope.insert("cmd".into(), "_minion_event".into());
@@ -116,6 +170,14 @@ impl MinionEvent {
         envelope.insert("tag".into(), self.tag.clone().into());
         envelope.into()
     }
+}
+
+/// Makes a valid tag from `text`, which may end in a long or unprintable name, such as a script.
+pub fn shorten_tag(text: &str) -> String {
+    let visible = |letter: char| if letter.is_control() || is_hidden(letter) { ' ' } else { letter };
+    let mut tag: String = text.chars().map(visible).collect();
+    tag.truncate(tag.floor_char_boundary(EVENT_TAG_BYTES_MAX));
+    tag
 }
 
 /// Returns the tag of the event that `minion` sends when it has started.
@@ -207,6 +269,29 @@ mod tests {
             "data": {"id": "web-2"},
         });
         assert_eq!(event.envelope(&web_1()), expected);
+    }
+
+    #[test]
+    fn a_beacon_event_has_no_envelope_but_names_its_sender() {
+        let data = json!({"tag": "/etc", "path": "/etc/a", "id": "web-2", "_stamp": "1999"});
+        let event = MinionEvent::of_beacon(&web_1(), "inotify", data);
+        assert_eq!(event.tag, "salt/beacon/web-1/inotify//etc");
+        assert_eq!(event.envelope(&web_1()), json!({"path": "/etc/a", "id": "web-1"}));
+
+        let forged = MinionEvent { is_beacon: true, ..MinionEvent::new("a", json!({"tag": "b"})) };
+        assert_eq!(forged.envelope(&web_1())["tag"], "a");
+    }
+
+    #[test]
+    fn a_beacon_event_is_valid_whatever_the_beacon_reports() {
+        let data = json!({"tag": "a\n".repeat(200), "raw": "x".repeat(EVENT_BYTES_MAX)});
+
+        let event = MinionEvent::of_beacon(&web_1(), "log", data);
+
+        assert_eq!(event.check(), Ok(()));
+        assert!(event.tag.starts_with("salt/beacon/web-1/log/a a "), "{}", event.tag);
+        let reason = event.data["omitted"].as_str().expect("a reason");
+        assert!(reason.contains("exceeds the limit of 65536"), "{reason}");
     }
 
     #[test]

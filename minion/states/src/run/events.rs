@@ -10,9 +10,8 @@ use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, Funct
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
 use saltern_wire::function::Invocation;
-use saltern_wire::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
-use saltern_wire::minion_event::MinionEvent;
-use saltern_wire::value::is_hidden;
+use saltern_wire::limits::EVENT_BYTES_MAX;
+use saltern_wire::minion_event::{MinionEvent, shorten_tag};
 use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
 use std::rc::Weak;
@@ -161,6 +160,7 @@ impl RunContext {
             data: event.data,
             preload: preload.as_object().cloned().unwrap_or_default(),
             job: self.templates.context.job,
+            is_beacon: false,
         }
     }
 
@@ -210,14 +210,6 @@ pub(super) fn problem_with_fire_event(state: &State) -> Option<String> {
     (!is_valid).then(|| {
         format!("the global argument 'fire_event' is {value}; use True, False or the end of a tag")
     })
-}
-
-/// Makes a valid tag from `text`, which may end in the name of a state, such as a long script.
-fn shorten_tag(text: &str) -> String {
-    let mut tag: String =
-        text.chars().map(|character| if is_hidden(character) { ' ' } else { character }).collect();
-    tag.truncate(tag.floor_char_boundary(EVENT_TAG_BYTES_MAX));
-    tag
 }
 
 /// Replaces the parts of a state's result that can be large with a note. The event still says
