@@ -631,7 +631,8 @@ mod tests {
         }
 
         let dropped = sent[1].dropped_beacon_events().expect("a count");
-        let mut expected = ["salt/beacon/m/b/0-", "salt/beacon/m/_dropped", "a"].map(String::from).to_vec();
+        let mut expected =
+            ["salt/beacon/m/b/0-", "salt/beacon/m/_dropped", "a"].map(String::from).to_vec();
         expected.extend((dropped + 1..200).map(|number| format!("salt/beacon/m/b/{number}-")));
         assert_eq!(sent.into_iter().map(|event| event.tag).collect::<Vec<_>>(), expected);
         assert_eq!(outbox.beacon_bytes, 0);

@@ -10,6 +10,7 @@
 //! | `dir`, `journal`, `outbox`, `event_outbox` | The files in the data directory |
 //! | `mine`, `grains` | The data that the minion publishes about itself |
 //! | `schedule` | When the minion's own schedules run, and which runs are not reported yet |
+//! | `beacons` | The checks with which the minion reports trouble on its host |
 //! | `executor`, `supervisor` | The processes that run jobs |
 //! | `refusals` | Counters of rejected messages |
 //! | `modules` | The execution functions |
@@ -28,6 +29,7 @@
 
 pub mod agent;
 pub mod attach;
+pub mod beacons;
 pub mod cli;
 pub mod config;
 pub mod credit;

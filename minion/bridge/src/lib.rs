@@ -27,7 +27,7 @@ mod protocol;
 mod tree;
 
 pub use messages::{PythonMessage, parse_state_result};
-pub use protocol::{Request, to_lossless_json};
+pub use protocol::{BeaconAction, Request, to_lossless_json};
 pub use tree::{CustomModules, Peer};
 
 use process::PythonProcess;

@@ -87,6 +87,19 @@ pub enum Request<'a> {
         /// with a dot covers a whole module.
         of_master: Vec<&'a str>,
     },
+    /// Calls a function of a beacon's module: one of Salt's, or one from the tree's `_beacons`.
+    Beacon {
+        /// The function to call.
+        action: BeaconAction,
+        /// The beacon's name in the minion's configuration.
+        name: &'a str,
+        /// The name of the beacon's module.
+        module: &'a str,
+        /// The module's configuration, as a list of mappings.
+        options: &'a [Value],
+    },
+    /// Lists the names of the beacon modules that Salt can load on this host.
+    ListBeacons,
     /// Changes the environment of the Python process, which its programs inherit.
     Environ {
         /// The new values by name. `None` removes a variable.
@@ -94,6 +107,18 @@ pub enum Request<'a> {
     },
     /// Reloads Salt's modules, so that they pick up software that was installed in the meantime.
     Reload,
+}
+
+/// The things that [`Request::Beacon`] can do with a beacon.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BeaconAction {
+    /// Checks the configuration. The request fails if it is invalid.
+    Validate,
+    /// Checks the configuration and then the host. The response is a list of events' data.
+    Check,
+    /// Lets the module release its resources, if it has the function `close`.
+    Close,
 }
 
 impl<'a> From<&SlsSource<'a>> for Request<'a> {

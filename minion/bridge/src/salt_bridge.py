@@ -278,6 +278,8 @@ class Salt:
         self.callables = {}
         # The runners that the master implements or refuses. A name that ends with a dot is a module.
         self.of_master = ()
+        # The loader of beacons, and their `__context__`, which outlasts a change of the pillar.
+        self.beacons, self.beacon_context = None, {}
 
     def do_start(self, environments, own, asked):
         import salt.config, salt.features, salt.fileserver, salt.loader.lazy, salt.pillar, salt.state, salt.template  # noqa: E401
@@ -416,6 +418,7 @@ class Salt:
         opts["grains"], opts["pillar"] = grains, copy.deepcopy(pillar)
         self.pillar, self.test = pillar, bool(opts["test"])
         self.state = self.salt.state.State(opts, initial_pillar=opts["pillar"])
+        self.beacons = None
         if opts["id"] == MASTER_ID:
             self._refuse_clients()
 
@@ -622,6 +625,43 @@ class Salt:
 
     def _is_of_master(self, runner):
         return runner in self.of_master or runner.partition(".")[0] + "." in self.of_master
+
+    def _beacon_loader(self):
+        if self.beacons is None:
+            self.beacons = self.salt.loader.beacons(
+                self.state.opts, self.state.functions, context=self.beacon_context)
+        return self.beacons
+
+    def do_list_beacons(self):
+        return [name.partition(".")[0] for name in self._beacon_loader() if name.endswith(".beacon")]
+
+    def do_beacon(self, action, name, module, options):
+        loader, function = self._beacon_loader(), module + ".beacon"
+        named = copy.deepcopy(options) + [{"_beacon_name": name}]
+        if action == "close":
+            if module + ".close" in loader:
+                loader[module + ".close"](named)
+            return None
+
+        if function not in loader:
+            raise Unavailable(
+                f"Salt cannot load the beacon module '{module}' "
+                f"({loader.missing_fun_string(function)}); "
+                "put it into the state tree's _beacons, and install the libraries that it needs")
+        if module + ".validate" in loader:
+            is_valid, reason = loader[module + ".validate"](options)
+            if not is_valid:
+                raise Unavailable(f"the module '{module}' rejects the configuration: {reason}")
+        if action == "validate":
+            return None
+
+        returned = loader[function](named)
+        events = list(returned or ())
+        if not all(isinstance(event, abc.Mapping) for event in events):
+            raise Unavailable(
+                f"{function} returned a {type(returned).__name__} that is not a list of dicts; "
+                "return one dict for each event")
+        return events
 
     def do_environ(self, variables):
         for name, value in variables.items():

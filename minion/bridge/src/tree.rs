@@ -80,8 +80,16 @@ pub struct CustomModules {
 
 impl CustomModules {
     /// The directories of a state tree from which the bridge loads custom modules.
-    pub const DIRS: [&str; 7] =
-        ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
+    pub const DIRS: [&str; 8] = [
+        "_modules",
+        "_states",
+        "_grains",
+        "_utils",
+        "_renderers",
+        "_serializers",
+        "_sdb",
+        "_beacons",
+    ];
 
     /// Adds the file at `path` to the index if it is in one of [`Self::DIRS`], and ignores it
     /// otherwise.

@@ -483,6 +483,7 @@ mod tests {
         drop(receiver);
         let executor = InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new());
         let loop_handle = LoopHandle {
+            beacons: crate::agent::beacons::handle(&sender, &Default::default(), None),
             requests: sender,
             executor: Arc::new(executor),
             mine_functions: Arc::default(),

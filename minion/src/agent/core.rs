@@ -268,6 +268,11 @@ impl AgentCore {
                 executor.facts(),
             )?,
             loop_handle: LoopHandle {
+                beacons: super::beacons::handle(
+                    &request_sender,
+                    &config.states,
+                    executor.location(),
+                ),
                 requests: request_sender,
                 executor: executor.clone(),
                 mine_functions,
@@ -312,6 +317,7 @@ impl AgentCore {
         };
 
         core.recover()?;
+        core.start_beacons();
         core.recover_schedules()?;
         Ok((core, LoopReceivers { requests: request_receiver, ended: ended_receiver }))
     }

@@ -25,6 +25,8 @@ pub(super) enum LoopRequest {
     Master(Call, oneshot::Sender<MasterResult>),
     /// Queue a valid event, and reply when it is on disk.
     Event(Box<MinionEvent>, oneshot::Sender<Result<(), AgentLoopError>>),
+    /// Queue valid events of a beacon, and reply when they are on disk.
+    BeaconEvents(Vec<MinionEvent>, oneshot::Sender<Result<(), AgentLoopError>>),
     /// Get the context for running a function, such as the minion's ID and grains.
     Context(oneshot::Sender<Context>),
     /// Get the counts of refused jobs and messages, by reason.
@@ -55,6 +57,7 @@ pub(super) enum LoopRequest {
 #[derive(Clone)]
 pub(super) struct LoopHandle {
     pub(super) requests: mpsc::Sender<LoopRequest>,
+    pub(super) beacons: crate::beacons::BeaconHandle,
     pub(super) executor: Arc<dyn Executor>,
     pub(super) mine_functions: Arc<Vec<MineFunction>>,
     pub(super) states: Arc<saltern_states::StateSettings>,

@@ -42,6 +42,10 @@ impl AgentCore {
             LoopRequest::Event(event, reply) => {
                 drop(reply.send(self.events.push(*event).map_err(|error| error.to_string())));
             }
+            LoopRequest::BeaconEvents(events, reply) => {
+                let result = self.events.push_beacon_events(&self.config.id, events);
+                drop(reply.send(result.map_err(|error| error.to_string())));
+            }
             LoopRequest::Context(reply) => drop(reply.send(self.context())),
             // Return how often the agent has refused something, by reason.
             LoopRequest::Refusals(reply) => {

@@ -12,6 +12,7 @@
 //!   the pillar.
 //! - `events` takes events into the event outbox, and sends the start event.
 //! - `scheduler` starts the runs of the minion's own schedules, and reports them.
+//! - `beacons` connects the beacons to the loop.
 //! - `calls` sends requests to the master and handles the responses.
 //! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
 //!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
@@ -24,6 +25,7 @@
 //! outcome.
 
 mod agent_functions;
+mod beacons;
 mod calls;
 mod connection;
 mod controls;
@@ -219,6 +221,24 @@ impl AgentHandle {
     /// Returns the handle of the scheduler that runs the minion's own schedules.
     pub fn schedules(&self) -> ScheduleHandle {
         self.loop_handle.schedules()
+    }
+
+    /// Sends an event as if the beacon `name` had reported the mapping `data`, and returns when it
+    /// is in the event outbox on disk. This is for simulated minions, which have no host to check.
+    ///
+    /// Fails if the outbox is not writable, or if the agent is stopping. The event may still be
+    /// sent in that case.
+    pub async fn send_beacon_event(
+        &self,
+        name: &str,
+        data: saltern_wire::Value,
+    ) -> Result<(), String> {
+        self.loop_handle.send_beacon_event(name, data).await
+    }
+
+    /// Returns a handle to the minion's beacons.
+    pub fn beacons(&self) -> &crate::beacons::BeaconHandle {
+        &self.loop_handle.beacons
     }
 
     /// Returns a receiver that is notified whenever the agent's status changes.

@@ -174,7 +174,8 @@ impl MinionEvent {
 
 /// Makes a valid tag from `text`, which may end in a long or unprintable name, such as a script.
 pub fn shorten_tag(text: &str) -> String {
-    let visible = |letter: char| if letter.is_control() || is_hidden(letter) { ' ' } else { letter };
+    let visible =
+        |letter: char| if letter.is_control() || is_hidden(letter) { ' ' } else { letter };
     let mut tag: String = text.chars().map(visible).collect();
     tag.truncate(tag.floor_char_boundary(EVENT_TAG_BYTES_MAX));
     tag

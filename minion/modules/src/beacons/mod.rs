@@ -123,6 +123,23 @@ impl BeaconConfig {
         self.is_built_in
     }
 
+    /// Returns the message for a beacon `name` that is not built in, on a minion without the Salt
+    /// bridge.
+    pub fn needs_bridge(&self, name: &str) -> String {
+        let module = &self.module;
+        if available().contains(&module.as_str()) {
+            return format!(
+                "the beacon {name:?} has options that only Salt's own beacon {module} supports; \
+                 remove them, or set `salt_bridge: true`"
+            );
+        }
+        format!(
+            "the beacon {name:?} is not built in; set `salt_bridge: true` to run the Python module \
+             {module}, or set beacon_module to one of {}",
+            available().join(", ")
+        )
+    }
+
     /// Creates a monitor that has not checked the host yet. Returns `None` if the beacon is not
     /// built in.
     pub fn monitor(&self) -> Option<Box<dyn Monitor>> {

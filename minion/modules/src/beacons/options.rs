@@ -20,7 +20,7 @@ pub(super) struct Options {
 impl Options {
     /// Merges Salt's list of mappings. As in Salt, the last value of a repeated option counts.
     pub(super) fn from_list(items: &[Value]) -> Self {
-        let remaining = items.iter().filter_map(Value::as_object).cloned().flatten().collect();
+        let remaining = items.iter().filter_map(Value::as_object).flat_map(Map::clone).collect();
         Self { remaining, ..Self::default() }
     }
 

@@ -37,7 +37,7 @@ pub(crate) const LIMITS: &[Limit] = &[
         .never_bridged("copy the file with cp.push, or print it with the program base64"),
     Limit::arguments(&["beacon"])
         .of_states(&["file.directory", "file.managed"])
-        .never_bridged("remove it, because this minion runs no beacons"),
+        .never_bridged("remove it, and add an inotify beacon with beacon.present"),
     Limit::check(empty_mode)
         .of_states(&["file.directory", "file.managed", "file.recurse", "file.serialize"])
         .never_bridged("Salt reads it as 0000, so give that or another mode, or remove it"),

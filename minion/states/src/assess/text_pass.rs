@@ -17,8 +17,8 @@ const UNSUPPORTED_MODULE_DIRS: [&str; 3] = ["_executors", "_matchers", "_proxy"]
 
 /// The directories of custom Python modules for Salt's daemons and commands. Saltern does not load
 /// them either, but states run without them.
-const UNUSED_MODULE_DIRS: [&str; 7] =
-    ["_auth", "_beacons", "_engines", "_output", "_returners", "_runners", "_wheel"];
+const UNUSED_MODULE_DIRS: [&str; 6] =
+    ["_auth", "_engines", "_output", "_returners", "_runners", "_wheel"];
 
 /// Scans all files of the state tree and the pillar tree as text, and adds the results to
 /// `findings`. Also reports pillar that a minion could obtain by forging a grain.

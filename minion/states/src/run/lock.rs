@@ -150,6 +150,14 @@ impl RunLock {
     }
 }
 
+/// Sets the lock file's modification time to the end of the run. The beacon `inotify` compares that
+/// time with the files that the run has replaced.
+impl Drop for RunLock {
+    fn drop(&mut self) {
+        let _ = self.file.write_all_at(self.description.as_bytes(), 0);
+    }
+}
+
 /// A job's position in the queue for the lock that allows one state run at a time. It is stored as
 /// a file named by the jid. Jobs run in jid order, so that the newest version of the state tree is
 /// applied last.
@@ -187,6 +195,11 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.path);
     }
+}
+
+/// Returns whether a job or `salt-call` is running states with the data directory `data_dir`.
+pub fn is_state_run_in_progress(data_dir: &Path) -> bool {
+    RunLock::holder(data_dir).is_ok_and(|holder| holder.is_some())
 }
 
 /// Returns the progress of the job `jid`, such as `state 3 of 9: file.managed`. Returns `None` if

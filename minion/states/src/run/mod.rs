@@ -52,9 +52,10 @@ mod time_limit;
 mod validate;
 
 pub use assess::assess;
+pub use bridge::{SaltBeaconCheck, SaltBeacons};
 pub use controls::{blackout_refusal, current_controls};
 pub use engine::{Engine, RunLocation};
-pub use lock::progress;
+pub use lock::{is_state_run_in_progress, progress};
 pub use partial::with_partial_results;
 pub use reboot::PendingReboot;
 pub use validate::arguments_for;

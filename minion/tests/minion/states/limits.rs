@@ -72,7 +72,7 @@ const STATES: &[(&str, &str, &str)] = &[
         "{}",
         "the strptime_format '%j' is not built in",
     ),
-    ("{file.managed: [{beacon: true}]}", "{}", "remove it, because this minion runs no beacons"),
+    ("{file.managed: [{beacon: true}]}", "{}", "add an inotify beacon with beacon.present"),
     ("{file.cached: [{name: 'swift://a/b'}]}", "{}", "a source in swift:// is not built in"),
     ("{archive.extracted: [{source: /a.rar}]}", "{}", "the archive format 'rar' is not built in"),
     (

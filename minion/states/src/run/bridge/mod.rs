@@ -9,8 +9,11 @@
 //! the environments that the run uses, so permission to push to any other environment does not
 //! allow running code on a host.
 
+mod beacons;
 mod state;
 mod sync;
+
+pub use beacons::{SaltBeaconCheck, SaltBeacons};
 
 use super::engine::{HOST, RunContext, SOURCES, failed};
 use saltern_bridge::{Bridge, CustomModules, Peer, Request, needs_daemons};

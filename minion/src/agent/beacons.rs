@@ -1,0 +1,62 @@
+//! Connects the minion's beacons to the agent's loop and its event outbox.
+
+use super::core::{AgentCore, FinishedWork};
+use super::loop_handle::{LoopHandle, LoopRequest, stopping};
+use crate::beacons::{BeaconAgent, BeaconHandle};
+use crate::modules::Context;
+use futures::FutureExt;
+use saltern_states::{RunLocation, StateSettings};
+use saltern_wire::Value;
+use saltern_wire::minion_event::MinionEvent;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+
+/// The channel through which beacons reach the agent's loop.
+struct BeaconRequests(mpsc::Sender<LoopRequest>);
+
+#[async_trait::async_trait]
+impl BeaconAgent for BeaconRequests {
+    async fn context(&self) -> Option<Context> {
+        let (reply, response) = oneshot::channel();
+        self.0.send(LoopRequest::Context(reply)).await.ok()?;
+        response.await.ok()
+    }
+
+    async fn queue(&self, events: Vec<MinionEvent>) -> Result<(), String> {
+        // If the loop has ended, the request is dropped together with the channel for its reply.
+        let (reply, response) = oneshot::channel();
+        let _ = self.0.send(LoopRequest::BeaconEvents(events, reply)).await;
+        response.await.map_err(|_| stopping().to_string())?
+    }
+}
+
+/// Creates the handle of the beacons of the agent whose loop receives `requests`.
+pub(super) fn handle(
+    requests: &mpsc::Sender<LoopRequest>,
+    settings: &StateSettings,
+    location: Option<RunLocation>,
+) -> BeaconHandle {
+    let agent = Arc::new(BeaconRequests(requests.clone()));
+    BeaconHandle::new(agent, Arc::new(settings.clone()), location)
+}
+
+impl AgentCore {
+    /// Starts to run the minion's beacons, which stop with the agent's loop.
+    pub(super) fn start_beacons(&mut self) {
+        if self.executor.location().is_some() {
+            let beacons = self.loop_handle.beacons.clone().run(self.definitions.beacons());
+            self.futures.push(beacons.map(|()| FinishedWork::Nothing).boxed());
+        }
+    }
+}
+
+impl LoopHandle {
+    /// Puts an event of the beacon `name` into the event outbox, and returns when it is on disk.
+    ///
+    /// Fails if the outbox cannot be written, or if the agent is stopping.
+    pub(super) async fn send_beacon_event(&self, name: &str, data: Value) -> Result<(), String> {
+        let agent = BeaconRequests(self.requests.clone());
+        let context = agent.context().await.ok_or_else(|| stopping().to_string())?;
+        agent.queue(vec![MinionEvent::of_beacon(&context.id, name, data)]).await
+    }
+}
