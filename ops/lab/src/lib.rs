@@ -5,7 +5,7 @@
 //! regions between them. [`measure`] computes gaps and percentiles, [`probe`] observes a cluster
 //! during a fault, and [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML
 //! reports share. [`net`] gives each process its own virtual host, within the Linux namespaces that
-//! [`namespaces`] creates.
+//! [`namespaces`] creates. [`postgres`] starts a database for returners.
 //!
 //! This crate does not link the master or the minion. It runs their programs and uses the API.
 
@@ -14,6 +14,7 @@ pub mod markup;
 pub mod measure;
 pub mod namespaces;
 pub mod net;
+pub mod postgres;
 pub mod probe;
 pub mod relay;
 pub mod timeline;
