@@ -3,6 +3,7 @@
 mod operators;
 mod phases;
 mod python;
+mod returners;
 mod rules;
 mod runners;
 mod schedules;

@@ -7,3 +7,4 @@ mod delivery;
 mod follow;
 mod offline_minions;
 mod reactor;
+mod returners;
