@@ -147,8 +147,7 @@ fn check_run(_: &Host, args: &Args) -> CheckResult {
 fn prepare_calls(args: &Args) -> CheckResult {
     args.reject_keyword(
         "returner",
-        "returners are not supported, so read the result from the job's \
-         return",
+        "a returner gets only whole jobs, so pass --return to the state run instead",
     )?;
     let calls = parse_new_syntax(args);
     if calls.is_empty() {

@@ -32,6 +32,7 @@ use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, JobCommand, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
+use saltern_wire::automation::returner;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
@@ -282,6 +283,9 @@ impl Jobs {
         request: RequestId,
     ) -> Result<(Job, Option<BatchPolicy>), ApiError> {
         let tables = self.replica.tables();
+        let kind_of = |name: &str| Some(tables.automation(&returner::id_of(name))?.definition.kind);
+        returner::check_defined(&submit.returners, kind_of)
+            .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
 
         // Determine the targeted minions. A job that applies a plan (an earlier, reviewed dry run)
         // also takes its arguments from the plan.
@@ -364,7 +368,7 @@ impl Jobs {
             cause: None,
             trace,
             follow: submit.follow,
-            returners: Vec::new(),
+            returners: submit.returners,
             peer: None,
             scheduled: None,
         };

@@ -49,7 +49,8 @@ async fn every_row_is_written_once_through_a_killed_database_and_lost_leaders() 
     scenario.postgres.create_tables()?;
     scenario.postgres.sql(GATE)?;
     let options = scenario.options(&json!({}));
-    scenario.push(&json!({ "event_return": "db", "master_job_cache": "db", "returner.db": options }))?;
+    scenario
+        .push(&json!({ "event_return": "db", "master_job_cache": "db", "returner.db": options }))?;
 
     // The database dies within a transaction. Jobs finish without it.
     scenario.hold_a_transaction().await?;
@@ -117,7 +118,8 @@ impl Scenario {
 
     async fn tables_equal_the_log(&self) -> anyhow::Result<()> {
         let began = self.view("db")?.automation.began;
-        let list = format!("saltern --consistent event list --after {began} --limit 1000 -o ndjson");
+        let list =
+            format!("saltern --consistent event list --after {began} --limit 1000 -o ndjson");
 
         // Both sides only grow, so they never become equal if a row is missing or doubled.
         eventually(async || {
@@ -153,7 +155,8 @@ impl Scenario {
         self.postgres.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC")?;
         self.postgres.sql_as_admin("CREATE ROLE guest LOGIN PASSWORD 'open sesame'")?;
         self.run("printf 'open sesame' | saltern secret set guest-password")?;
-        let guest = self.options(&json!({ "user": "guest", "pass": { "secret": "guest-password" } }));
+        let guest =
+            self.options(&json!({ "user": "guest", "pass": { "secret": "guest-password" } }));
         self.push(&json!({ "returner.guest": guest }))?;
         self.expect_error("guest", "cannot create the table saltern_cursor: permission").await?;
 
@@ -178,8 +181,10 @@ impl Scenario {
 
         self.run("salt '*' test.echo unnamed")?;
         self.run("saltern run '*' test.echo named --return db")?;
-        self.await_rows("SELECT return FROM salt_returns ORDER BY jid", "\"early\"\n\"named\"").await?;
-        self.await_rows("SELECT (SELECT count(*) FROM jids), count(*) FROM salt_events", "0|0").await
+        self.await_rows("SELECT return FROM salt_returns ORDER BY jid", "\"early\"\n\"named\"")
+            .await?;
+        self.await_rows("SELECT (SELECT count(*) FROM jids), count(*) FROM salt_events", "0|0")
+            .await
     }
 
     async fn a_refused_row_becomes_a_stub(&self) -> anyhow::Result<()> {
@@ -198,7 +203,8 @@ impl Scenario {
     async fn tls_is_as_strict_as_sslmode_says(&mut self) -> anyhow::Result<()> {
         self.run(CERTIFICATES)?;
         let lab = self.test_cluster.dir.path().to_owned();
-        let files = [("server.crt", "localhost.crt"), ("server.key", "localhost.key"), ("ca", "ca.crt")];
+        let files =
+            [("server.crt", "localhost.crt"), ("server.key", "localhost.key"), ("ca", "ca.crt")];
         for (name, source) in files {
             self.postgres.put_file(name, &std::fs::read(lab.join(source))?)?;
         }
@@ -228,7 +234,8 @@ impl Scenario {
         }}))?;
 
         self.run("salt '*' test.echo secured --return by-name,by-authority")?;
-        self.await_rows("SELECT count(*) FROM salt_returns WHERE return = '\"secured\"'", "2").await?;
+        self.await_rows("SELECT count(*) FROM salt_returns WHERE return = '\"secured\"'", "2")
+            .await?;
         for (returner, expected) in [
             ("wrong-name", "not valid for name"),
             ("wrong-authority", "UnknownIssuer"),
@@ -258,7 +265,8 @@ impl Scenario {
     }
 
     fn view(&self, returner: &str) -> anyhow::Result<AutomationView> {
-        let shown = self.wait_for(&format!("saltern --consistent automation show {returner} -o json"))?;
+        let shown =
+            self.wait_for(&format!("saltern --consistent automation show {returner} -o json"))?;
         Ok(serde_json::from_str(&shown)?)
     }
 

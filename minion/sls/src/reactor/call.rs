@@ -6,6 +6,7 @@
 use crate::jinja::{EventGuard, KEYWORDS_MARK, free_texts};
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::automation::reaction::Request;
+use saltern_wire::automation::returner;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::Invocation;
@@ -147,10 +148,11 @@ fn job(function: &str, mut options: Map, guard: &EventGuard) -> Result<Request, 
     let size = options.shift_remove("batch").map(|size| text_of(&size).parse::<BatchSize>());
     let size = size.transpose().map_err(|error| error.to_string())?;
     let batch = size.map(|size| Batch { size, wait_ms: 0, failhard: false, minions_min: 0 });
+    let returners = returner::parse_names(&options.shift_remove("ret").unwrap_or_default())?;
 
     if let Some(option) = options.keys().next() {
         let remedy = match option.as_str() {
-            "ret" | "ret_config" | "ret_kwargs" => "returners are not available, so remove it",
+            "ret_config" | "ret_kwargs" => "define a second returner, and name it with `ret`",
             "expr_form" => "use tgt_type instead",
             _ => "put the function's own arguments under `args`",
         };
@@ -167,7 +169,7 @@ fn job(function: &str, mut options: Map, guard: &EventGuard) -> Result<Request, 
         batch,
         subset,
         follow: false,
-        returners: Vec::new(),
+        returners,
     })))
 }
 

@@ -168,13 +168,14 @@ fn both_styles_of_arguments_give_the_same_job() {
 fn the_options_of_a_job_are_obeyed() {
     let source = "b: runner.test.arg\n\
                   a: {local.test.ping: [{tgt: 'a|b', tgt_type: grain, delimiter: '|', order: 1, \
-                  timeout: 5, batch: 10%, subset: 2}]}";
+                  timeout: 5, batch: 10%, subset: 2, ret: 'c,d'}]}";
 
     let calls = render(source, &1.into()).unwrap();
 
     let Ok(Request::Job(job)) = &calls[0].request else { panic!("{calls:?}") };
     assert_eq!(job.target.delimiter.as_deref(), Some("|"));
     assert_eq!((job.ttl_ms, job.subset), (Some(5000), Some(2)));
+    assert_eq!(job.returners, ["c", "d"]);
     assert_eq!(job.batch.unwrap().size.to_string(), "10%");
 }
 
@@ -201,7 +202,8 @@ fn what_cannot_be_obeyed_is_refused() {
         ("a: reg.list".into(), "reg.list is not a reaction; write local, runner or wheel before"),
         ("a: local.test.ping".into(), "a local reaction needs a string as tgt, but got null; put"),
         (job("order: x"), "invalid order \"x\"; use first, last or a number from 0 on"),
-        (job("ret: smtp"), "the option ret; returners are not available, so remove it"),
+        (job("ret_config: a"), "the option ret_config; define a second returner, and name it with"),
+        (job("ret: 1"), "1 does not name a returner; specify a name or a list of names"),
         (job("expr_form: list"), "does not support the option expr_form; use tgt_type instead"),
         (job("mods: a"), "the option mods; put the function's own arguments under `args`"),
         (job("subset: 0"), "invalid subset 0; use a whole number above 0"),

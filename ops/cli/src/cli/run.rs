@@ -102,6 +102,9 @@ pub struct RunArguments {
     /// output
     #[arg(short, long)]
     follow: bool,
+    /// Also write the returns to these returners, separated by commas; see `saltern returner list`
+    #[arg(long = "return", value_name = "RETURNER", value_delimiter = ',')]
+    returners: Vec<String>,
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
@@ -149,7 +152,7 @@ impl RunArguments {
             }),
             subset: self.subset,
             follow: self.follow,
-            returners: Vec::new(),
+            returners: self.returners.clone(),
         })
     }
 }

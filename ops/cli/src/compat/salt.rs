@@ -35,9 +35,9 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         instead: "Saltern has no salt-ssh; install saltern-minion on the host instead",
     },
     UnsupportedFlag {
-        flags: &["--return", "--return_config", "--return_kwargs"],
-        instead: "returns are stored in the cluster; read them with `salt-run jobs.lookup_jid`, \
-                  or follow them with `salt-run state.event`",
+        flags: &["--return_config", "--return_kwargs"],
+        instead: "the masters hold a returner's options; define a second returner with the option \
+                  `module`, and name it with --return",
     },
     UnsupportedFlag { flags: &["--metadata"], instead: "jobs have no metadata; remove the option" },
     UnsupportedFlag {
@@ -142,6 +142,9 @@ pub struct Arguments {
     /// Show the documentation of a function or module, or of all functions
     #[arg(short, long, visible_alias = "documentation")]
     doc: bool,
+    /// Also write the returns to these returners, separated by commas
+    #[arg(long = "return", value_name = "RETURNER", value_delimiter = ',')]
+    returners: Vec<String>,
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
@@ -202,7 +205,7 @@ impl Arguments {
             }),
             subset: self.subset,
             follow: false,
-            returners: Vec::new(),
+            returners: self.returners.clone(),
         })
     }
 

@@ -100,7 +100,7 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
 #[test]
 fn unsupported_salt_flag_is_rejected_with_advice() {
     for (line, flag, expected_advice) in [
-        ("salt --return=mysql * test.ping", "--return", "jobs.lookup_jid"),
+        ("salt --return_config=a * test.ping", "--return_config", "a second returner"),
         ("salt -R %cluster test.ping", "-R", "-N"),
         ("salt --saltfile=x * test.ping", "--saltfile", "SALTERN_SERVER"),
         ("salt-key --gen-keys=x", "--gen-keys", "own key"),

@@ -25,6 +25,9 @@ pub struct Definition {
 impl Definition {
     /// Returns the word by which messages refer to the automation, such as `rule`.
     pub fn noun(&self) -> &'static str {
+        if matches!(self.kind, DefinitionKind::Returner(_)) {
+            return "returner";
+        }
         if matches!(self.kind, DefinitionKind::Schedule(_)) { "schedule" } else { "rule" }
     }
 }

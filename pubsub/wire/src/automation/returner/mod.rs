@@ -8,7 +8,7 @@ pub mod postgres;
 
 pub(super) use config::{parse, write};
 
-use super::AutomationId;
+use super::{AutomationId, DefinitionKind};
 use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -143,6 +143,28 @@ pub fn parse_names(value: &Value) -> Result<Vec<String>, String> {
         }
     }
     Ok(names)
+}
+
+/// Checks the returners that a job names. `kind_of` returns the kind of the automation with a name.
+///
+/// Fails with a message that names the first one that is not defined.
+pub fn check_defined(
+    names: &[String],
+    kind_of: impl Fn(&str) -> Option<DefinitionKind>,
+) -> Result<(), String> {
+    if names.len() > RETURNERS_MAX {
+        return Err(too_many());
+    }
+    for name in names {
+        check_name(name)?;
+        if !matches!(kind_of(name), Some(DefinitionKind::Returner(_))) {
+            return Err(format!(
+                "the returner {name} is not defined; see `saltern returner list`, or define it \
+                 with the key `returner.{name}` in the file for `saltern automation push`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn too_many() -> String {
