@@ -23,6 +23,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ScheduledRun};
 use saltern_wire::live::{OutputPage, OutputRequest};
+use saltern_wire::peer::CALLER_KEYWORD;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::schedule::TimeZone;
 use saltern_wire::target::Target;
@@ -90,12 +91,19 @@ impl Encoded for JobSpec {
 impl JobSpec {
     /// Builds the executor's description of `job` for this minion.
     pub fn from_job(job: &Job, minion: &MinionId, output_bytes_max: usize) -> Self {
+        // A function may rely on the caller's id, so only the signed job's `peer` can set it.
+        let mut keywords = job.keywords.clone();
+        keywords.shift_remove(CALLER_KEYWORD);
+        if let Some(caller) = &job.peer {
+            keywords.insert(CALLER_KEYWORD.into(), caller.as_str().into());
+        }
+
         Self {
             jid: job.jid,
             minion: minion.clone(),
             function: job.function.clone(),
             arguments: job.arguments.clone(),
-            keywords: job.keywords.clone(),
+            keywords,
             revisions: job.revisions.clone(),
             pillar_version: job.pillar_version,
             runs_after: None,

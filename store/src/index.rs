@@ -42,6 +42,8 @@ pub(crate) struct OpenJob {
     pub(crate) token: Option<TokenId>,
     /// The rule that caused the job, if any.
     pub(crate) rule: Option<AutomationId>,
+    /// The minion that opened the job with `publish.*`, if any.
+    pub(crate) peer: Option<MinionId>,
     pub(crate) expires: LogicalTime,
     /// The git commits of files and pillar that must stay usable while the job is open.
     pub(crate) revisions: Vec<ObjectId>,
@@ -187,6 +189,8 @@ pub(crate) struct Index {
     pub(crate) open_jobs_by_token: FairLimit<TokenId>,
     /// The number of open jobs that rules have caused, by rule.
     pub(crate) open_jobs_by_rule: FairLimit<AutomationId>,
+    /// The number of open jobs that minions have opened on their peers, by calling minion.
+    pub(crate) open_jobs_by_peer: FairLimit<MinionId>,
     /// The automations, without their memory and history.
     pub(crate) automations: Automations,
     /// The API tokens.
@@ -242,6 +246,7 @@ impl Index {
             open: BTreeMap::new(),
             open_jobs_by_token: FairLimit::default(),
             open_jobs_by_rule: FairLimit::default(),
+            open_jobs_by_peer: FairLimit::default(),
             automations: automation::load(kv)?,
             access: access::all(kv)?.into_iter().collect(),
             horizons: Horizons::default(),
@@ -303,6 +308,9 @@ impl Index {
         if let Some(rule) = &open.rule {
             self.open_jobs_by_rule.take(Some(rule));
         }
+        if let Some(peer) = &open.peer {
+            self.open_jobs_by_peer.take(Some(peer));
+        }
         self.open.insert(jid, open);
     }
 
@@ -313,6 +321,9 @@ impl Index {
         self.open_jobs_by_token.release(open.token.as_ref());
         if let Some(rule) = &open.rule {
             self.open_jobs_by_rule.release(Some(rule));
+        }
+        if let Some(peer) = &open.peer {
+            self.open_jobs_by_peer.release(Some(peer));
         }
         Some(open)
     }
@@ -374,6 +385,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         opened: row.opened,
         token: row.token,
         rule: spec.cause.as_ref().map(|cause| cause.rule.clone()),
+        peer: spec.peer.clone(),
         expires: spec.expires(),
         revisions: OpenJob::revisions_of(&spec),
         accepted: RoaringBitmap::new(),

@@ -352,6 +352,7 @@ impl Node {
         let jobs =
             Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
         sessions.enable_startup_states(Arc::clone(&jobs));
+        sessions.enable_peer_calls(Arc::clone(&jobs), runners.read_access("the calling minion"));
 
         // Drive the reactor whenever this master leads.
         let automation_context = saltern_automation::Context {

@@ -2,6 +2,7 @@
 //!
 //! - [`permissions`] runs first. It tries every route, function and call without the permission for
 //!   it.
+//! - [`peers`] is a part of that. It tries to get more through `publish.*` than `peer` allows.
 //! - [`strangers`] attacks the ZeroMQ ports (4505 and 4506) without any credentials.
 //! - [`rogues`] attacks the same ports with an unknown key, or as an accepted but malicious minion.
 //! - [`operators`] attacks the TLS ports for masters (4510) and for operators (4511).
@@ -22,6 +23,7 @@
 pub mod cost;
 pub mod fleet;
 pub mod operators;
+pub mod peers;
 pub mod permissions;
 pub mod report;
 pub mod rogues;

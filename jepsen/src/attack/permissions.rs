@@ -197,6 +197,9 @@ pub async fn attack(
     attack.try_runners(&restricted, &viewer).await?;
     attack.try_functions(&restricted).await?;
     attack.try_session_calls(rogues).await?;
+    for (held, description) in super::peers::attack(real_cluster, testbed, rogues).await? {
+        attack.record(held, description);
+    }
     Ok(attack.results)
 }
 

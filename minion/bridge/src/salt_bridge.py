@@ -36,6 +36,8 @@ RESULT_BYTES_MAX = 1 << 20
 LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
 # The id under which runners and reactions run.
 MASTER_ID = "saltern_master"
+# The keyword argument with the id of the minion that has opened the job with `publish.publish`.
+CALLER_KEYWORD = "__pub_id"
 # The same as VALUE_DEPTH_MAX in saltern-wire.
 DEPTH_MAX = 64
 # The functions that write Salt's grains file, which is deleted when this process exits.
@@ -112,6 +114,21 @@ def exact(mapping):
     if list(mapping) == ["__bytes__"]:
         return bytes.fromhex(mapping["__bytes__"])
     return dict(mapping["__pairs__"]) if list(mapping) == ["__pairs__"] else mapping
+
+
+def keeping_bytes(value):
+    """Encodes the binary data in `value` so that `exact` restores it.
+
+    Salt's modules pass such data between minions, such as the certificates of `x509`.
+    """
+    if isinstance(value, (bytes, bytearray)):
+        try:
+            return value.decode()
+        except UnicodeDecodeError:
+            return {"__bytes__": value.hex()}
+    if isinstance(value, dict):
+        return {key: keeping_bytes(item) for key, item in value.items()}
+    return [keeping_bytes(item) for item in value] if isinstance(value, (list, tuple)) else value
 
 
 def ordered(value):
@@ -369,6 +386,8 @@ class Salt:
 
     def _ask(self, function, /, *args, **kwargs):
         keywords = {name: value for name, value in kwargs.items() if not name.startswith("__")}
+        if function.startswith("publish."):
+            args, keywords = keeping_bytes(args), keeping_bytes(keywords)
         return self.wire.ask("call", function=function, arguments=args, keywords=keywords)
 
     def _unless_frozen(self, function):
@@ -426,9 +445,17 @@ class Salt:
         self.state.state_con.pop("retcode", None)
         if function.startswith("__filter__."):
             value = self._filter(function.partition(".")[2], arguments, keywords)
+        elif CALLER_KEYWORD in keywords:
+            value = self._call_for_peer(self._found(self.state.functions, function), arguments, keywords)
         else:
             value = self._found(self.state.functions, function)(*arguments, **keywords)
         return {"value": value, "retcode": self.state.state_con.get("retcode", 0)}
+
+    def _call_for_peer(self, function, arguments, keywords):
+        """Calls `function` for another minion. As in Salt, only `**kwargs` gets the caller's id."""
+        if not importlib.import_module("salt.utils.args").get_function_argspec(function).keywords:
+            del keywords[CALLER_KEYWORD]
+        return keeping_bytes(function(*arguments, **keywords))
 
     def _filter(self, name, arguments, keywords):
         import jinja2, salt.utils.decorators.jinja, salt.utils.jinja, salt.utils.templates  # noqa: E401

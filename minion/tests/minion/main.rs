@@ -15,6 +15,7 @@ mod killed;
 mod long;
 mod prefetch;
 mod provisioning;
+mod publish;
 mod queued;
 mod refused;
 mod standby;

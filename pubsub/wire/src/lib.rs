@@ -88,6 +88,7 @@ pub mod migration;
 pub mod mine;
 pub mod minion_event;
 pub mod network;
+pub mod peer;
 pub mod pillar;
 pub mod plan;
 pub mod profile;

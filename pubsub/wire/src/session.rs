@@ -225,6 +225,9 @@ pub enum Call {
     /// number of the minion process, and only one job is opened per number. The response is
     /// [`CallResponse::Done`].
     Startup(u64, crate::plan::StartupStates),
+    /// Calls other minions or a runner, or reads the result of such a call. The response is
+    /// [`CallResponse::Peer`].
+    Peer(Box<crate::peer::PeerRequest>),
     /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`].
     Freeze {
         /// Whether a run is about to start. If so, a master that may be out of date first tries to
@@ -265,6 +268,8 @@ pub enum CallResponse {
     Plan(Vec<String>),
     /// The oldest few freezes that cover the minion. The list is empty if it is not frozen.
     Freezes(Vec<crate::freeze::Freeze>),
+    /// The response to one request of a peer call.
+    Peer(crate::peer::PeerResponse),
     /// Whether the minion may start a batched job.
     Slot(crate::batch::SlotVerdict),
     /// The highest number among the minion's committed events, or 0 if there are none.

@@ -48,7 +48,7 @@ pub(super) fn record_proposal(
     let actor = match &proposal.actor {
         Some(actor) => actor,
         None if is_routine(&proposal.command) => return Ok(()),
-        None => &Actor { name: format!("master {}", proposal.by), role: Role::Admin, token: None },
+        None => &implied_actor(proposal),
     };
     let (action, target) = describe(tx.index, &proposal.command);
 
@@ -60,6 +60,17 @@ pub(super) fn record_proposal(
         (_, Err(refused)) => truncate_audit_text(&refused.to_string()),
     };
     append(tx, actor, truncate_audit_text(&action), truncate_audit_text(&target), outcome)
+}
+
+/// Returns the actor of a proposal that names none: the calling minion for a peer's job, and
+/// otherwise the master that made the proposal.
+fn implied_actor(proposal: &Proposal) -> Actor {
+    if let Command::Job(JobCommand::Open { job }) = &proposal.command
+        && let Some(caller) = job.decode_unverified().ok().and_then(|job| job.peer)
+    {
+        return Actor { name: format!("minion {caller}"), role: Role::Operator, token: None };
+    }
+    Actor { name: format!("master {}", proposal.by), role: Role::Admin, token: None }
 }
 
 /// Appends an audit entry for something that the reactor rule or schedule `rule` did.

@@ -46,6 +46,9 @@ pub(super) fn open(
     token: Option<TokenId>,
 ) -> Result<Reply, ApplyError> {
     let decoded_job = validate_job(tx, job)?;
+    if let Some(caller) = &decoded_job.peer {
+        super::peer::authorize(tx, caller, &decoded_job)?;
+    }
     if let Some(batch_policy) = &batch_policy {
         batch::check_policy(batch_policy)?;
     }
@@ -129,6 +132,7 @@ pub(super) fn open(
         opened: tx.time,
         token,
         rule: decoded_job.cause.as_ref().map(|cause| cause.rule.clone()),
+        peer: decoded_job.peer.clone(),
         expires,
         revisions: OpenJob::revisions_of(&decoded_job),
         waiting,

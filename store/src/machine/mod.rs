@@ -41,6 +41,7 @@ mod mine;
 mod minion;
 mod minion_events;
 mod orphan;
+pub(crate) mod peer;
 mod pillar;
 mod record;
 mod retention;

@@ -17,6 +17,7 @@ mod jobs;
 mod keys;
 mod minions;
 mod notices;
+mod peers;
 mod pillar;
 mod targets;
 mod webhooks;

@@ -9,7 +9,7 @@ use saltern_delivery::target::{explain_unmatched, selection_api_error};
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, MissingMinion, Presence};
 use saltern_wire::automation::catalog::Read;
-use saltern_wire::target::Budget;
+use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, Value};
 use serde_json::json;
 
@@ -107,6 +107,22 @@ impl Reading<'_> {
             let entries = self.tables.mine_of(minion)?.into_iter();
             Ok(entries.map(|entry| (entry.function, entry.value)).collect())
         })
+    }
+
+    /// Runs `match.compound_matches`. The result has the minion's id if the target matches it, and
+    /// otherwise `false`. Salt's `x509` module checks the `minions` of a signing policy with it.
+    pub(super) fn compound_matches(&self) -> Result<Value, ApiError> {
+        let mut budget = Budget::full();
+        let target = Target::new(TargetKind::Compound, self.arguments.text_or("expr", "")?);
+        let matcher = target.matcher(&self.tables.nodegroups(), &mut budget).map_err(invalid)?;
+        let minion = MinionId::new(self.arguments.text_or("minion_id", "")?)?;
+
+        let is_known = self.scope.contains(&minion) && self.tables.ordinal_of(&minion).is_some();
+        let is_match = is_known
+            && matcher
+                .matches(&minion, &self.tables.grains(&minion)?, &mut budget)
+                .map_err(invalid)?;
+        Ok(if is_match { json!({"res": minion}) } else { json!({"res": false}) })
     }
 
     /// Returns a map from each targeted minion to its `data`. Fails if the map is too large.

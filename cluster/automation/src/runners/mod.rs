@@ -100,9 +100,13 @@ struct Reading<'a> {
     arguments: &'a Arguments,
 }
 
-/// The access of templates to the reading runners. The reference is weak, because the runners hold
-/// the service that renders the templates.
-struct ForTemplates(Weak<Inner>);
+/// The access of templates or of minions to the reading runners.
+struct ReadAccess {
+    /// The runners. The reference is weak, because they hold the service that renders templates.
+    runners: Weak<Inner>,
+    /// The name of the callers in messages. Each name gets a fair share of the reading threads.
+    name: &'static str,
+}
 
 impl Caller {
     /// Creates the caller for a template or an automation that is called `name` in messages.
@@ -130,8 +134,13 @@ impl Runners {
 
     /// Provides the master's other parts, and lets templates call the reading runners.
     pub fn attach(&self, services: Services) {
-        services.pillar.set_runners(Arc::new(ForTemplates(Arc::downgrade(&self.0))));
+        services.pillar.set_runners(self.read_access("the template"));
         self.0.services.get_or_init(|| services);
+    }
+
+    /// Returns a handle to the reading runners, for callers that are called `name` in messages.
+    pub fn read_access(&self, name: &'static str) -> Arc<dyn ReadingRunners> {
+        Arc::new(ReadAccess { runners: Arc::downgrade(&self.0), name })
     }
 
     /// Provides the sources of files, for the `fileserver` functions.
@@ -297,6 +306,7 @@ impl Reading<'_> {
             Read::Mine => self.mine()?,
             Read::Grains => self.grains()?.into(),
             Read::AllMine => self.all_mine()?.into(),
+            Read::CompoundMatches => self.compound_matches()?.into(),
             Read::Members => self.members()?.into(),
             Read::Ring => self.ring().into(),
             Read::Rules => self.rules()?.into(),
@@ -335,16 +345,17 @@ impl Reading<'_> {
     }
 }
 
-impl ReadingRunners for ForTemplates {
+impl ReadingRunners for ReadAccess {
     fn read(
         &self,
         call: RunnerCall,
         grant: Grant,
     ) -> futures::future::BoxFuture<'static, Result<Value, ApiError>> {
-        let runners = self.0.upgrade().map(Runners);
+        let runners = self.runners.upgrade().map(Runners);
+        let name = self.name;
         Box::pin(async move {
             let runners = runners.ok_or_else(starting)?;
-            runners.read_value(&call, "the template", grant).await
+            runners.read_value(&call, name, grant).await
         })
     }
 }

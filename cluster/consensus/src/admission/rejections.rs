@@ -63,6 +63,10 @@ pub enum Reason {
     EventRate,
     /// A minion sent an event with a tag that it may not use.
     EventTag,
+    /// A minion made a peer call that is not allowed.
+    PeerCall,
+    /// A minion makes peer calls too often, so they have to wait.
+    PeerRate,
     /// A minion opens new sessions with this master too often.
     AttachRate,
     /// There are too many sessions of minions whose keys are not accepted.
@@ -104,7 +108,7 @@ pub enum Reason {
 
 impl Reason {
     /// All rejection reasons, in the order of their declaration.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::InboxFull,
         Self::SessionCalls,
         Self::SessionRate,
@@ -113,6 +117,8 @@ impl Reason {
         Self::MineRate,
         Self::EventRate,
         Self::EventTag,
+        Self::PeerCall,
+        Self::PeerRate,
         Self::AttachRate,
         Self::UnacceptedSessions,
         Self::UnacceptedRate,
@@ -143,6 +149,8 @@ impl Reason {
             Self::MineRate => "mine_rate",
             Self::EventRate => "event_rate",
             Self::EventTag => "event_tag",
+            Self::PeerCall => "peer_call",
+            Self::PeerRate => "peer_rate",
             Self::AttachRate => "attach_rate",
             Self::UnacceptedSessions => "unaccepted_sessions",
             Self::UnacceptedRate => "unaccepted_rate",

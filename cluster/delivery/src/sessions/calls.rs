@@ -70,6 +70,7 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::ScheduledRun { .. } => saltern_wire::run_report::REPORT_BYTES_MAX,
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
+        Call::Peer(_) => JOB_BYTES_MAX,
         Call::Freeze { .. } => return super::states::FREEZE_COST,
         Call::Plan(_) | Call::Startup(..) => return super::states::COST,
         Call::MineGet { target, .. } => target.expression.len() * 16,
@@ -168,6 +169,10 @@ pub(crate) async fn execute_call(
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),
         )),
+        Call::Peer(request) => {
+            let response = super::peers::serve(shared, caller, *request).await?;
+            Ok((CallResponse::Peer(response), shared.replica.revision()))
+        }
         Call::Freeze { at_start } => Ok(super::states::freezes(shared, caller, at_start).await),
         // The minion fetches a plan, the stored result of a dry run.
         Call::Plan(id) => super::states::plan(shared, caller, id).await,

@@ -100,7 +100,7 @@ fn read(
 /// Runs `work` on one of the threads that match targets, with a fresh budget of matching steps.
 /// Charges the steps used to the caller's rate limit. Fails with `Busy` if no result is available
 /// by the caller's deadline.
-async fn within_budget<T: Send + 'static>(
+pub(super) async fn within_budget<T: Send + 'static>(
     shared: &SessionsState,
     caller: &Caller<'_>,
     work: impl FnOnce(&mut Budget) -> T + Send + 'static,

@@ -48,6 +48,7 @@ pub mod moves;
 pub mod outbound;
 pub mod output;
 mod pace;
+mod peers;
 pub mod promote;
 mod queue;
 pub mod roster;
@@ -225,6 +226,7 @@ pub struct SessionsState {
     /// The service that proves to minions which master list is the newest.
     prover: freshness::Prover,
     startups: states::StartupJobs,
+    peers: peers::PeerCalls,
     /// The sessions that were recently told to move to another master at an operator's request.
     dispatched: Mutex<dispatch::RecentMoveRequests>,
     /// The requests for the live output of jobs.
@@ -316,6 +318,7 @@ impl Sessions {
             failover_priority: failover_priority::FailoverPriority::default(),
             prover,
             startups: states::StartupJobs::default(),
+            peers: peers::PeerCalls::default(),
             dispatched: Mutex::default(),
             output: output::OutputReads::default(),
             capacity: connections_max.min(SESSIONS_MAX),

@@ -371,7 +371,7 @@ impl Reader<'_> {
             ToMaster::Output(page) => {
                 cast::saturating::<u32>(page.weight() / PAGE_BYTES_MAX).max(1)
             }
-            ToMaster::Call { call: call @ Call::MineGet { .. }, .. } => {
+            ToMaster::Call { call: call @ (Call::MineGet { .. } | Call::Peer(_)), .. } => {
                 cost_of(call).saturating_add(cost_of_target(self.shared))
             }
             ToMaster::Call { call: call @ Call::Return(parts), .. } => {
@@ -861,6 +861,7 @@ async fn execute_call_in_order(
         | Call::CheckEventTag(_)
         | Call::ScheduledRun { .. }
         | Call::Files(_)
+        | Call::Peer(_)
         | Call::MineGet { .. } => None,
     };
 

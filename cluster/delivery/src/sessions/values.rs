@@ -5,6 +5,7 @@
 
 use super::RETRY_AFTER_MS;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
+use saltern_wire::peer::PeerRequest;
 use saltern_wire::session::{Call, CallError};
 use saltern_wire::{Ordinal, Value};
 
@@ -35,6 +36,10 @@ impl ValueMemory {
     ) -> Result<Option<Reservation<Ordinal>>, CallError> {
         let count: usize = if let Call::Facts(grains) = call {
             grains.values().map(|value| 1 + count_values(value)).sum()
+        } else if let Call::Peer(request) = call
+            && let PeerRequest::Publish { call, .. } | PeerRequest::Runner(call) = &**request
+        {
+            call.arguments.iter().chain(call.keywords.values()).map(count_values).sum()
         } else if let Call::MineReport(reports) = call {
             reports.iter().filter_map(|report| report.value.as_ref()).map(count_values).sum()
         } else if let Call::Events(events) = call {

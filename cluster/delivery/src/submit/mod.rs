@@ -12,6 +12,7 @@
 
 mod batch;
 mod kill;
+mod peer;
 mod plan;
 mod reaction;
 mod resolve;

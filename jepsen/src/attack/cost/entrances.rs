@@ -22,6 +22,7 @@ pub enum ExpensiveInput {
 /// evaluate.
 const MINE_GET: &str = "call MineGet";
 const MINE_REPORT: &str = "call MineReport";
+const PEER: &str = "call Peer";
 const PILLAR: &str = "call Pillar";
 
 impl ExpensiveInput {
@@ -32,6 +33,7 @@ impl ExpensiveInput {
             Self::Target => &[
                 MINE_GET,
                 MINE_REPORT,
+                PEER,
                 "POST /v1/jobs",
                 "GET /v1/jobs",
                 "GET /v1/mine",
@@ -80,6 +82,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
     match call {
         Call::MineGet { .. } => Some(MINE_GET),
         Call::MineReport(_) => Some(MINE_REPORT),
+        Call::Peer(_) => Some(PEER),
         Call::Pillar(_) => Some(PILLAR),
         Call::Accept(_)
         | Call::ClaimSlot(_)

@@ -260,9 +260,12 @@ impl CostAttack<'_> {
         let entrance =
             entrances::entrance_of_call(call).context("the call is not listed as an entrance")?;
         let verdict = match answer {
+            Ok(CallResponse::Peer(saltern_wire::peer::PeerResponse::Busy(_)))
+            | Err(CallError::Busy { .. } | CallError::Unknown | CallError::NoQuorum) => {
+                Verdict::Late
+            }
             Ok(_) => Verdict::Accepted,
             Err(CallError::Invalid(_)) => Verdict::Refused,
-            Err(CallError::Busy { .. } | CallError::Unknown | CallError::NoQuorum) => Verdict::Late,
             Err(CallError::NotAccepted) => Verdict::Failed,
         };
 

@@ -12,8 +12,10 @@ use futures::future::join_all;
 use saltern_lab::fleet::jobs;
 use saltern_wire::access::{CallPattern, Grant, PATTERNS_MAX, Role};
 use saltern_wire::crypto::Identity;
+use saltern_wire::function::Invocation;
 use saltern_wire::limits::{TARGET_BYTES_MAX, TARGET_GLOB_BYTES_MAX, TARGET_STEPS_MAX};
 use saltern_wire::mine::{MineReport, MineStamp, restrict};
+use saltern_wire::peer::{PeerCallId, PeerRequest};
 use saltern_wire::session::Call;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, RequestId, Value};
@@ -99,6 +101,17 @@ async fn send_target(
         Call::MineGet { target: target.clone(), function: "f".into() },
     )
     .await?;
+
+    // The target of a peer call is compiled only for a minion that may make the call.
+    let permit = json!({"config": {"peer": {".*": ["test.ping"]}}}).to_string();
+    post(attack, "POST /v1/automations", "a permission for peer calls", Accepted, &permit).await?;
+    let publish = PeerRequest::Publish {
+        id: PeerCallId(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes()),
+        target: target.clone(),
+        call: Invocation { function: "test.ping".into(), ..Invocation::default() },
+        timeout_ms: 0,
+    };
+    call(attack, description, expected, Call::Peer(Box::new(publish))).await?;
 
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
     post(attack, "POST /v1/jobs", description, expected, &serde_json::to_string(&job)?).await?;

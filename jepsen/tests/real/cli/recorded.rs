@@ -357,7 +357,8 @@ fn fits(expected: &Value, actual: &Value) -> bool {
         }
         (Value::String(expected), Value::String(actual)) => {
             let jid = Regex::new(r"\\\{jid\d\\\}").expect("a valid pattern");
-            let pattern = regex::escape(expected).replace(r"\{time\}", ".+");
+            let pattern =
+                regex::escape(expected).replace(r"\{time\}", ".+").replace(r"\{text\}", ".+");
             let pattern = jid.replace_all(&pattern, "[0-9]{20}");
             Regex::new(&format!("^{pattern}$")).expect("an escaped pattern").is_match(actual)
         }

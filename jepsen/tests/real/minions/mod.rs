@@ -6,6 +6,7 @@ mod events;
 mod frozen_masters;
 mod host_failures;
 mod kill_at_every_step;
+mod peers;
 mod proxy;
 mod rebalance;
 mod slow_links;

@@ -566,6 +566,9 @@ impl modules::Tree for RunContext {
         if matches!(call.function.as_str(), "event.send" | "event.fire_master") {
             return Some(self.call_event_function(call));
         }
+        if call.function.starts_with("publish.") && catalog::find(&call.function).is_some() {
+            return Some(self.call_publish_function(call));
+        }
         if call.function == "cp.push" {
             return Some(push::push(
                 &*HOST.with_borrow(Weak::upgrade)?,
@@ -609,6 +612,7 @@ impl TemplateHost {
             Some(Runner::Engine) => {
                 function.starts_with("saltutil.")
                     || function.starts_with("event.")
+                    || function.starts_with("publish.")
                     || function == "cp.push"
             }
             None => false,
@@ -694,6 +698,7 @@ impl saltern_sls::Host for TemplateHost {
         // Record calls that may change the host, so that a dry run can report them.
         let may_change_host = catalog::find(&call.function)
             .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly))
+            || call.function.starts_with("publish.")
             || call.function.starts_with("event.");
         if may_change_host {
             let first = call
@@ -772,6 +777,7 @@ mod tests {
             // itself, and passes the others to the renderer.
             let is_handled = catalog::is_in_state_module(name)
                 || name.starts_with("saltutil.sync_")
+                || name.starts_with("publish.")
                 || matches!(name, "event.send" | "event.fire_master")
                 || matches!(name, "cp.push" | "saltutil.clear_cache" | "saltutil.refresh_pillar");
             assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");

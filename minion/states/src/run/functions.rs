@@ -86,6 +86,7 @@ impl Engine {
         // These functions have arguments with the names of run options, but with other meanings.
         let has_own_meanings = entry.name == "pillar.filter_by"
             || entry.name.starts_with("slsutil.")
+            || entry.name.starts_with("publish.")
             || entry.name.starts_with("event.");
         if !has_own_meanings {
             self.apply_call_options(&args)?;

@@ -38,6 +38,7 @@ mod pillar;
 mod pillar_passes;
 mod plan;
 mod prefetch;
+mod publish;
 mod push;
 mod reboot;
 mod record_file;

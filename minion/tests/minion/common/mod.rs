@@ -738,6 +738,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
         }
         Call::CheckEventTag(tag) => return Err(CallError::Invalid(format!("{tag} is reserved"))),
         Call::ScheduledRun { .. } => return Err(CallError::NoQuorum),
+        Call::Peer(_) => return Err(CallError::Invalid("this master has no peers".into())),
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));

@@ -58,6 +58,7 @@ pub enum Work {
 pub enum Read {
     Grains,
     AllMine,
+    CompoundMatches,
     Mine,
     Members,
     Ring,
@@ -248,6 +249,12 @@ pub const RUNNERS: &[Runner] = &[
     read("manage.status", Read::Status, MANAGE, "list the connected and the disconnected minions"),
     read("manage.up", Read::Up, MANAGE, UP),
     read("manage.versions", Read::Versions, MANAGE, "show the version of each minion"),
+    read(
+        "match.compound_matches",
+        Read::CompoundMatches,
+        &[text("expr"), text("minion_id")],
+        "show whether a compound target matches a minion",
+    ),
     read(
         "mine.get",
         Read::Mine,

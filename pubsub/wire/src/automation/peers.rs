@@ -528,10 +528,9 @@ mod tests {
     }
 
     fn peers() -> Peers {
-        match parse(&config()).expect("valid").remove(0).kind {
-            DefinitionKind::Peers(peers) => peers,
-            other => panic!("not peers: {other:?}"),
-        }
+        let kind = parse(&config()).expect("valid").remove(0).kind;
+        let DefinitionKind::Peers(peers) = kind else { panic!("the definition is not peers") };
+        peers
     }
 
     /// Returns whether `caller` may run the command line `words` on `callee`. The minion `ca` has

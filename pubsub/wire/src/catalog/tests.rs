@@ -162,6 +162,7 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
+        publish.full_data publish.publish publish.runner
         cp.get_template git.config_set slsutil.renderer state.high state.single state.template
         state.template_str test.cross_test
     ";

@@ -1,6 +1,6 @@
 //! The shares of open jobs and of runner calls that automations may hold.
 //!
-//! All automations together leave a quarter of each limit to operators. Among themselves they
+//! All automations and peer calls together leave a quarter of each limit to operators. Automations
 //! follow the rule of [`crate::fair_limit`]: one may take a slot only while it holds fewer than are
 //! free. A rule that is flooded with events therefore cannot stop the others.
 
@@ -15,7 +15,7 @@ pub(super) const RUNNERS_MAX: u64 = 1000;
 pub(crate) fn free_job_slots(index: &Index, id: &AutomationId) -> u64 {
     let usage = Usage {
         total: index.open.len() as u64,
-        by_rules: index.open_jobs_by_rule.taken().into(),
+        by_rules: (index.open_jobs_by_rule.taken() + index.open_jobs_by_peer.taken()).into(),
         own: index.open_jobs_by_rule.held_by(id).into(),
     };
     usage.free_for_rule(index.settings.open_jobs_max.into())

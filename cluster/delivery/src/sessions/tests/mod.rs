@@ -12,6 +12,7 @@ mod jobs;
 mod keys;
 mod liveness;
 mod output;
+mod peers;
 mod standby;
 mod storm;
 mod targets;

@@ -154,7 +154,7 @@ fn the_sys_functions_include_what_the_bridge_provides() {
         0,
         &["baredoc.list_states", "state.plan"],
     );
-    assert!(!listed.contains("publish.publish") && !listed.contains("state.pkg"), "{listed}");
+    assert!(!listed.contains("saltutil.regen_keys") && !listed.contains("state.pkg"), "{listed}");
 }
 
 #[test]

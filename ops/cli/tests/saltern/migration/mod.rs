@@ -190,7 +190,7 @@ db-1: {role: db}
 {{ salt['cmd.run']('touch TMP/ran') }}
 -- daemons/c.sls
 a: beacon.present
-b: {module.run: [publish.publish: []]}
+b: {module.run: [saltutil.regen_keys: []]}
 -- daemons/_matchers/x.py",
     );
 
@@ -215,7 +215,7 @@ b: {module.run: [publish.publish: []]}
     );
     let expected = [
         "'beacon.present' is not supported, because it needs Salt's own daemons",
-        "'publish.publish' is not available to states",
+        "'saltutil.regen_keys' is not available to states",
         "custom modules in _matchers are not supported",
     ];
     sandbox.assert_shell("saltern assess daemons", 1, &expected);

@@ -91,7 +91,7 @@ fn a_test_for_a_function_that_is_not_built_in_is_reported() {
         assess(&format!("{{% if {test} %}}a: test.nop{{% endif %}}"), "{}", BRIDGE, &[finding]);
     }
 
-    let daemon = "{% if 'publish.publish' in salt %}a: test.nop{% endif %}";
+    let daemon = "{% if 'saltutil.regen_keys' in salt %}a: test.nop{% endif %}";
     assess(
         daemon,
         "{}",

@@ -28,6 +28,7 @@ mod network;
 mod pip;
 mod pkg;
 mod ps;
+mod publish;
 mod renderer;
 mod saltutil;
 mod service;
@@ -68,6 +69,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     pip::ROWS,
     pkg::ROWS,
     ps::ROWS,
+    publish::ROWS,
     renderer::ROWS,
     saltutil::ROWS,
     service::ROWS,

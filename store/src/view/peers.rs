@@ -1,0 +1,79 @@
+//! Reads what minions may call on other minions, and resolves the targets of such calls.
+
+use super::SelectError;
+use crate::machine::peer;
+use crate::tables::Tables;
+use roaring::RoaringBitmap;
+use saltern_wire::access::ReadScope;
+use saltern_wire::automation::peers::{PeerDenied, Peers};
+use saltern_wire::function::Invocation;
+use saltern_wire::target::{Budget, Target};
+use saltern_wire::{MinionId, Ordinal};
+
+impl Tables {
+    /// Returns the calls that minions may make. Fails if peer calls are paused.
+    pub fn peer_permissions(&self) -> Result<Peers, PeerDenied> {
+        peer::permissions(&self.live().index)
+    }
+
+    /// Checks that `caller` may have one more open job. Fails with a message for the caller.
+    pub fn check_peer_slot(&self, caller: &MinionId) -> Result<(), String> {
+        peer::check_slot(&self.live().index, caller)
+    }
+
+    /// Returns the ordinals of the minions on which `caller` makes `call` with `target`. This can
+    /// take long, like [`Tables::select`].
+    ///
+    /// A target by id must not include a minion that the caller may not call. A target by grain is
+    /// matched only among those that it may call, so that it reveals nothing about other minions.
+    ///
+    /// The inner result fails if `peer` does not allow the call. The outer one fails if the target
+    /// is invalid, too expensive or needs pillar, or if the tables cannot be read.
+    pub fn peer_targets(
+        &self,
+        caller: &MinionId,
+        target: &Target,
+        call: &Invocation,
+        budget: &mut Budget,
+    ) -> Result<Result<RoaringBitmap, PeerDenied>, SelectError> {
+        // The patterns are dropped before the target is compiled, so only their steps are charged.
+        let mut own_budget = Budget::full();
+        let permitted = self.peer_permissions();
+        let permitted = permitted
+            .and_then(|peers| peers.callees(caller, call, &call.nested(), &mut own_budget));
+        budget.spend(own_budget.steps())?;
+        let callees = match permitted {
+            Ok(callees) => callees,
+            Err(denied) => return Ok(Err(denied)),
+        };
+
+        let matcher = target.matcher(&self.nodegroups(), budget)?;
+        if callees.is_everyone() {
+            return self.select(&matcher, &ReadScope::default(), budget).map(Ok);
+        }
+
+        let candidates = if matcher.needs_grains() {
+            self.live().index.accepted.clone()
+        } else {
+            self.select(&matcher, &ReadScope::default(), budget)?
+        };
+
+        let mut targets = RoaringBitmap::new();
+        for ordinal in candidates.iter().map(Ordinal) {
+            let is_allowed = self.read_checked(|live| {
+                peer::is_callee(&live.kv, &live.index, &callees, ordinal, &mut *budget)
+            })?;
+            let is_match = match (is_allowed, matcher.needs_grains()) {
+                (Err(denied), _) => return Ok(Err(denied)),
+                (Ok(false), false) => return Ok(Err(PeerDenied::Target(caller.clone()))),
+                (Ok(is_allowed), false) | (Ok(is_allowed @ false), true) => is_allowed,
+                (Ok(true), true) => match self.name_of(ordinal) {
+                    Some(id) => matcher.matches(&id, &self.grains(&id)?, budget)?,
+                    None => false,
+                },
+            };
+            targets.extend(is_match.then_some(ordinal.0));
+        }
+        Ok(Ok(targets))
+    }
+}
