@@ -18,6 +18,7 @@ mod provisioning;
 mod publish;
 mod queued;
 mod refused;
+mod schedules;
 mod standby;
 mod states;
 mod supervised;

@@ -27,6 +27,26 @@ const MINE_FUNCTION: &str = "mine_function";
 /// runs.
 const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
 
+/// Checks the name of an execution function.
+///
+/// Fails with a message for the operator unless `function` has the form `MODULE.FUNCTION`.
+pub fn check_name(function: &str) -> Result<(), String> {
+    let is_identifier = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    let part_count = function.split('.').count();
+    if part_count < 2
+        || !function.split('.').all(is_identifier)
+        || function.len() > crate::limits::FUNCTION_NAME_BYTES_MAX
+    {
+        let shown: String = function.chars().take(80).collect();
+        return Err(format!(
+            "invalid function name {shown:?}; use the form MODULE.FUNCTION, for example test.ping"
+        ));
+    }
+    Ok(())
+}
+
 /// A call of a Salt execution function, with its arguments.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Invocation {

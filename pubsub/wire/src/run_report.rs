@@ -4,7 +4,7 @@
 //! counts as accepted from the start, so no master ever offers it.
 
 use crate::codec::{Encoded, encode};
-use crate::function::Invocation;
+use crate::function::{self, Invocation};
 use crate::job::ScheduledRun;
 use crate::limits::NAME_BYTES_MAX;
 use crate::plan::{APPLY_PLAN, DEPLOY, PLAN};
@@ -61,6 +61,9 @@ pub enum RunVerdict {
 /// The reason why the cluster does not record a run of a minion's schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidReport {
+    /// The function's name is malformed. The field is the message.
+    #[error("{0}")]
+    FunctionName(String),
     /// The function needs revisions or approvals that only an operator's job has.
     #[error(
         "{0} cannot run from a minion's schedule, because it needs an operator's job; schedule \
@@ -82,15 +85,23 @@ pub enum InvalidReport {
     Size,
 }
 
+/// Checks that a minion's schedule may call the function `name`.
+///
+/// Fails if the name is malformed, or if the function is reserved for the jobs of operators.
+pub fn check_function(name: &str) -> Result<(), InvalidReport> {
+    function::check_name(name).map_err(InvalidReport::FunctionName)?;
+    if [PLAN, APPLY_PLAN, DEPLOY].contains(&name) {
+        return Err(InvalidReport::Function(name.into()));
+    }
+    Ok(())
+}
+
 impl RunReport {
     /// Checks that the cluster may record this report.
     ///
-    /// Fails if the function is reserved for operators, or if a name or the report is too long.
+    /// Fails if [`check_function`] does, or if a name or the report is too long.
     pub fn check(&self) -> Result<(), InvalidReport> {
-        let function = &self.call.function;
-        if [PLAN, APPLY_PLAN, DEPLOY].contains(&function.as_str()) {
-            return Err(InvalidReport::Function(function.clone()));
-        }
+        check_function(&self.call.function)?;
 
         let is_name = |name: &str, bytes_max: usize| {
             (1..=bytes_max).contains(&name.len()) && !name.contains(char::is_control)
@@ -165,6 +176,20 @@ mod tests {
              bytes without control characters, and at most 16 returners with names of at most 64 \
              bytes"
         );
+    }
+
+    #[test]
+    fn a_schedule_whose_runs_could_not_be_reported_is_refused_when_it_is_defined() {
+        for (function, expected) in [
+            ("state.plan", "cannot run from a minion's schedule"),
+            ("a b.c", "invalid function name"),
+        ] {
+            let entry = serde_json::json!({"function": function, "hours": 1});
+
+            let refusal = crate::schedule::MinionSchedule::parse("a", &entry).expect_err("refused");
+
+            assert!(refusal.contains(expected), "{refusal}");
+        }
     }
 
     #[test]

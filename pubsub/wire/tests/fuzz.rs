@@ -273,12 +273,19 @@ fn fuzz_to_master() {
     let target = Target::new(TargetKind::Grain, "os:Debian");
     let event = MinionEvent::new("a/b", serde_json::json!({"n": 1}));
     let event = NumberedEvent { number: 3, age_ms: 4, event };
+    let run = saltern_wire::run_report::RunReport {
+        run: jid(),
+        call: job().invocation(),
+        scheduled: saltern_wire::job::ScheduledRun { name: "a".into(), due_ms: 5, metadata: map() },
+        returners: vec!["pgjsonb".into()],
+    };
     for (name, call) in [
         ("accept", Call::Accept(vec![jid()])),
         ("return", Call::Return(parts)),
         ("facts", Call::Facts(map())),
         ("mine_report", Call::MineReport(vec![report])),
         ("events", Call::Events(vec![event])),
+        ("scheduled_run", Call::ScheduledRun { number: 6, report: Box::new(run) }),
         ("mine_get", Call::MineGet { target, function: "x.y".into() }),
     ] {
         let message = ToMaster::Call { sequence: 2, deadline_ms: 1000, call };

@@ -95,6 +95,8 @@ fn sample_commands() -> Vec<(&'static str, Command)> {
         ("settings_set", set_setting("keep_jobs_seconds", json!(3600))),
     ];
     commands.extend(sample_event_commands());
+    let (scheduled_run, _) = crate::scheduled_runs::report(opened, Ordinal(2), Ordinal(2), 7);
+    commands.push(("minion_scheduled_run", scheduled_run));
     commands.extend(sample_automation_commands(opened));
     commands.extend(sample_schedule_commands());
     commands
@@ -271,6 +273,7 @@ fn populated(storage: &TestStorage) -> TestReplica {
         "master_refound",
         "job_deliver",
         "automation_cursors",
+        "minion_scheduled_run",
         "schedule_push",
         "schedule_run",
         "schedule_reset",

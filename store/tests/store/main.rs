@@ -32,6 +32,7 @@ mod requests;
 mod retention;
 mod rot;
 mod rot_cases;
+mod scheduled_runs;
 mod scripts;
 mod secrets;
 mod snapshots;

@@ -9,7 +9,6 @@ use super::{RETRY_AFTER_MS, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, CommandError, MinionCommand};
-use saltern_wire::api::ApiErrorCode;
 use saltern_wire::run_report::RunReport;
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::{LogIndex, cast};
@@ -52,13 +51,8 @@ pub(super) async fn report(
     }
 
     let jobs = shared.startups.jobs().ok_or(BUSY)?;
-    let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report).map_err(|error| {
-        if error.code == ApiErrorCode::Invalid {
-            CallError::Invalid(error.message)
-        } else {
-            CallError::NoQuorum
-        }
-    })?;
+    let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report);
+    let job = job.map_err(|_| CallError::NoQuorum)?;
 
     let command = MinionCommand::ScheduledRun { minion: caller.ordinal, number, run, job };
     let proposal =

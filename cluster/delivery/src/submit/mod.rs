@@ -39,7 +39,7 @@ use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
-use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::limits::{JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::trace::TraceParent;
@@ -556,7 +556,7 @@ pub fn no_match(actor: Option<&Actor>) -> ApiError {
 pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     let function = &submit.function;
-    check_function_name(function).or_else(refuse)?;
+    saltern_wire::function::check_name(function).or_else(refuse)?;
 
     if submit.follow && saltern_wire::live::sources_of(function).is_empty() {
         return refuse(format!(
@@ -599,24 +599,6 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
         )),
         Some(_) | None => Ok(()),
     }
-}
-
-/// Fails with a message for the operator unless `function` has the form `MODULE.FUNCTION`.
-fn check_function_name(function: &str) -> Result<(), String> {
-    let is_identifier = |part: &str| {
-        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-    };
-    let part_count = function.split('.').count();
-    if part_count < 2
-        || !function.split('.').all(is_identifier)
-        || function.len() > FUNCTION_NAME_BYTES_MAX
-    {
-        let shown: String = function.chars().take(80).collect();
-        return Err(format!(
-            "invalid function name {shown:?}; use the form MODULE.FUNCTION, for example test.ping"
-        ));
-    }
-    Ok(())
 }
 
 /// Builds the function call for a submission. This is the only place where a job's raw command-line

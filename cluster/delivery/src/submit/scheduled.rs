@@ -1,7 +1,7 @@
 //! The jobs that record the runs of a minion's own schedules. No minion ever receives one.
 
-use super::{Jobs, check_function_name};
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use super::Jobs;
+use saltern_wire::api::ApiError;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Job;
 use saltern_wire::run_report::{RunReport, USER};
@@ -13,17 +13,14 @@ impl Jobs {
     ///
     /// The job pins no revisions and is not an admin's, so it entitles the minion to nothing.
     ///
-    /// Fails with `Invalid` for a malformed function name, and with `NoQuorum` if this master does
-    /// not know the cluster yet.
+    /// Fails with `NoQuorum` unless this master is a current member of the cluster. A checked report
+    /// is never too large for a job.
     pub(crate) fn sign_scheduled_run(
         &self,
         minion: &MinionId,
         ordinal: Ordinal,
         RunReport { call, scheduled, returners, .. }: RunReport,
     ) -> Result<Signed<Job>, ApiError> {
-        check_function_name(&call.function)
-            .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
-
         let mut job = Job {
             cluster: self.cluster,
             generation: self.generation()?,

@@ -65,6 +65,25 @@ async fn pillar_trust_job_pillar_shows_templates_the_job_pillar_of_an_operator()
 }
 
 #[tokio::test(start_paused = true)]
+async fn templates_never_see_the_job_pillar_that_a_minion_has_reported_itself() {
+    let config = PillarConfig { trusts_job_pillar: true, ..PillarConfig::default() };
+    let fixture = Fixture::with_config(config).await;
+    fixture.push_app(SHOWS_ROLE).await;
+    let master = &fixture.cluster.master;
+    let run = saltern_wire::job::ScheduledRun {
+        name: "a".into(),
+        due_ms: 1,
+        metadata: Default::default(),
+    };
+    let keywords = json!({"pillar": {"role": "db"}}).as_object().unwrap().clone();
+
+    let job = Job { keywords, scheduled: Some(run), ..master.job_for(fixture.ordinal) };
+    master.open(&job).await;
+
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"seen": "nothing"}));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_minion_cannot_claim_an_id_or_labels() {
     let fixture = Fixture::start().await;
     fixture.push_app("id: {{ grains.id }}\nlabels: {{ grains.get('labels', {}) | length }}").await;

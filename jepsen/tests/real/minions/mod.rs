@@ -9,6 +9,7 @@ mod kill_at_every_step;
 mod peers;
 mod proxy;
 mod rebalance;
+mod schedules;
 mod slow_links;
 mod standby;
 mod swarm;

@@ -27,6 +27,7 @@ use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, Mas
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::pillar::PillarPart;
+use saltern_wire::run_report::RunVerdict;
 use saltern_wire::session::{
     Call, CallError, CallResponse, FanoutGrant, KeyStatus, ToMaster, ToMinion,
 };
@@ -737,8 +738,22 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             return state.event_error.clone().map_or(Ok(response), Err);
         }
         Call::CheckEventTag(tag) => return Err(CallError::Invalid(format!("{tag} is reserved"))),
-        Call::ScheduledRun { .. } => return Err(CallError::NoQuorum),
         Call::Peer(_) => return Err(CallError::Invalid("this master has no peers".into())),
+        Call::ScheduledRun { number, report } => {
+            let verdict = match state.runs.last().cloned() {
+                Some((_, jid, last)) if last.run == report.run => RunVerdict::Opened(jid),
+                Some((last_number, ..)) if number <= last_number => {
+                    RunVerdict::NumberUsed { last_number }
+                }
+                Some(_) | None => {
+                    let opened = 1_795_392_390_000_000 + number * 1000;
+                    let jid = JobId::mint(LogicalTime::from_unix_micros(opened), 2);
+                    state.runs.push((number, jid, *report));
+                    RunVerdict::Opened(jid)
+                }
+            };
+            return state.run_error.clone().map_or(Ok(CallResponse::Run(verdict)), Err);
+        }
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));

@@ -36,6 +36,10 @@ pub struct FakeClusterState {
     pub events: Vec<NumberedEvent>,
     /// The error with which the masters respond to calls with events, after committing them.
     pub event_error: Option<CallError>,
+    /// The reports of scheduled runs, each with its number and its job.
+    pub runs: Vec<(u64, JobId, saltern_wire::run_report::RunReport)>,
+    /// The error with which the masters respond to such reports, after committing them.
+    pub run_error: Option<CallError>,
     /// The reply to a request for the controls in the minion's pillar.
     pub controls: Result<PillarControls, CallError>,
     /// The number of requests for the controls in the minion's pillar.
@@ -82,6 +86,8 @@ impl Default for FakeClusterState {
             mine: BTreeMap::new(),
             events: Vec::new(),
             event_error: None,
+            runs: Vec::new(),
+            run_error: None,
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             call_error: None,

@@ -127,6 +127,7 @@ fn call(entry: &Map) -> Result<Invocation, String> {
         }
         None => return Err("`function` is missing; name a function such as state.apply".into()),
     };
+    crate::run_report::check_function(&function).map_err(|error| error.to_string())?;
 
     let arguments = match entry.get("args") {
         None => Vec::new(),

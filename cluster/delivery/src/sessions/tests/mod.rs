@@ -13,6 +13,7 @@ mod keys;
 mod liveness;
 mod output;
 mod peers;
+mod scheduled_runs;
 mod standby;
 mod storm;
 mod targets;
