@@ -41,11 +41,10 @@
 //! ```
 //!
 //! Nothing in this crate performs I/O, starts a task, reads a clock or draws a random number
-//! (except [`testing`], in tests, and [`schedule`], which looks up time zones).
-//! Callers pass all of that in as arguments. Every parser of
-//! untrusted bytes first checks them against [`limits`], and returns an error that names the
-//! offending value. A type whose name ends in `Id` is validated on construction, so every instance
-//! is valid.
+//! (except [`testing`], in tests, and [`schedule`], which looks up time zones). Callers pass all of
+//! that in as arguments. Every parser of untrusted bytes first checks them against [`limits`], and
+//! returns an error that names the offending value. A type whose name ends in `Id` is validated on
+//! construction, so every instance is valid.
 //!
 //! This crate does not depend on tokio, sockets, RocksDB or Raft. A type that needs any of them
 //! belongs in a higher-level crate.
