@@ -373,6 +373,15 @@ impl Rendering {
         // result of a mine function.
         let mut controls = pillar::controls(&unpack(packed));
         self.host.secrets.mask_json(&mut controls.mine_functions);
+
+        // Schedules and beacons need their secrets, so the minion is told what to mask.
+        let definitions = &mut controls.definitions;
+        let plain = Json::Array(vec![definitions.schedule.clone(), definitions.beacons.clone()]);
+        let mut masked = plain.clone();
+        self.host.secrets.mask_json(&mut masked);
+        if masked != plain {
+            definitions.secrets = self.host.secrets.hidden();
+        }
         serde_json::to_vec(&controls).unwrap_or_default()
     }
 

@@ -10,6 +10,8 @@
 //!   facts        a digest of the grains last reported to the masters, and the ordinal used
 //!   mine         the counter of mine reports, and the names that were reported
 //!   grains       the grains set by `grains.setval`
+//!   definitions  the saved changes to schedules and beacons (see `saltern_states::definitions`)
+//!   pillar_definitions.sealed   the schedules and beacons of the last pillar
 //!   platform     the cached output of systemd's programs, from which `salt-call` derives grains
 //!   journal      every job that the minion accepted (see `journal`)
 //!   events       the events that are not committed yet (see `event_outbox`)

@@ -15,16 +15,17 @@ macro_rules! pages {
 }
 
 static EXECUTION_PAGES: &[&str] = pages! { "functions":
-    aliases alternatives archive cmd config cp cron data defaults disk dnsutil environ event file
-    git grains group hashutil hosts http ini log match mine mount network pillar pip pkg ps random
-    saltutil service shadow slsutil ssh state status sys sysctl system test timezone user
+    aliases alternatives archive beacons cmd config cp cron data defaults disk dnsutil environ
+    event file git grains group hashutil hosts http ini log match mine mount network pillar pip pkg
+    ps random saltutil schedule service shadow slsutil ssh state status sys sysctl system test
+    timezone user
 };
 
 static STATE_PAGES: &[&str] = pages! { "states":
-    alias alternatives archive cmd cron debconf docker_container docker_image docker_network environ
-    event file gem git grains group host ini iptables kmod locale module mount mysql_database
-    mysql_grants mysql_user pip pkg pkgrepo postgres_database postgres_extension
-    postgres_privileges postgres_schema postgres_tablespace postgres_user service ssh_auth
+    alias alternatives archive beacon cmd cron debconf docker_container docker_image docker_network
+    environ event file gem git grains group host ini iptables kmod locale module mount
+    mysql_database mysql_grants mysql_user pip pkg pkgrepo postgres_database postgres_extension
+    postgres_privileges postgres_schema postgres_tablespace postgres_user schedule service ssh_auth
     ssh_known_hosts supervisord sysctl system test timezone user virtualenv webutil
 };
 

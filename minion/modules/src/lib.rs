@@ -21,6 +21,7 @@ mod account;
 mod alias;
 mod alternatives;
 mod archive;
+mod beacon_states;
 pub mod beacons;
 mod cmd;
 mod cp;
@@ -54,6 +55,7 @@ mod pkg;
 mod postgres;
 pub mod preflight;
 mod ps;
+mod schedule;
 mod service;
 mod slsutil;
 mod ssh;
@@ -70,6 +72,7 @@ pub mod unknown_arguments;
 mod webutil;
 
 pub use file::accumulated::Accumulators;
+pub use file::unified_diff;
 pub use module::module_run_calls;
 pub use saltern_host::*;
 pub use system::{REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
@@ -145,6 +148,7 @@ pub const STATES: &[&[StateFunction]] = &[
     alias::STATES,
     alternatives::STATES,
     archive::STATES,
+    beacon_states::STATES,
     cmd::STATES,
     cron::STATES,
     debconf::STATES,
@@ -168,6 +172,7 @@ pub const STATES: &[&[StateFunction]] = &[
     docker::STATES,
     mysql::STATES,
     postgres::STATES,
+    schedule::STATES,
     service::STATES,
     ssh_auth::STATES,
     ssh_known_hosts::STATES,

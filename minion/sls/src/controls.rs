@@ -3,16 +3,13 @@
 //! Masters and minions share this code, so that both understand a blackout in the same way.
 
 use crate::data::{Value, get, items, lookup_path, pairs, python_str, to_json};
-use saltern_wire::pillar::{CommandGlobs, PillarControls};
+use saltern_wire::pillar::{CommandGlobs, PillarControls, PillarDefinitions};
 
 /// The key in the pillar or the grains that puts a minion into blackout.
 pub const BLACKOUT_KEY: &str = "minion_blackout";
 
 /// The key that lists the functions that a minion in blackout still runs.
 pub const BLACKOUT_WHITELIST_KEY: &str = "minion_blackout_whitelist";
-
-/// The pillar keys that configure features of Salt's minion that Saltern does not have.
-const UNSUPPORTED_KEYS: [&str; 2] = ["schedule", "beacons"];
 
 /// Returns the controls that `data`, a pillar or the grains, sets.
 pub fn controls(data: &Value) -> PillarControls {
@@ -22,6 +19,11 @@ pub fn controls(data: &Value) -> PillarControls {
     let setting = |key: &str| {
         let value = get(data, key)
             .or_else(|| lookup_path(data, &Value::from(format!("master:{key}")), ":"));
+        value.map(|value| to_json(&value)).unwrap_or_default()
+    };
+
+    let entries = |key: &str| {
+        let value = get(data, key).filter(|value| value.is_true());
         value.map(|value| to_json(&value)).unwrap_or_default()
     };
 
@@ -41,10 +43,10 @@ pub fn controls(data: &Value) -> PillarControls {
             blacklist: setting("cmd_blacklist_glob"),
             whitelist: setting("cmd_whitelist_glob"),
         },
-        unsupported: UNSUPPORTED_KEYS
-            .into_iter()
-            .filter(|key| is_set(key))
-            .map(Into::into)
-            .collect(),
+        definitions: PillarDefinitions {
+            schedule: entries("schedule"),
+            beacons: entries("beacons"),
+            secrets: Vec::new(),
+        },
     }
 }

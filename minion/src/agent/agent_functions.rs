@@ -42,6 +42,12 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
             loop_handle.request(|reply| LoopRequest::Master(call, reply)).await.ok()?,
         ),
         Request::Event(event) => Response::Event(loop_handle.send_event(event).await.ok()?),
+        Request::Definitions(pillar) => Response::Definitions(
+            loop_handle
+                .request(|reply| LoopRequest::PillarDefinitions(pillar, reply))
+                .await
+                .ok()?,
+        ),
         Request::Agent(call) => {
             let context = loop_handle.request(LoopRequest::Context).await.ok()?;
             let Outcome { success, value, .. } =
@@ -97,6 +103,9 @@ async fn dispatch(
         "saltutil.find_job" => find_job(loop_handle, args).await,
         function::KILL_JOB => kill_job(loop_handle, call).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
+        _ if crate::definitions::is_function(name) => {
+            loop_handle.call_definition_function(name, args).await
+        }
         _ if crate::grains::is_setter(name) => edit_grains(loop_handle, name, args).await,
         other => Err(FunctionError::Failed(format!(
             "function {other} is listed as built in but has no implementation; this is a bug, \

@@ -50,7 +50,8 @@ impl LoopHandle {
     }
 
     /// Returns the mine functions of the configuration, followed by those of the current pillar
-    /// that have other names. Also updates the stored blackout.
+    /// that have other names. Also updates the stored blackout, and the pillar's schedules and
+    /// beacons.
     ///
     /// The second value is the reason why the pillar's functions are missing, if they are.
     pub(super) async fn current_mine_functions(
@@ -77,13 +78,6 @@ impl LoopHandle {
         let controls = controls
             .map_err(|error| error.to_string())?
             .ok_or("the pillar does not render; call pillar.ls to see the error")?;
-
-        for key in &controls.unsupported {
-            tracing::warn!(
-                "the pillar key '{key}' is not supported, so nothing that it configures runs; \
-                 remove the key, or keep a salt-minion for it"
-            );
-        }
 
         // The pillar must not get around shadow mode.
         let functions = parse_mine_functions(controls.mine_functions)?;

@@ -319,6 +319,7 @@ impl AgentCore {
         core.recover()?;
         core.start_beacons();
         core.recover_schedules()?;
+        core.report_invalid_definitions();
         Ok((core, LoopReceivers { requests: request_receiver, ended: ended_receiver }))
     }
 

@@ -7,6 +7,7 @@ use crate::mine::Waiter;
 use crate::modules::{Args, Context, FunctionError};
 use saltern_states::masters::MasterResult;
 use saltern_wire::minion_event::MinionEvent;
+use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;
@@ -48,6 +49,15 @@ pub(super) enum LoopRequest {
         /// The channel that is notified when the masters have committed the change.
         committed: oneshot::Sender<Result<(), AgentLoopError>>,
     },
+    /// Run a function that reads or changes the definitions of schedules or beacons.
+    CallDefinitions {
+        function: String,
+        args: Box<Args>,
+        /// The channel for the function's value, in which secrets are not masked yet.
+        reply: oneshot::Sender<Result<Value, FunctionError>>,
+    },
+    /// Replace the schedules and beacons of the pillar. The reply describes the invalid entries.
+    PillarDefinitions(Box<PillarDefinitions>, oneshot::Sender<Result<Vec<String>, AgentLoopError>>),
     /// Replace the grains detected on the host. Reply when the masters have committed them.
     NewFacts(Map, oneshot::Sender<Result<(), AgentLoopError>>),
 }

@@ -4,6 +4,7 @@
 use super::core::AgentCore;
 use super::loop_handle::LoopRequest;
 use crate::executor::JobSpec;
+use saltern_states::definitions;
 use saltern_wire::JobId;
 use saltern_wire::session::Call;
 use saltern_wire::testing::planted::{self, Planted};
@@ -60,6 +61,18 @@ impl AgentCore {
             LoopRequest::Kill(jid, reply) => drop(reply.send(self.kill(jid))),
             LoopRequest::EditGrains { function, args, reply, committed } => {
                 drop(reply.send(self.facts.edit(&function, &args, committed)));
+            }
+            LoopRequest::CallDefinitions { function, args, reply } => {
+                let has_agent = true;
+                let result = definitions::call(&mut self.definitions, &function, &args, has_agent);
+                self.report_invalid_definitions();
+                drop(reply.send(result));
+            }
+            LoopRequest::PillarDefinitions(pillar, reply) => {
+                let result = self.definitions.set_pillar(*pillar, self.io.entropy.as_ref());
+                self.report_invalid_definitions();
+                let problems = self.definitions.problems().iter().map(ToString::to_string);
+                drop(reply.send(result.map(|()| problems.collect())));
             }
             LoopRequest::NewFacts(facts, reply) => self.facts.update_host_facts(facts, reply),
         }

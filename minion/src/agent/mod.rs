@@ -10,6 +10,7 @@
 //! - `outcomes` stores the outcomes of finished jobs, and deletes them once they are committed.
 //! - `controls` applies a blackout to the agent's own functions, and reads `mine_functions` from
 //!   the pillar.
+//! - `definitions` runs `schedule.*` and `beacons.*`, and reports invalid schedules and beacons.
 //! - `events` takes events into the event outbox, and sends the start event.
 //! - `scheduler` starts the runs of the minion's own schedules, and reports them.
 //! - `beacons` connects the beacons to the loop.
@@ -30,6 +31,7 @@ mod calls;
 mod connection;
 mod controls;
 mod core;
+mod definitions;
 mod dial_warnings;
 mod events;
 mod grain_store;

@@ -6,6 +6,7 @@
 use super::{MinionCliError, SettingsArgs, check_id, log_filter, log_is_json, variables};
 use crate::agent::StartError;
 use crate::config::Config;
+use crate::definitions::DefinitionStore;
 use crate::dir::{IncarnationRecord, MinionDataDir};
 use crate::grains;
 use rustix::fs::Access;
@@ -70,11 +71,13 @@ fn data_dir_problems(dir: &MinionDataDir, config: &Config) -> Vec<String> {
         Ok(true) => dir.identity(&SystemEntropy).err(),
         other => other.err(),
     };
+    let has_bridge = config.states.salt.bridge;
     let errors = [
         key,
         dir.id().err().filter(|_| config.id_is_hostname),
         dir.load_record::<IncarnationRecord>("born").err(),
         dir.master_list().err(),
+        DefinitionStore::open(dir.clone(), &config.schedule, &config.beacons, has_bridge).err(),
     ];
     errors.iter().flatten().map(ToString::to_string).collect()
 }

@@ -67,6 +67,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_salt_has_saved_of_schedules_and_beacons_is_imported_entry_by_entry() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("minion.d")).unwrap();
+        let schedules = "schedule:\n  __mine_interval: {function: mine.update, minutes: 60}\n  \
+                         good: {function: test.ping, days: 1, name: good, jid_include: true}\n  \
+                         bad: {function: test.ping, days: 1, return_config: other}";
+        for (name, text) in [
+            ("minion", ""),
+            ("minion.d/_schedule.conf", schedules),
+            ("minion.d/beacons.conf", "beacons: {status: [{interval: 5}]}"),
+        ] {
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+
+        let imported = read(dir.path()).unwrap();
+
+        let lost: Vec<&str> = imported.conversion.unsupported().map(|each| &*each.key).collect();
+        assert_eq!(lost, ["schedule:bad"]);
+        let config = build_config(imported.keys.clone(), "web1").unwrap();
+        assert_eq!(Vec::from_iter(config.schedule.keys()), ["good"]);
+        assert_eq!(Vec::from_iter(config.beacons.keys()), ["status"]);
+    }
+
+    #[test]
     fn an_id_and_grains_that_were_not_imported_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let fresh = build_config(MinionKeys::default(), "web1").unwrap();

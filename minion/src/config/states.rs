@@ -14,6 +14,10 @@ use std::path::PathBuf;
 /// Fails if one of `options` is a key of Salt with a value that nothing would obey.
 fn check_salt_options(options: &Map) -> Result<(), String> {
     for (name, value) in options {
+        if matches!(name.as_str(), "schedule" | "beacons") && !is_default(Role::Minion, name, value)
+        {
+            return Err(format!("`{name}` is a key of its own; move it to the top level"));
+        }
         if let Some(row) = classify(Role::Minion, name)
             && row.handling == Handling::Unsupported
             && !is_default(Role::Minion, name, value)

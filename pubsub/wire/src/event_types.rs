@@ -243,6 +243,24 @@ pub const EVENT_TYPES: &[EventType] = &[
         ],
     },
     EventType {
+        tag: "salt/minion/<id>/invalid",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A minion has found schedules or beacons that are invalid, usually in its \
+                      pillar, and does not run them. It sends the event again at each start.",
+        fields: &[
+            MINION,
+            (
+                "data",
+                "A mapping with their `count`, and with the `kind`, `name` and `error` of the \
+                 first 20 in `entries`.",
+            ),
+            MINION_TAG,
+            MINION_CMD,
+            PRETAG,
+        ],
+    },
+    EventType {
         tag: "salt/state_result/<jid>/<id>/<name>",
         salt_tag: Some("salt/state_result/<jid>/<id>/<name>"),
         source: Source::Log,

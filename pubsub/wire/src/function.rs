@@ -47,6 +47,22 @@ pub fn check_name(function: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// The built-in beacons that report neither the content of a file nor the result of foreign code.
+/// A user who adds any other beacon needs the permission for any command.
+const HARMLESS_BEACONS: [&str; 11] = [
+    "cert_info",
+    "diskusage",
+    "inotify",
+    "load",
+    "memusage",
+    "network_settings",
+    "pkg",
+    "ps",
+    "service",
+    "status",
+    "swapusage",
+];
+
 /// A call of a Salt execution function, with its arguments.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Invocation {
@@ -125,9 +141,15 @@ impl Invocation {
     /// Returns the further calls that this call's arguments imply, so that they can be authorized
     /// too.
     ///
-    /// These are the function that `mine.send` runs, and a placeholder `cmd.run` if the arguments
-    /// could make the minion run an arbitrary command.
+    /// These are the function that `mine.send` runs, the function that `schedule.add` schedules
+    /// with its own further calls, and a placeholder `cmd.run` if the arguments could make the
+    /// minion run an arbitrary command.
     pub fn nested(&self) -> Vec<Self> {
+        if let Some(scheduled) = self.scheduled_call() {
+            let further = scheduled.nested();
+            return [scheduled].into_iter().chain(further).collect();
+        }
+
         // Build the placeholder's keyword. No argument pattern in a permission grant allows it, so
         // only a user who may run `cmd.run` with any arguments is authorized for the placeholder.
         let keywords = Map::from_iter([("any command".into(), true.into())]);
@@ -176,6 +198,49 @@ impl Invocation {
             || (catalog::is_in_sensitive_module(&self.function)
                 && catalog::find(&self.function).is_none())
             || self.sets_grain_with_syntax()
+            || (self.sets_schedule() && self.scheduled_call().is_none())
+            || self.sets_powerful_beacon()
+    }
+
+    fn sets_schedule(&self) -> bool {
+        matches!(self.function.as_str(), "schedule.add" | "schedule.modify")
+    }
+
+    /// Returns the call that this `schedule.add` or `schedule.modify` makes the minion run later.
+    ///
+    /// Returns `None` for other functions, and if the arguments do not describe the call in full.
+    /// For example, `schedule.modify` can pass new arguments to whatever function a schedule has.
+    fn scheduled_call(&self) -> Option<Self> {
+        if !self.sets_schedule() {
+            return None;
+        }
+
+        let keyword = |name: &str| self.keywords.get(name).filter(|value| !value.is_null());
+        let arguments = keyword("job_args").map(|value| value.as_array().cloned());
+        let keywords = keyword("job_kwargs").map(|value| value.as_object().cloned());
+        Some(Self {
+            function: keyword("function")?.as_str()?.to_owned(),
+            arguments: arguments.unwrap_or(Some(Vec::new()))?,
+            keywords: keywords.unwrap_or(Some(Map::new()))?,
+        })
+    }
+
+    /// Returns whether this call configures a beacon that is not one of [`HARMLESS_BEACONS`].
+    fn sets_powerful_beacon(&self) -> bool {
+        if !matches!(self.function.as_str(), "beacons.add" | "beacons.modify") {
+            return false;
+        }
+
+        let config = self.keywords.get("beacon_data").or(self.arguments.get(1));
+        let items = config.and_then(Value::as_array).into_iter().flatten();
+        let mut modules: Vec<&Value> = items.filter_map(|item| item.get("beacon_module")).collect();
+        if modules.is_empty() {
+            modules.extend(self.first_argument("name"));
+        }
+
+        let is_harmless =
+            |module: &Value| module.as_str().is_some_and(|name| HARMLESS_BEACONS.contains(&name));
+        !modules.into_iter().all(is_harmless)
     }
 
     /// Returns whether this call passes an argument for a parameter that the function catalog marks
@@ -527,5 +592,40 @@ mod tests {
             proptest::prop_assume!(!text.starts_with("path="));
             assert_eq!(call(&["file.file_exists", &text]).expect("arguments").arguments, [json!(text)]);
         }
+    }
+
+    /// Returns the functions of the further calls of a command line.
+    fn nested_functions(function: &str, words: &[&str]) -> Vec<String> {
+        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+        let nested = Invocation::from_words(function, &words).expect("arguments").nested();
+        nested.into_iter().map(|call| call.function).collect()
+    }
+
+    #[test]
+    fn adding_a_schedule_is_a_call_of_its_function() {
+        let add = |words: &[&str]| nested_functions("schedule.add", words);
+        assert_eq!(add(&["a", "function=test.ping", "hours=1"]), ["test.ping"]);
+        assert_eq!(
+            add(&["a", "function=state.apply", "job_kwargs={pillar: {a: 1}}"]),
+            ["state.apply", "cmd.run"]
+        );
+        assert_eq!(
+            add(&["a", "function=schedule.add", "job_kwargs={function: file.remove}"]),
+            ["schedule.add", "file.remove"]
+        );
+
+        // The function of the existing schedule is not known here.
+        assert_eq!(nested_functions("schedule.modify", &["a", "job_args=[id]"]), ["cmd.run"]);
+        assert_eq!(add(&["a", "function=test.arg", "job_args=id"]), ["cmd.run"]);
+    }
+
+    #[test]
+    fn a_beacon_that_reads_files_or_runs_python_needs_the_grant_for_any_command() {
+        let needs_grant = |words: &[&str]| !nested_functions("beacons.add", words).is_empty();
+        assert!(!needs_grant(&["load", "[{interval: 5}]"]));
+        assert!(!needs_grant(&["mine", "beacon_data=[{beacon_module: load}]"]));
+        assert!(needs_grant(&["log", "[{file: /etc/shadow}]"]));
+        assert!(needs_grant(&["custom", "[]"]));
+        assert!(needs_grant(&["load", "[{beacon_module: load}, {beacon_module: sh}]"]));
     }
 }

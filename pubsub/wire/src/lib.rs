@@ -5,6 +5,7 @@
 //!   target, job         target expressions, jobs and their returns
 //!   key, mine, event    minion keys, the mine and events
 //!   minion_event        the events that minions send, and the tags that they may use
+//!   minion_schedule     a schedule that a minion keeps itself
 //!   access              authorization: roles, grants and tokens
 //!   agent               the status of a running minion, and clone detection
 //!   config              the syntax of lists in configuration files
@@ -86,6 +87,7 @@ pub mod master;
 pub mod migration;
 pub mod mine;
 pub mod minion_event;
+pub mod minion_schedule;
 pub mod network;
 pub mod peer;
 pub mod pillar;

@@ -198,7 +198,7 @@ pub fn check_tag_owner(
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let segments: Vec<&str> = tag.split('/').collect();
     let is_own = match segments[..] {
-        ["salt", "minion", id, "start"]
+        ["salt", "minion", id, "start" | "invalid"]
         | ["salt", "beacon", id, _, ..]
         | ["salt", "state_result", _, id, _, ..] => id == minion.as_str(),
         ["salt", "job", _, "prog", id, number] => id == minion.as_str() && is_number(number),
@@ -240,6 +240,8 @@ mod tests {
             ("salty/order", true),
             ("salt/minion/web-1/start", true),
             ("salt/beacon/web-1/load/", true),
+            ("salt/minion/web-1/invalid", true),
+            ("salt/minion/web-2/invalid", false),
             ("salt/state_result/1/web-1//etc/hosts", true),
             ("salt/job/1/prog/web-1/0", true),
             ("salt/custom/ready", true),

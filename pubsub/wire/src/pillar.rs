@@ -112,8 +112,8 @@ pub struct PillarControls {
     pub mine_functions: Value,
     /// The commands that an operator may run.
     pub commands: CommandGlobs,
-    /// The keys that the pillar sets and that only Salt's minion obeys, such as `schedule`.
-    pub unsupported: Vec<String>,
+    /// The schedules and beacons.
+    pub definitions: PillarDefinitions,
 }
 
 /// The schedules and beacons in a minion's pillar.
@@ -124,6 +124,10 @@ pub struct PillarDefinitions {
     pub schedule: Value,
     /// The value of `beacons`, or null.
     pub beacons: Value,
+    /// The strings that the minion must mask if the two values contain a secret, and otherwise
+    /// none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<String>,
 }
 
 impl fmt::Debug for PillarDefinitions {

@@ -186,7 +186,8 @@ mod tests {
         ] {
             let entry = serde_json::json!({"function": function, "hours": 1});
 
-            let refusal = crate::schedule::MinionSchedule::parse("a", &entry).expect_err("refused");
+            let refusal =
+                crate::minion_schedule::MinionSchedule::parse("a", &entry).expect_err("refused");
 
             assert!(refusal.contains(expected), "{refusal}");
         }

@@ -2,6 +2,7 @@
 
 mod cloned;
 mod crashes;
+mod definitions;
 mod events;
 mod frozen_masters;
 mod host_failures;

@@ -191,8 +191,10 @@ pub fn parse(name: &str, config: &Value) -> Result<BeaconConfig, String> {
     parse_entry(name, config).map_err(|problem| format!("invalid beacon {name:?}: {problem}"))
 }
 
-/// Parses a beacon's configuration. The error does not name the beacon.
-fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
+/// Parses the configuration of the beacon `name`, like [`parse`].
+///
+/// Fails with a message that does not name the beacon.
+pub fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
     // The minion's own events about its beacons have names that begin with an underscore.
     let is_reserved = name.starts_with('_') || name == "enabled";
     if is_reserved || name.len() > NAME_BYTES_MAX || check_tag(name).is_err() {

@@ -53,7 +53,7 @@ fn is_large(content: &[u8]) -> bool {
 }
 
 /// Returns a unified diff with three lines of context and without file names.
-fn unified(old: &str, new: &str) -> String {
+pub fn unified(old: &str, new: &str) -> String {
     let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_lines(old, new);
     let mut text = String::from("--- \n+++ \n");
     for hunk in diff.grouped_ops(3) {

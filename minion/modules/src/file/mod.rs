@@ -40,6 +40,7 @@ pub(crate) mod text;
 mod tidied;
 
 pub(crate) use diff::describe_change;
+pub use diff::unified as unified_diff;
 pub(crate) use filters::FILTERS;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use limits::LIMITS;

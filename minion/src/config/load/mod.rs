@@ -384,6 +384,20 @@ mod tests {
     }
 
     #[test]
+    fn the_schedules_of_several_files_are_merged_by_name() {
+        let keys = |names: [&str; 2], days: u32| {
+            let entry = |name: &str| (name.to_owned(), json!({"function": "a.b", "days": days}));
+            MinionKeys { schedule: Some(Map::from_iter(names.map(entry))), ..MinionKeys::default() }
+        };
+
+        let merged = MinionKeys::merge(keys(["a", "b"], 1), keys(["b", "c"], 2));
+
+        let config = build_config(merged, "host").expect("valid");
+        let days: Vec<&Value> = config.schedule.values().map(|entry| &entry["days"]).collect();
+        assert_eq!(json!(days), json!([1, 2, 2]));
+    }
+
+    #[test]
     fn errors_name_the_line_and_the_remedy() {
         for (yaml, expect) in [
             ("id: a\nmastr: b\n", ":2: unknown key `mastr`; did you mean `master`?"),
@@ -398,6 +412,9 @@ mod tests {
             ("ping_interval_ms: 1\n", "out of range"),
             ("ping_interval_ms: 11000\n", "out of range; use 10 to 10000"),
             ("mine_interval: soon\n", ":1:"),
+            ("schedule: {a: {hours: 1}}\n", "invalid schedule: \"a\": `function` is missing"),
+            ("beacons: {lod: []}\n", "invalid beacons: \"lod\": the beacon"),
+            ("salt_options: {beacons: {a: []}}\n", "is a key of its own; move it to the top level"),
         ] {
             let text = load_yaml(yaml, &[]).expect_err(yaml).to_string();
             assert!(text.contains(expect), "{yaml:?}: {text}");

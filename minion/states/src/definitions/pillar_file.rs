@@ -7,7 +7,9 @@
 use saltern_modules::dir::MinionDataDir;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::crypto::seal::Sealer;
+use saltern_wire::io::{Entropy, draw};
 use saltern_wire::pillar::PillarDefinitions;
+use std::io;
 
 /// The name of the file in the data directory.
 const FILE: &str = "pillar_definitions.sealed";
@@ -27,6 +29,26 @@ pub(crate) fn load(dir: &MinionDataDir) -> PillarDefinitions {
         serde_json::from_slice(&plain).ok()
     };
     read().unwrap_or_default()
+}
+
+/// Replaces the stored definitions.
+///
+/// Fails with a message for the operator if the file cannot be written.
+pub(super) fn store(
+    dir: &MinionDataDir,
+    definitions: &PillarDefinitions,
+    entropy: &dyn Entropy,
+) -> Result<(), String> {
+    let path = dir.root().join(FILE);
+    let write = || -> io::Result<()> {
+        if *definitions == PillarDefinitions::default() {
+            return dir.disk().remove(&path);
+        }
+        let sealer = sealer(dir).ok_or(io::ErrorKind::NotFound)?;
+        let sealed = sealer.seal(CONTEXT, &serde_json::to_vec(definitions)?, draw(entropy));
+        dir.disk().replace(&path, &sealed)
+    };
+    write().map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 /// Returns the cipher of the file, or `None` if the minion has no readable identity.

@@ -2,7 +2,7 @@
 
 use super::sources::{ENABLED, Kind, Sources};
 use super::{Beacons, Schedules};
-use saltern_wire::schedule::MinionSchedule;
+use saltern_wire::minion_schedule::MinionSchedule;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:?}: {}", self.kind.noun(), self.name, self.reason)
+        write!(f, "the {} {:?} does not run: {}", self.kind.noun(), self.name, self.reason)
     }
 }
 
@@ -80,7 +80,10 @@ pub(super) fn schedules(sources: &Sources) -> (Schedules, Vec<Problem>) {
 /// invalid unless the minion `has_bridge`.
 pub(super) fn beacons(sources: &Sources, has_bridge: bool) -> (Beacons, Vec<Problem>) {
     let parse = |name: &str, config: &Value| {
-        let _ = (name, has_bridge);
+        let parsed = saltern_modules::beacons::parse_entry(name, config)?;
+        if !parsed.is_built_in() && !has_bridge {
+            return Err(parsed.needs_bridge(name));
+        }
         Ok(config.clone())
     };
     let Parsed { enabled, entries, problems } = parse_all(Kind::Beacon, sources, parse);

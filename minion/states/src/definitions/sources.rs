@@ -94,7 +94,7 @@ impl Sources {
 }
 
 /// Sets the entry `name` to `value`, or removes it if `value` is `None`.
-fn put(entries: &mut Map, name: &str, value: Option<Value>) {
+pub(super) fn put(entries: &mut Map, name: &str, value: Option<Value>) {
     match value {
         Some(value) => entries.insert(name.into(), value),
         None => entries.shift_remove(name),

@@ -2,15 +2,24 @@
 //! of the agent that run them.
 
 use super::resolve::{self, Problem};
-use super::sources::{Kind, Sources};
+use super::sources::{Kind, Sources, put};
 use super::{Beacons, Schedules, pillar_file};
+use saltern_modules::FunctionError;
 use saltern_modules::dir::{DataDirError, MinionDataDir};
-use saltern_wire::Map;
+use saltern_wire::io::Entropy;
+use saltern_wire::pillar::PillarDefinitions;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The file in the data directory that holds the saved changes to schedules and beacons, as JSON.
 const FILE: &str = "definitions";
+
+/// The size up to which functions can grow the minion's own schedules, and also its beacons, in
+/// bytes of JSON.
+const OWN_BYTES_MAX: usize = 1 << 20;
 
 /// The owner of a minion's schedules and beacons. Only the process that has locked the data
 /// directory may change them.
@@ -78,6 +87,119 @@ impl DefinitionStore {
     /// Returns the entries that have become invalid since the previous call.
     pub fn take_new_problems(&mut self) -> Vec<Problem> {
         std::mem::take(&mut self.new_problems)
+    }
+
+    /// Returns the entries that are invalid now.
+    pub fn problems(&self) -> &[Problem] {
+        &self.problems
+    }
+
+    /// Replaces the schedules and beacons of the pillar, and stores them for the next start. A
+    /// schedule or beacon that has not changed is not disturbed.
+    ///
+    /// Fails with a message for the operator if they cannot be stored. Nothing has changed then.
+    pub fn set_pillar(
+        &mut self,
+        pillar: PillarDefinitions,
+        entropy: &dyn Entropy,
+    ) -> Result<(), String> {
+        if pillar != pillar_file::load(&self.dir) {
+            pillar_file::store(&self.dir, &pillar, entropy)?;
+        }
+        self.schedule_sources.pillar = pillar.schedule;
+        self.beacon_sources.pillar = pillar.beacons;
+        self.publish();
+        Ok(())
+    }
+
+    pub(super) fn sources(&self, kind: Kind) -> &Sources {
+        match kind {
+            Kind::Schedule => &self.schedule_sources,
+            Kind::Beacon => &self.beacon_sources,
+        }
+    }
+
+    /// Returns the path of the file that holds the saved changes.
+    pub(super) fn path(&self) -> PathBuf {
+        self.dir.root().join(FILE)
+    }
+
+    /// Returns the reason why the entry `name` is invalid, if it is.
+    pub(super) fn problem(&self, kind: Kind, name: &str) -> Option<&str> {
+        let found = self.problems.iter().find(|each| each.kind == kind && each.name == name);
+        found.map(|problem| problem.reason.as_str())
+    }
+
+    /// Checks that `entry` would be valid as the minion's own entry `name`.
+    ///
+    /// Fails with the reason why it would not run.
+    pub(super) fn check(&self, kind: Kind, name: &str, entry: &Value) -> Result<(), String> {
+        if resolve::is_setting(kind, name) {
+            return Err("this name belongs to a setting for all entries; choose another".into());
+        }
+
+        let mut sources = self.sources(kind).clone();
+        put(&mut sources.own, name, Some(entry.clone()));
+        let mut problems = resolve::problems(kind, &sources, self.has_bridge).into_iter();
+        problems.find(|problem| problem.name == name).map_or(Ok(()), |problem| Err(problem.reason))
+    }
+
+    /// Sets the minion's own entry `name` to `value`, or deletes it if `value` is `None`. If it
+    /// `persists`, the change outlasts a restart.
+    ///
+    /// Fails if the entries would be too large or cannot be saved. Nothing has changed then.
+    pub(super) fn set(
+        &mut self,
+        kind: Kind,
+        name: &str,
+        value: Option<Value>,
+        persists: bool,
+    ) -> Result<(), FunctionError> {
+        let is_deletion = value.is_none();
+        let mut sources = self.sources(kind).clone();
+        if persists {
+            put(&mut sources.saved, name, value.clone());
+        }
+        put(&mut sources.own, name, value);
+
+        let is_too_large = |entries: &Map| json!(entries).to_string().len() > OWN_BYTES_MAX;
+        if !is_deletion && (is_too_large(&sources.own) || is_too_large(&sources.saved)) {
+            return Err(FunctionError::Failed(format!(
+                "the minion's {}s would exceed the limit of {OWN_BYTES_MAX} bytes; delete some of \
+                 them first",
+                kind.noun()
+            )));
+        }
+        self.replace(kind, sources)
+    }
+
+    /// Makes all of the minion's own entries of `kind` outlast a restart.
+    ///
+    /// Fails if they cannot be saved.
+    pub(super) fn save(&mut self, kind: Kind) -> Result<(), FunctionError> {
+        let mut sources = self.sources(kind).clone();
+        sources.saved.clone_from(&sources.own);
+        self.replace(kind, sources)
+    }
+
+    /// Saves `sources` if their saved entries have changed, and then makes them take effect.
+    fn replace(&mut self, kind: Kind, sources: Sources) -> Result<(), FunctionError> {
+        if sources.saved != self.sources(kind).saved {
+            let changes = [Kind::Schedule, Kind::Beacon].map(|each| {
+                let sources = if each == kind { &sources } else { self.sources(each) };
+                (each.key().to_owned(), sources.saved_changes())
+            });
+            self.dir
+                .store_map(FILE, &Map::from_iter(changes))
+                .map_err(|error| FunctionError::Failed(error.to_string()))?;
+        }
+
+        match kind {
+            Kind::Schedule => self.schedule_sources = sources,
+            Kind::Beacon => self.beacon_sources = sources,
+        }
+        self.publish();
+        Ok(())
     }
 
     /// Parses the sources, and notifies the receivers of whatever has changed.

@@ -22,6 +22,7 @@ use saltern_wire::catalog::{self, Flag};
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
 use saltern_wire::minion_event::MinionEvent;
+use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::session::{Call, CallResponse};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -59,6 +60,8 @@ pub enum Request {
     Agent(Invocation),
     /// An event that the agent stores and then delivers to the masters.
     Event(MinionEvent),
+    /// The schedules and beacons of the minion's current pillar, which the agent adopts.
+    Definitions(Box<PillarDefinitions>),
 }
 
 impl Request {
@@ -66,7 +69,7 @@ impl Request {
     /// as sending it once.
     fn is_repeatable(&self) -> bool {
         let call = match self {
-            Self::Master(_) => return true,
+            Self::Master(_) | Self::Definitions(_) => return true,
             Self::Event(_) => return false,
             Self::Agent(call) => call,
         };
@@ -93,6 +96,8 @@ pub enum Response {
     Agent(Result<Value, String>),
     /// The confirmation that the event is on disk, or the reason why it is not sent.
     Event(Result<(), String>),
+    /// A message for each schedule and beacon that is invalid, or the reason why none was adopted.
+    Definitions(Result<Vec<String>, String>),
 }
 
 impl Encoded for Response {
@@ -113,7 +118,9 @@ pub trait Masters: Send + Sync {
     fn call_agent(&self, call: Invocation) -> Result<Value, String> {
         match self.request(Request::Agent(call))()? {
             Response::Agent(result) => result,
-            Response::Master(_) | Response::Event(_) => Err(UNEXPECTED_RESPONSE.into()),
+            Response::Master(_) | Response::Event(_) | Response::Definitions(_) => {
+                Err(UNEXPECTED_RESPONSE.into())
+            }
         }
     }
 
@@ -124,8 +131,28 @@ pub trait Masters: Send + Sync {
     fn send_event(&self, event: MinionEvent) -> Result<(), String> {
         match self.request(Request::Event(event))()? {
             Response::Event(result) => result,
-            Response::Master(_) | Response::Agent(_) => Err(UNEXPECTED_RESPONSE.into()),
+            Response::Master(_) | Response::Agent(_) | Response::Definitions(_) => {
+                Err(UNEXPECTED_RESPONSE.into())
+            }
         }
+    }
+
+    /// Passes the schedules and beacons of the minion's current pillar to the agent. Returns a
+    /// message for each of the minion's schedules and beacons that is invalid.
+    ///
+    /// Fails if the agent cannot be reached or cannot store them.
+    fn update_definitions(&self, definitions: PillarDefinitions) -> Result<Vec<String>, String> {
+        match self.request(Request::Definitions(Box::new(definitions)))()? {
+            Response::Definitions(result) => result,
+            Response::Master(_) | Response::Agent(_) | Response::Event(_) => {
+                Err(UNEXPECTED_RESPONSE.into())
+            }
+        }
+    }
+
+    /// Returns whether the agent is running, or is expected back so that requests wait for it.
+    fn is_running(&self) -> bool {
+        true
     }
 
     /// Sends `call` to a master without waiting. Call the returned closure to wait for the
@@ -134,7 +161,9 @@ pub trait Masters: Send + Sync {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
             Response::Master(result) => result,
-            Response::Agent(_) | Response::Event(_) => Err(UNEXPECTED_RESPONSE.into()),
+            Response::Agent(_) | Response::Event(_) | Response::Definitions(_) => {
+                Err(UNEXPECTED_RESPONSE.into())
+            }
         })
     }
 

@@ -107,6 +107,10 @@ impl SocketMasters {
 }
 
 impl Masters for SocketMasters {
+    fn is_running(&self) -> bool {
+        !self.retry_timeout.is_zero()
+    }
+
     /// Sends `request` to the agent (the running minion process) over its Unix socket. Returns a
     /// closure that blocks until the response arrives, and retries while the agent is unavailable.
     #[expect(clippy::disallowed_methods, reason = "callers are threads that may block")]

@@ -28,7 +28,10 @@ impl Masters for StubAgent {
             Request::Agent(call) if call.function == "mine.get" => {
                 Ok(Response::Agent(Ok(Map::new().into())))
             }
-            Request::Agent(_) | Request::Master(_) | Request::Event(_) => {
+            Request::Agent(_)
+            | Request::Master(_)
+            | Request::Event(_)
+            | Request::Definitions(_) => {
                 Err("masters are not contacted during an assessment, so this call cannot be \
                      checked; test it on a connected minion"
                     .into())

@@ -1,8 +1,9 @@
 //! Obeys the keys in the pillar and the grains that control the minion itself, above all
 //! `minion_blackout` (ADR 63).
 //!
-//! The minion holds no pillar between jobs. It stores only whether the pillar has put it into
-//! blackout, and for which version of the pillar that is known. Each job names the current version.
+//! Apart from its schedules and beacons, the minion holds no pillar between jobs. It stores whether
+//! the pillar has put it into blackout, and for which version of the pillar that is known. Each job
+//! names the current version.
 //!
 //! ```text
 //!   job ─┬─ only reads ─────────────▶ the stored answer decides
@@ -20,7 +21,7 @@ use super::engine::{Engine, RunContext, RunLocation, failed};
 use crate::policy;
 use crate::settings::StateSettings;
 use saltern_modules::dir::MinionDataDir;
-use saltern_modules::{Context, FunctionError, FunctionResult, Invocation};
+use saltern_modules::{Context, FunctionError, FunctionOutput, FunctionResult, Invocation};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::data::from_json;
 use saltern_sls::pillar::{self, BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY};
@@ -148,15 +149,22 @@ pub(super) async fn command_globs(
 }
 
 impl RunContext {
-    /// Implements `saltutil.refresh_pillar`, which updates the stored blackout.
+    /// Implements `saltutil.refresh_pillar`, which updates the stored blackout and the pillar's
+    /// schedules and beacons. If some of those do not run, it returns the reasons with a return
+    /// code of 1.
     ///
     /// Fails if no master responds.
     pub(super) fn refresh_pillar(&self) -> FunctionResult {
-        if self.current_controls()?.is_none() {
+        let (controls, problems) = self.update_controls()?;
+        if controls.is_none() {
             tracing::warn!(
-                "the pillar does not render, so its previous blackout setting stays in effect; \
-                 call pillar.ls to see the error"
+                "the pillar does not render, so its previous blackout setting, schedules and \
+                 beacons stay in effect; call pillar.ls to see the error"
             );
+        }
+        self.refresh_python_beacons()?;
+        if !problems.is_empty() {
+            return Ok(FunctionOutput { value: problems.into(), retcode: 1 });
         }
         Ok(Value::from(true).into())
     }
@@ -212,6 +220,12 @@ impl RunContext {
             None => pillar::controls(self.renderer()?.pillar()),
         };
 
+        // The pillar of the run may be pinned to an old revision, so only the current one may
+        // replace the agent's schedules and beacons. A failure leaves them to the next run.
+        if !needs_current && self.differs_from_agent(&controls.definitions) {
+            drop(self.current_controls());
+        }
+
         let context = &self.templates.context;
         if context.job.is_none() {
             return Ok(Ok(controls));
@@ -235,22 +249,32 @@ impl RunContext {
 
     /// Returns the controls in the minion's current pillar, or `None` if that pillar does not
     /// render. The arguments of the call play no part. Stores what the controls say about a
-    /// blackout.
+    /// blackout, and passes their schedules and beacons to the agent.
     ///
     /// Fails if no master responds.
     fn current_controls(&self) -> Result<Option<PillarControls>, FunctionError> {
+        Ok(self.update_controls()?.0)
+    }
+
+    /// Does the work of [`Self::current_controls`], and also returns a message for each schedule
+    /// and beacon that does not run.
+    pub(super) fn update_controls(
+        &self,
+    ) -> Result<(Option<PillarControls>, Vec<String>), FunctionError> {
         let controls = match &self.remote {
             Some(remote) => self.fetch_controls(&*remote.masters)?,
             None => self.render_local_controls(),
         };
 
         // A call with `--local` sees another pillar than the minion's jobs do.
+        let mut problems = Vec::new();
         if let Some(controls) = &controls
             && self.location.masters.is_some()
         {
             self.store_blackout(controls);
+            problems = self.update_agent(controls.definitions.clone());
         }
-        Ok(controls)
+        Ok((controls, problems))
     }
 
     /// Returns the minion's configured `pillarenv`, or null.

@@ -7,6 +7,7 @@ use super::plan::RecordingTree;
 use super::prefetch::TrialRendering;
 use super::push;
 use super::roots::LocalRoots;
+use crate::definitions;
 use crate::files::RemoteFiles;
 use crate::live::LiveOutput;
 use crate::masters::Masters;
@@ -580,6 +581,14 @@ impl modules::Tree for RunContext {
         if modules::grains::is_setter(&call.function) {
             return Some(self.edit_grains(call));
         }
+        if definitions::is_function(&call.function) {
+            return Some(self.call_definition_function(call));
+        }
+        match call.function.as_str() {
+            "schedule.reload" => return Some(self.reload_schedules()),
+            "schedule.copy" | "schedule.move" => return Some(self.copy_schedule(call)),
+            _ => {}
+        }
         if let Some(result) = self.call_agent(call) {
             return Some(result.map(Into::into).map_err(failed));
         }
@@ -590,9 +599,10 @@ impl modules::Tree for RunContext {
         match catalog::find(&call.function) {
             // Of the remaining built-in functions, only `saltutil.sync_*` is handled here. A nested
             // `state.*` call goes to stock Salt, like a function that is not built in.
-            Some(entry) if !catalog::is_in_state_module(entry.name) => {
-                entry.name.strip_prefix("saltutil.sync_").map(|kind| self.sync(kind))
-            }
+            Some(entry) if !catalog::is_in_state_module(entry.name) => entry
+                .name
+                .strip_prefix("saltutil.sync_")
+                .map(|kind| self.sync_and_refresh(call, kind)),
             Some(_) | None => self.call_salt(call),
         }
     }
@@ -608,9 +618,14 @@ impl TemplateHost {
         match catalog::runner_of(function) {
             Some(Runner::Module) => true,
             // `mine.get` also works on a minion that has no master.
-            Some(Runner::Agent) => self.masters.is_some() || function == "mine.get",
+            Some(Runner::Agent) => {
+                self.masters.is_some()
+                    || function == "mine.get"
+                    || definitions::is_function(function)
+            }
             Some(Runner::Engine) => {
                 function.starts_with("saltutil.")
+                    || function.starts_with("schedule.")
                     || function.starts_with("event.")
                     || function.starts_with("publish.")
                     || function == "cp.push"
@@ -699,7 +714,8 @@ impl saltern_sls::Host for TemplateHost {
         let may_change_host = catalog::find(&call.function)
             .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly))
             || call.function.starts_with("publish.")
-            || call.function.starts_with("event.");
+            || call.function.starts_with("event.")
+            || matches!(call.function.as_str(), "schedule.copy" | "schedule.move");
         if may_change_host {
             let first = call
                 .arguments
@@ -778,6 +794,7 @@ mod tests {
             let is_handled = catalog::is_in_state_module(name)
                 || name.starts_with("saltutil.sync_")
                 || name.starts_with("publish.")
+                || matches!(name, "schedule.reload" | "schedule.copy" | "schedule.move")
                 || matches!(name, "event.send" | "event.fire_master")
                 || matches!(name, "cp.push" | "saltutil.clear_cache" | "saltutil.refresh_pillar");
             assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");

@@ -22,6 +22,7 @@ mod bridge;
 mod command_globs;
 mod condition;
 mod controls;
+mod definitions;
 mod disabled;
 mod engine;
 mod events;
@@ -105,7 +106,9 @@ pub async fn run(
         Some(Runner::Engine) => true,
         Some(Runner::Module) => modules::takes_host(&call.function),
         Some(Runner::Agent) => {
-            location.masters.is_some() || modules::grains::is_setter(&call.function)
+            location.masters.is_some()
+                || modules::grains::is_setter(&call.function)
+                || crate::definitions::is_function(&call.function)
         }
         None => policy::is_bridged(&settings.salt, &call.function),
     };

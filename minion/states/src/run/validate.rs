@@ -44,7 +44,7 @@ const GLOBAL_ARGUMENTS: [&str; 21] = [
 ];
 
 /// The state modules that need Salt's own master or minion daemon.
-const DAEMON_STATE_MODULES: [&str; 3] = ["salt", "schedule", "beacon"];
+const DAEMON_STATE_MODULES: [&str; 1] = ["salt"];
 
 /// The reasons why a state cannot run with built-in functions alone, grouped by what the bridge to
 /// stock Salt can do about them.

@@ -61,6 +61,8 @@ fn only_these_functions_run_without_a_journal_entry() {
         test.deprecation_warning test.echo test.exception test.fail test.false test.fib test.kwarg
         test.outputter test.ping test.raise_exception test.retcode test.true test.version
         test.versions_report
+        beacons.list beacons.status schedule.build_schedule_item schedule.is_enabled
+        schedule.job_status schedule.list schedule.show_next_fire_time
     ";
     assert_eq!(with_flag(Flag::Pure), names(expected));
 }
@@ -111,7 +113,7 @@ fn only_these_functions_are_read_only_but_not_strictly() {
         git.merge_tree git.remote_get git.remotes git.rev_parse git.revision git.status git.version
         pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version pkg.available_version
         pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available
-        ssh.check_key_file ssh.recv_known_host_entries
+        ssh.check_key_file ssh.recv_known_host_entries beacons.list_available
     ";
     assert_eq!(added_by(Flag::ReadOnly, Flag::StrictlyReadOnly), names(expected));
 }
@@ -120,7 +122,11 @@ fn only_these_functions_are_read_only_but_not_strictly() {
 fn only_these_functions_change_something_and_may_be_repeated() {
     let expected = "
         grains.delkey grains.delval grains.set grains.setval grains.setvals mine.delete mine.flush
-        saltutil.refresh_grains
+        saltutil.refresh_grains saltutil.refresh_beacons
+        beacons.add beacons.delete beacons.disable beacons.disable_beacon beacons.enable
+        beacons.enable_beacon beacons.modify beacons.reset beacons.save schedule.disable
+        schedule.disable_job schedule.enable schedule.enable_job schedule.modify schedule.purge
+        schedule.save
     ";
     assert_eq!(added_by(Flag::Idempotent, Flag::ReadOnly), names(expected));
 }
@@ -144,7 +150,7 @@ fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones()
         saltutil.sync_serializers saltutil.sync_states saltutil.sync_utils slsutil.boolstr
         slsutil.deserialize slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge
         slsutil.merge_all slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled
-        state.list_owed
+        state.list_owed saltutil.sync_beacons
         state.plan state.running state.shadow state.show_highstate state.show_low_sls
         state.show_lowstate state.show_sls state.show_states state.show_top state.test
     ";
@@ -163,6 +169,7 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
         publish.full_data publish.publish publish.runner
+        schedule.copy schedule.move
         cp.get_template git.config_set slsutil.renderer state.high state.single state.template
         state.template_str test.cross_test
     ";

@@ -4,11 +4,9 @@
 //! time of each occurrence. Both are pure: the caller passes the current time.
 
 mod calendar;
-mod entry;
 mod moment;
 mod timing;
 
 pub use calendar::{Calendar, Due};
-pub use entry::MinionSchedule;
 pub use jiff::tz::TimeZone;
 pub use timing::{Missed, Splay, TimeRange, Timing};

@@ -103,7 +103,7 @@ prod: {'G@role:web': [a]}
     let line = "saltern assess --salt-config etc";
     sandbox.assert_shell(line, 0, &["prod:a.sls:1", "You can switch: everything is built in."]);
 
-    sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {load: []}");
-    sandbox.assert_shell(line, 1, &["a.conf:1: `beacons`: beacons do not run"]);
+    sandbox.write("\n-- etc/minion.d/a.conf\nbeacons: {lod: []}");
+    sandbox.assert_shell(line, 1, &["a.conf:1: `beacons:lod`: it was left out"]);
     sandbox.assert_shell("saltern assess --salt-config prod", 78, &["has no configuration"]);
 }

@@ -189,7 +189,7 @@ db-1: {role: db}
 -- asks/b.sls
 {{ salt['cmd.run']('touch TMP/ran') }}
 -- daemons/c.sls
-a: beacon.present
+a: salt.state
 b: {module.run: [saltutil.regen_keys: []]}
 -- daemons/_matchers/x.py",
     );
@@ -214,7 +214,7 @@ b: {module.run: [saltutil.regen_keys: []]}
         ],
     );
     let expected = [
-        "'beacon.present' is not supported, because it needs Salt's own daemons",
+        "'salt.state' is not supported, because it needs Salt's own daemons",
         "'saltutil.regen_keys' is not available to states",
         "custom modules in _matchers are not supported",
     ];
@@ -252,8 +252,8 @@ base: {'db-*': [a]}
 prod: {'db-*': [absent]}
 -- salt/a.sls
 include: [b]
-a: beacon.present
-{% if grains.id == 'db-2' %}b: schedule.present{% endif %}
+a: salt.state
+{% if grains.id == 'db-2' %}b: salt.function{% endif %}
 -- salt/b.sls
 #!py
 -- pillar/top.sls
@@ -281,7 +281,7 @@ db-2: {}";
     // SLS.
     let expected = [
         "top.sls:1: no highstate was checked",
-        "Refused\n  a.sls:2: state 'a': the state function 'beacon.present'",
+        "Refused\n  a.sls:2: state 'a': the state function 'salt.state'",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];

@@ -132,6 +132,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
+        name: "saltutil.sync_beacons",
+        parameters: parameters!("saltenv=None, refresh=True"),
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "saltutil.sync_grains",
         parameters: parameters!("saltenv=None, refresh=True"),
         runner: Runner::Engine,

@@ -8,6 +8,7 @@ mod account;
 mod aliases;
 mod alternatives;
 mod archive;
+mod beacons;
 mod cmd;
 mod cp;
 mod cron;
@@ -31,6 +32,7 @@ mod ps;
 mod publish;
 mod renderer;
 mod saltutil;
+mod schedule;
 mod service;
 mod shadow;
 mod ssh;
@@ -49,6 +51,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     aliases::ROWS,
     alternatives::ROWS,
     archive::ROWS,
+    beacons::ROWS,
     cmd::ROWS,
     cp::ROWS,
     cron::ROWS,
@@ -72,6 +75,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     publish::ROWS,
     renderer::ROWS,
     saltutil::ROWS,
+    schedule::ROWS,
     service::ROWS,
     shadow::ROWS,
     ssh::ROWS,

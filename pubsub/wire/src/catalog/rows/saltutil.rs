@@ -23,6 +23,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::AllowedInShadow],
     },
     Entry {
+        name: "saltutil.refresh_beacons",
+        parameters: &[],
+        runner: Runner::Agent,
+        flags: &[Flag::Idempotent],
+    },
+    Entry {
         name: "saltutil.refresh_grains",
         parameters: &[],
         runner: Runner::Agent,

@@ -1,8 +1,9 @@
 //! A schedule that a minion keeps itself, as written under the key `schedule` of its configuration
 //! or its pillar.
 
-use super::Timing;
+use crate::automation::returner::parse_names;
 use crate::function::Invocation;
+use crate::schedule::Timing;
 use crate::value::{check_depth, is_hidden};
 use crate::{Map, Value};
 
@@ -80,7 +81,7 @@ impl MinionSchedule {
         entry.retain(|_, value| !value.is_null());
         entry.keys().try_for_each(|key| check_key(key))?;
 
-        let returners = returners(&entry)?;
+        let returners = parse_names(entry.get("returner").unwrap_or(&Value::Null))?;
         let return_job = flag(&entry, "return_job")?;
         if !return_job && !returners.is_empty() {
             return Err("a returner gets runs from the masters, so it cannot be combined with \
@@ -152,22 +153,6 @@ fn max_running(entry: &Map) -> Result<u32, String> {
     Ok(if flag(entry, "jid_include")? { count } else { u32::MAX })
 }
 
-/// Returns the names in the key `returner`, which is a list or a string with commas.
-fn returners(entry: &Map) -> Result<Vec<String>, String> {
-    let Some(value) = entry.get("returner") else { return Ok(Vec::new()) };
-    let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-
-    let mut names = Vec::new();
-    for item in items {
-        let text = item.as_str().ok_or_else(|| {
-            format!("`returner` must be the name of a returner or a list of names, not {value}")
-        })?;
-        let listed = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-        names.extend(listed.map(str::to_owned));
-    }
-    Ok(names)
-}
-
 /// Returns the boolean `key`, which is true unless it is set.
 fn flag(entry: &Map, key: &str) -> Result<bool, String> {
     match entry.get(key) {
@@ -227,7 +212,7 @@ mod tests {
             ("kwargs", json!([1]), "`kwargs` must be a mapping, not [1]"),
             ("enabled", json!("no"), "`enabled` must be true or false, not"),
             ("maxrunning", json!(0), "`maxrunning` must be a whole number of at least 1, not 0"),
-            ("returner", json!(7), "must be the name of a returner or a list of names, not 7"),
+            ("returner", json!(7), "7 does not name a returner"),
             ("huors", json!(1), "is not supported in a minion's schedule; check its spelling"),
             ("job_args", json!([]), "write `args` in a configuration file or the pillar"),
             ("job_kwargs", json!({}), "write `kwargs` in a configuration file or the pillar"),
