@@ -16,6 +16,7 @@
 //! what follows from that.
 
 pub mod edn;
+pub mod occurrences;
 mod op;
 pub mod overlap;
 pub mod reactions;
