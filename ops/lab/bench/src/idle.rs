@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The pause before measuring starts. Right after start-up, masters probe each other often, and
 /// minions open spare sessions to other masters for failover.
-const SETTLE_TIME: Duration = Duration::from_secs(15);
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// The command-line arguments of `ops/bench idle`.
 #[derive(Debug, Clone, clap::Args)]

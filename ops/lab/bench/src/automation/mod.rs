@@ -1,8 +1,11 @@
-//! `ops/bench automation`: measures the reactor on three masters.
+//! `ops/bench automation`: measures the reactor, a returner and schedules on three masters.
 //!
 //! Every rule opens one `test.echo` job for each event. A reaction counts as opened when the job's
 //! `new` event arrives on the event stream of a follower. With `--peers`, stock Salt gets the same
 //! reaction file, and is timed on its master's event bus.
+
+mod returner;
+mod schedules;
 
 use super::figure::{Figure, Goal, LimitKind};
 use super::fleet::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
@@ -17,7 +20,7 @@ use saltern_lab::probe::leader_of;
 use saltern_pubsub::clock::SystemClock;
 use saltern_states::masters::{Masters, SocketMasters};
 use saltern_wire::Value;
-use saltern_wire::event::Event;
+use saltern_wire::event::{Cause, Event};
 use saltern_wire::io::Clock;
 use saltern_wire::minion_event::MinionEvent;
 use serde_json::json;
@@ -64,7 +67,10 @@ pub struct Arguments {
     /// Number of simulated minions that start together [default: 6000, with --quick 300]
     #[arg(long, value_parser = clap::value_parser!(u64).range(3..=20_000))]
     minions: Option<u64>,
-    /// Use fewer minions and fewer events
+    /// Measure only these parts, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Part>,
+    /// Use fewer minions, fewer events and less time
     #[arg(long)]
     quick: bool,
     /// Measure stock Salt too, which jepsen/salt/setup installs
@@ -75,12 +81,66 @@ pub struct Arguments {
     output: Output,
 }
 
+/// A part of `ops/bench automation`. Each part has its own cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// The reactor's latency, a burst of events, a killed leader, and a fleet that starts at once
+    Reactor,
+    /// The number of events per second that reach PostgreSQL
+    Returner,
+    /// The time by which scheduled jobs are late
+    Lateness,
+    /// The cost of 1,000 idle schedules
+    Idle,
+}
+
 /// Runs `ops/bench automation`, and prints each measurement as soon as it is known.
 ///
-/// Fails if a cluster cannot be started, a request fails, or a reaction does not happen in time.
+/// Fails if a cluster or PostgreSQL cannot be started, a request fails, or an expected job or row
+/// does not appear in time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
+    ensure!(
+        wants(Part::Reactor) || (!arguments.peers && arguments.minions.is_none()),
+        "--peers and --minions apply only to the reactor; add `reactor` to --only"
+    );
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
-    let tree = dir.path().join("tree");
+    let print = |figure: Figure| figure.print(arguments.output);
+
+    if wants(Part::Returner) {
+        let cluster = small_cluster(dir.path().join("returner")).await?;
+        returner::throughput(&cluster, arguments).await?.into_iter().for_each(print);
+    }
+    if wants(Part::Lateness) {
+        let cluster = small_cluster(dir.path().join("lateness")).await?;
+        print(schedules::lateness(&cluster, arguments).await?);
+    }
+    if wants(Part::Idle) {
+        let cluster = small_cluster(dir.path().join("idle")).await?;
+        schedules::idle(&cluster, arguments).await?.into_iter().for_each(print);
+    }
+    if wants(Part::Reactor) {
+        reactor(arguments, dir.path()).await?;
+    }
+    Ok(())
+}
+
+/// Starts three masters and one minion process in `dir`.
+async fn small_cluster(dir: PathBuf) -> anyhow::Result<Cluster> {
+    let plan = FleetPlan {
+        masters: MASTERS,
+        minions: 1,
+        dir,
+        // All minions connect from one address.
+        master_extra: format!("connections_per_address_max: {}\n", 100 + BURST_MINIONS * 4),
+        ..FleetPlan::default()
+    };
+    Ok(Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?)
+}
+
+/// Measures the reactor with clusters in `dir`, and prints each measurement.
+async fn reactor(arguments: &Arguments, dir: &Path) -> anyhow::Result<()> {
+    let tree = dir.join("tree");
     std::fs::create_dir(&tree)?;
     std::fs::write(tree.join("echo.sls"), REACTION)?;
 
@@ -91,26 +151,18 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     };
 
     // Measure a small cluster. The leader's death comes last, because it leaves two masters.
-    let plan = FleetPlan {
-        masters: MASTERS,
-        minions: 1,
-        dir: dir.path().join("small"),
-        // All minions connect from one address.
-        master_extra: format!("connections_per_address_max: {}\n", 100 + BURST_MINIONS * 4),
-        ..FleetPlan::default()
-    };
-    let mut cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
+    let mut cluster = small_cluster(dir.join("small")).await?;
     push_rule(&cluster, &tree, "bench/*").await?;
     latency(&cluster, arguments).await?.into_iter().for_each(&mut print);
-    print(burst(&cluster, arguments, dir.path().join("swarm")).await?);
+    print(burst(&cluster, arguments, dir.join("swarm")).await?);
     leader_killed(&mut cluster).await?.into_iter().for_each(&mut print);
     drop(cluster);
 
     if arguments.peers {
-        compare_with_salt(arguments, dir.path(), &ours)?;
+        compare_with_salt(arguments, dir, &ours)?;
     }
 
-    fleet_starts(arguments, &dir.path().join("fleet"), &tree).await?.print(arguments.output);
+    fleet_starts(arguments, &dir.join("fleet"), &tree).await?.print(arguments.output);
     Ok(())
 }
 
@@ -124,8 +176,36 @@ async fn push_rule(cluster: &Cluster, tree: &Path, tag: &str) -> anyhow::Result<
         .output()?;
     ensure!(pushed.status.success(), "{}", String::from_utf8_lossy(&pushed.stderr));
 
-    let rules = json!({"config": {"reactor": [{tag: ["salt://echo.sls"]}]}});
-    cluster.client(0).post::<_, Value>("/v1/automations", &rules).await?;
+    push_config(cluster, json!({"reactor": [{tag: ["salt://echo.sls"]}]})).await
+}
+
+/// Replaces the cluster's automations by those that `config` defines.
+async fn push_config(cluster: &Cluster, config: Value) -> anyhow::Result<()> {
+    cluster.client(0).post::<_, Value>("/v1/automations", &json!({"config": config})).await?;
+    Ok(())
+}
+
+/// Posts `count` events to the API from many clients at once. `event` returns the body of the
+/// request with a given number.
+async fn send_events(
+    cluster: &Cluster,
+    count: usize,
+    event: fn(usize) -> Value,
+) -> anyhow::Result<()> {
+    let mut senders = JoinSet::new();
+    for sender in 0..BURST_SENDERS {
+        let mut client = cluster.client(sender % MASTERS);
+        senders.spawn(async move {
+            for number in (sender..count).step_by(BURST_SENDERS) {
+                client.post::<_, Value>("/v1/events", &event(number)).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+
+    while let Some(sent) = senders.join_next().await {
+        sent??;
+    }
     Ok(())
 }
 
@@ -136,7 +216,7 @@ async fn send_from_minion(data_dir: PathBuf, tag: String) -> anyhow::Result<()> 
     tokio::task::spawn_blocking(send).await?.map_err(anyhow::Error::msg)
 }
 
-/// The event stream of a follower, reduced to the jobs that the reactor opens.
+/// The event stream of a follower, reduced to the jobs that rules and schedules open.
 struct Observer {
     events: Events,
     /// The number of returns of those jobs that have been read, whether or not they were awaited.
@@ -151,10 +231,10 @@ impl Observer {
         Ok(Self { events, returns: 0 })
     }
 
-    /// Waits for the next event of a job that a rule caused, whose tag has `kind` (`new` or `ret`)
-    /// after the job's id. Returns the tag of the event to which the rule reacted, or `None` if no
-    /// such event arrives `within` the limit.
-    async fn next(&mut self, kind: &str, within: Duration) -> anyhow::Result<Option<String>> {
+    /// Waits for the next event of a job that a rule or a schedule caused, whose tag has `kind`
+    /// (`new` or `ret`) after the job's id. Returns the job's cause, or `None` if no such event
+    /// arrives `within` the limit.
+    async fn next(&mut self, kind: &str, within: Duration) -> anyhow::Result<Option<Cause>> {
         let wait = async {
             loop {
                 let event: Event = serde_json::from_str(&self.events.next().await?.data)?;
@@ -164,7 +244,7 @@ impl Observer {
                 let found = rest.and_then(|rest| rest.split('/').nth(1));
                 self.returns += usize::from(found == Some("ret"));
                 if found == Some(kind) {
-                    return anyhow::Ok(cause.tag);
+                    return anyhow::Ok(cause);
                 }
             }
         };
@@ -175,7 +255,7 @@ impl Observer {
     async fn wait_for(&mut self, kind: &str, count: usize) -> anyhow::Result<()> {
         let mut seen = BTreeSet::new();
         while seen.len() < count {
-            let tag = self.next(kind, FLEET_TIMEOUT).await?;
+            let tag = self.next(kind, FLEET_TIMEOUT).await?.map(|cause| cause.tag);
             let tag = tag.with_context(|| format!("only {} of {count} reactions", seen.len()))?;
             ensure!(seen.insert(tag.clone()), "the event {tag} caused two reactions");
         }
@@ -216,24 +296,10 @@ async fn burst(cluster: &Cluster, arguments: &Arguments, dir: PathBuf) -> anyhow
     let mut observer = Observer::open(cluster).await?;
 
     let began = clock.monotonic();
-    let mut senders = JoinSet::new();
-    for sender in 0..BURST_SENDERS {
-        let mut client = cluster.client(sender % MASTERS);
-        senders.spawn(async move {
-            for number in (sender..events).step_by(BURST_SENDERS) {
-                let tag = format!("bench/burst{number}/web-{}", number % BURST_MINIONS + 1);
-                client.post::<_, Value>("/v1/events", &json!({"tag": tag, "data": {}})).await?;
-            }
-            anyhow::Ok(())
-        });
-    }
-
-    let send_all = async {
-        while let Some(sent) = senders.join_next().await {
-            sent??;
-        }
-        anyhow::Ok(())
-    };
+    let send_all = send_events(cluster, events, |number| {
+        let tag = format!("bench/burst{number}/web-{}", number % BURST_MINIONS + 1);
+        json!({"tag": tag, "data": {}})
+    });
     tokio::try_join!(send_all, observer.wait_for("new", events))?;
     let seconds = clock.monotonic().saturating_sub(began).as_secs_f64();
 
@@ -266,8 +332,8 @@ async fn leader_killed(cluster: &mut Cluster) -> anyhow::Result<[Figure; 3]> {
     let observe = async {
         loop {
             let within = if tags.len() < FAILOVER_EVENTS { LOST_AFTER } else { DOUBLES_WITHIN };
-            let Some(tag) = observer.next("new", within).await? else { return anyhow::Ok(()) };
-            tags.insert(tag);
+            let Some(cause) = observer.next("new", within).await? else { return anyhow::Ok(()) };
+            tags.insert(cause.tag);
             opened_at.push(clock.monotonic());
             if opened_at.len() == KILL_AFTER {
                 let process = cluster.fleet.masters[leader].process.take();
