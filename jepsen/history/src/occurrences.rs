@@ -102,7 +102,7 @@ pub enum Fact {
         schedule: String,
         /// The minion on which they were skipped.
         minion: String,
-        /// The first and the last skipped due time, in Unix milliseconds.
+        /// The period with all skipped due times, in Unix milliseconds. It starts at the first.
         due_ms: RangeInclusive<u64>,
     },
 }
@@ -224,11 +224,13 @@ impl Account {
     fn wrong_omissions(&self) -> Vec<(u64, BreachKind)> {
         let Some(timetable) = &self.timetable else { return Vec::new() };
         let mut found = Vec::new();
-        let mut previous_ms = None;
+        let mut previous_ms: Option<u64> = None;
         for due_ms in self.expected() {
             let is_skipped = self.is_skipped(due_ms);
             let has_run = self.starts.contains_key(&due_ms) || self.cut_short.contains(&due_ms);
-            let follows_skip = self.skips.iter().any(|skip| Some(*skip.end()) == previous_ms);
+            let follows_skip = previous_ms.is_some_and(|previous_ms| {
+                self.skips.iter().any(|skip| skip.contains(&previous_ms) && !skip.contains(&due_ms))
+            });
             previous_ms = Some(due_ms);
 
             let breaks_policy = match timetable.skipping {
@@ -377,7 +379,8 @@ mod tests {
 
     #[test]
     fn a_time_of_day_that_runs_in_both_halves_of_a_repeated_hour_is_detected() {
-        let judge = |starts| kinds(&ledger(DueTimes::At([20].into()), Skipping::Never, starts, &[]));
+        let judge =
+            |starts| kinds(&ledger(DueTimes::At([20].into()), Skipping::Never, starts, &[]));
         assert_eq!(judge(&[20]), []);
         assert_eq!(judge(&[20, 40]), [(40, Unscheduled)]);
         assert_eq!(judge(&[40]), [(40, Unscheduled), (20, Lost)]);
@@ -392,7 +395,7 @@ mod tests {
             [(23, AgainstPolicy), (33, AgainstPolicy)]
         );
 
-        let two = [skip(23..=23), skip(33..=33)];
+        let two = [skip(23..=32), skip(33..=42)];
         assert_eq!(judge(Skipping::Allowed, &[13, 43], &two), []);
         assert_eq!(judge(Skipping::AllButLast, &[13, 43], &two), [(33, AgainstPolicy)]);
         assert_eq!(judge(Skipping::Required, &[43], &[skip(13..=33)]), [(43, AgainstPolicy)]);

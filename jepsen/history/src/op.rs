@@ -5,6 +5,7 @@
 //! (the observed result). A third-party checker can therefore read a history without knowing
 //! Saltern.
 
+use crate::occurrences::Fact;
 use crate::overlap::Execution;
 use crate::reactions::Reaction;
 use saltern_wire::Value;
@@ -299,6 +300,12 @@ pub enum Op {
         #[serde(rename = "r")]
         state: String,
     },
+    /// An expectation or an observation about a schedule, recorded at the end of the run.
+    Schedule {
+        /// The timetable, the start or the skip.
+        #[serde(rename = "v")]
+        fact: Fact,
+    },
     /// A read of one job from one master at the end of the run.
     FinalJob {
         /// The id of the job that was read.
@@ -386,6 +393,7 @@ impl Op {
             | Self::SendEvent { .. }
             | Self::Reacted { .. }
             | Self::ReactionCutShort { .. }
+            | Self::Schedule { .. }
             | Self::FinalJob { .. }
             | Self::Push { .. }
             | Self::ReadRevision { .. }

@@ -23,6 +23,7 @@
 //! - `pushes` (P12): an acknowledged revision of files is complete wherever it is served, and is on
 //!   every master at the end.
 //! - `reactions` (P14): every event triggered each of its rules exactly once.
+//! - `schedules` (P14): every occurrence of a schedule ran once, or is recorded as skipped.
 //! - `batches` (P17): no batched job ran on more minions at once than its size allows.
 //! - `run`: every fault took effect, enough operations of every kind succeeded, and every process
 //!   that died came up again.
@@ -60,6 +61,7 @@ mod returns;
 mod revisions;
 mod revocation;
 mod run;
+mod schedules;
 pub mod sets;
 mod starts;
 #[cfg(test)]
@@ -68,10 +70,12 @@ mod tests;
 pub use reactions::ledger_of;
 pub use reads::FRESH_WITHIN;
 pub use run::{has_enough_successes, phases};
+pub use schedules::occurrences_of;
 
 use jobs::JobIndex;
 use linearizability::{Action, Call};
 use revisions::KnownRevisions;
+use saltern_history::occurrences;
 use saltern_history::overlap::Overlap;
 use saltern_history::reactions::Breach;
 use saltern_history::{Op, Operation};
@@ -122,6 +126,8 @@ pub enum Violation {
     Overlap(Overlap),
     /// A reaction was lost or doubled, or no event caused it.
     Reaction(Breach),
+    /// An occurrence of a schedule was lost or doubled, or ran when it should not have.
+    Occurrence(occurrences::Breach),
     /// A job shows a wrong return or status for one of its targeted minions.
     Outcome {
         /// The id of the job.
@@ -253,6 +259,7 @@ impl fmt::Display for Violation {
             }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
             Self::Reaction(breach) => write!(f, "{breach}"),
+            Self::Occurrence(breach) => write!(f, "{breach}"),
             Self::Outcome { jid, minion, at, cause } => {
                 write!(f, "{minion} in {jid} at {at}: {cause}")
             }
@@ -305,6 +312,7 @@ impl Violation {
             }
             Self::Overlap(overlap) => vec![&overlap.job],
             Self::Reaction(breach) => vec![&breach.reaction().event],
+            Self::Occurrence(breach) => vec![&breach.occurrence.schedule],
             Self::Outcome { jid, minion, .. } => vec![jid, minion],
             Self::Key { minion, .. }
             | Self::Mine { minion, .. }
@@ -465,6 +473,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     events::check(&history, &mut violations);
     pushes::check(&history, &mut violations);
     reactions::check(&history, &mut violations);
+    schedules::check(&history, &mut violations);
     mine::check(&history, &mut violations);
     revisions::check(&history, &mut violations);
     corrupt::check(&history, &mut violations);

@@ -22,8 +22,8 @@ use super::net::LinkKind;
 use super::net::grudge::PartitionShape;
 use super::net::impairments::LinkConditions;
 use super::workload::Workload::{
-    self, Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Set, Starts,
-    Storms,
+    self, Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Schedules,
+    Set, Starts, Storms,
 };
 use std::ops::Range;
 
@@ -337,6 +337,26 @@ pub fn all() -> Vec<Mix> {
             ..DEFAULT_MIX
         },
         Mix {
+            name: "schedules",
+            about: "masters die, freeze and are cut off, and minions die, \
+                    under a scheduled job every second that is counted on disk",
+            workloads: &[Registers, Schedules],
+            nemeses: || {
+                let leader_or_more = [VictimGroup::Leader, VictimGroup::Majority];
+                let shapes = [PartitionShape::Alone, PartitionShape::OneWay];
+                let mut nemeses: Vec<Box<dyn Nemesis>> = vec![
+                    Box::new(Kill::new(&[VictimGroup::Leader], 150..1_500)),
+                    Box::new(Pause::new(&leader_or_more, 1_500..4_000)),
+                    Box::new(Partition::new(&shapes, 1_500..4_000)),
+                    Box::new(Kill::new(&[VictimGroup::All, VictimGroup::Majority], 1_500..3_000)),
+                    Box::new(KillMinion::new(/* with_jobs */ false)),
+                ];
+                nemeses.extend(Crash::for_schedule_points());
+                nemeses
+            },
+            ..DEFAULT_MIX
+        },
+        Mix {
             name: "weather",
             about: "delay, loss, copies and packets out of order, with partitions and kills on top",
             workloads: &[Registers, Append, Reads, Revoke],
@@ -412,8 +432,8 @@ mod tests {
         let used: BTreeSet<Workload> =
             all().iter().flat_map(|mix| mix.workloads.iter().copied()).collect();
         for workload in [
-            Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Set,
-            Starts, Storms,
+            Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Schedules,
+            Set, Starts, Storms,
         ] {
             assert!(used.contains(&workload), "{}", workload.name());
         }

@@ -6,6 +6,7 @@ use super::net::impairments::PacketCounts;
 use super::run::{Options, judge, replay};
 use crate::check::availability::{Availability, measure};
 use crate::check::{self, Verdict, Violation};
+use saltern_history::occurrences::Tally;
 use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use serde_json::{Value, json};
@@ -48,6 +49,8 @@ pub struct Report {
     pub phases: Vec<(String, usize, usize)>,
     /// The number of reactions that started on minions, and the number that were due.
     pub reactions: (usize, usize),
+    /// The numbers of occurrences of schedules that ran and that were skipped.
+    pub occurrences: Tally,
     /// The number of changes of leader, whether or not a fault caused them.
     pub failovers: usize,
     /// The number of times that a disk lost power.
@@ -109,6 +112,7 @@ impl Report {
             kinds,
             phases: check::phases(history),
             reactions: check::ledger_of(history).started_of_due(),
+            occurrences: check::occurrences_of(history).tally(),
             failovers: leader_sightings.saturating_sub(1),
             power_cycles,
             weather,
@@ -164,6 +168,7 @@ impl Report {
             "carried_out": self.operations.0,
             "kinds": kinds.collect::<BTreeMap<_, _>>(),
             "phases": phases.collect::<BTreeMap<_, _>>(),
+            "occurrences": self.occurrences,
             "failovers": self.failovers,
             "power_cycles": self.power_cycles,
             "struck": fault_counts.collect::<BTreeMap<_, _>>(),
@@ -221,6 +226,9 @@ impl fmt::Display for Report {
 
         if let (started, due @ 1..) = self.reactions {
             writeln!(f, "{started} of {due} reactions started")?;
+        }
+        if let Tally { ran: ran @ 1.., skipped } = self.occurrences {
+            writeln!(f, "{ran} occurrences of schedules ran, and {skipped} were skipped")?;
         }
 
         // List the faults that were injected or skipped.

@@ -17,6 +17,7 @@ use super::nemesis::{InjectedFault, Nemesis};
 use super::report::{FaultCounts, Report};
 use super::settle;
 use super::testbed::{Layout, MasterDown, Testbed};
+use super::workload::schedules::Schedules;
 use super::workload::{Workload, WorkloadContext, evidence, failover, reactor, reads};
 use crate::check::{self, Verdict, Violation};
 use crate::real::client_context::OpOutcome;
@@ -182,6 +183,10 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     if has_reactor {
         reactor::set_up(&workloads.client_context).await?;
     }
+    let mut schedules = None;
+    if mix.workloads.contains(&Workload::Schedules) {
+        schedules = Some(Schedules::set_up(&workloads).await?);
+    }
 
     // Run the workloads and the faults.
     let came_up = workloads.client_context.now();
@@ -205,7 +210,11 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         guest.process = None;
     }
 
-    // Let open jobs finish, then record what every master and disk holds.
+    // Let open jobs finish, then record what every master and disk holds. Schedules have to stop
+    // first, because they keep opening jobs.
+    if let Some(schedules) = schedules {
+        schedules.read_all(&workloads).await?;
+    }
     settle::wait_until_settled(&workloads.client_context).await;
     if has_reactor {
         reactor::read_all(&workloads.client_context).await?;

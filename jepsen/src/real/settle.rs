@@ -211,7 +211,7 @@ pub(super) async fn read_job(
 
 /// Retries `request` until it succeeds, because a master may be busy. Fails with the last error
 /// after `READ_TIMEOUT`.
-async fn retry<T, F>(mut request: impl FnMut() -> F) -> anyhow::Result<T>
+pub(super) async fn retry<T, F>(mut request: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = Result<T, ClientError>>,
 {

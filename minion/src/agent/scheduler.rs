@@ -22,7 +22,7 @@ use saltern_wire::run_report::{RunReport, RunVerdict, USER};
 use saltern_wire::schedule::TimeZone;
 use saltern_wire::session::Call;
 use saltern_wire::target::Target;
-use saltern_wire::{JobId, LogicalTime, Map, Value, catalog};
+use saltern_wire::{JobId, LogicalTime, Map, Value, catalog, fault_point};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -393,6 +393,7 @@ impl AgentCore {
         report.shorten();
         report.check().map_err(|error| error.to_string())?;
         self.scheduled.scheduler.begin(Run { report, return_job: schedule.return_job })?;
+        fault_point!("schedule.start.before");
 
         if needs_masters(&spec.function) {
             let deadline = self.io.clock.monotonic() + STATE_RUN_WAIT;
@@ -524,12 +525,14 @@ impl AgentCore {
             }
         };
 
+        fault_point!("schedule.verdict.before");
         if needs_masters(&report.call.function) {
             self.start_state_run(id, jid, &report.scheduled.name);
         } else if let Err(error) = self.hand_over_outcome(id, jid) {
             self.log_refusal(UNWRITABLE_COUNTER, &error);
             return self.scheduled.pause_reports(self.io.clock.monotonic() + DISK_RETRY_PAUSE);
         }
+        fault_point!("schedule.verdict.after");
         self.scheduled.scheduler.end(id, Some(jid));
     }
 

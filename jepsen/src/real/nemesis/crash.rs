@@ -64,9 +64,14 @@ pub struct Crash {
     victim: Option<Member>,
 }
 
-/// Returns whether a process passes `point` only if events are sent or rules react.
+/// Returns whether a process passes `point` only if events are sent or automations act.
 fn needs_reactor(point: &Point) -> bool {
     point.name.starts_with("step.") || point.name.starts_with("event.")
+}
+
+/// Returns whether a process passes `point` when schedules run, but not for other jobs.
+fn needs_schedules(point: &Point) -> bool {
+    point.name.starts_with("step.") || point.name.starts_with("schedule.")
 }
 
 impl Crash {
@@ -74,13 +79,20 @@ impl Crash {
     /// number of log entries that a master must miss before it needs a snapshot.
     pub fn for_job_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
         // No workload runs states. The minion's own tests kill a run at each of those points.
-        let is_wanted = |point: &Point| point.program != Program::StateRun && !needs_reactor(point);
+        let is_wanted = |point: &Point| {
+            point.program != Program::StateRun && !needs_reactor(point) && !needs_schedules(point)
+        };
         Self::for_points(is_wanted, purged_after)
     }
 
     /// Returns one nemesis for each fault point that only events and reactions pass.
     pub fn for_reactor_points() -> impl Iterator<Item = Box<dyn Nemesis>> {
         Self::for_points(needs_reactor, /* purged_after */ 0)
+    }
+
+    /// Returns one nemesis for each fault point that the schedules of masters and minions pass.
+    pub fn for_schedule_points() -> impl Iterator<Item = Box<dyn Nemesis>> {
+        Self::for_points(needs_schedules, /* purged_after */ 0)
     }
 
     fn for_points(

@@ -2,6 +2,7 @@
 //! completely, because the register writers alone account for nine of ten operations.
 
 use super::Workload;
+use saltern_history::occurrences::Fact;
 use saltern_history::{Op, Operation};
 
 impl Workload {
@@ -15,6 +16,7 @@ impl Workload {
             | (Self::Mine, Op::MineSend { .. })
             | (Self::Pushes, Op::Push { .. })
             | (Self::Reactor, Op::Reacted { .. })
+            | (Self::Schedules, Op::Schedule { fact: Fact::Started { .. } })
             | (Self::Append, Op::Append { .. }) => true,
             (Self::Reads, Op::ReadRegisters { .. }) => {
                 from_client("reads-") || from_client("session-")

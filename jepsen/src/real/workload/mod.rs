@@ -16,6 +16,7 @@
 //! | [`storms`] | submit bursts of jobs to the whole swarm | P2, P5 |
 //! | [`pushes`] | push directories concurrently, and read the resulting revisions | P12 |
 //! | [`reactor`] | send events, whose reactions append a line to a file | P14 |
+//! | [`schedules`] | define schedules, whose runs append a line to a file | P14 |
 //! | [`failover`] | record the leader, and the master of each swarm minion | P7 |
 //!
 //! Every key, register and mine value has exactly one writer, so the checkers know which values a
@@ -36,6 +37,7 @@ pub mod reactor;
 pub mod reads;
 pub mod registers;
 pub mod revoke;
+pub mod schedules;
 pub mod set;
 pub mod starts;
 pub mod storms;
@@ -85,6 +87,8 @@ pub enum Workload {
     Pushes,
     /// Sends events whose reactions record each of their starts on disk ([`reactor`]).
     Reactor,
+    /// Defines schedules whose runs record each of their starts on disk ([`schedules`]).
+    Schedules,
 }
 
 impl Workload {
@@ -104,6 +108,7 @@ impl Workload {
             Self::Storms => "storms",
             Self::Pushes => "pushes",
             Self::Reactor => "reactor",
+            Self::Schedules => "schedules",
         }
     }
 }
@@ -227,6 +232,8 @@ impl WorkloadContext {
                 Workload::Append => append::start(self, clients),
                 Workload::Pushes => pushes::start(self, clients),
                 Workload::Reactor => reactor::start(self, clients),
+                // Schedules run without clients.
+                Workload::Schedules => {}
                 Workload::Events => {
                     for number in 0..self.client_context.masters() {
                         clients.spawn(events::run(self.clone(), number));
@@ -264,4 +271,5 @@ pub(super) mod stream {
     pub const STORMS: u64 = 1_000;
     pub const PUSHES: u64 = 1_100;
     pub const REACTOR: u64 = 1_200;
+    pub const SCHEDULES: u64 = 1_300;
 }

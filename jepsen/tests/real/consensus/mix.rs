@@ -15,6 +15,11 @@ const SECONDS: u32 = 30;
 /// Runs `mix`, a named combination of workloads and faults, on real processes, and asserts that its
 /// verdict is `pass`.
 fn assert_mix_passes(mix: &str, seed: u32, extra_args: &[&str]) {
+    passing_summary(mix, seed, SECONDS, extra_args);
+}
+
+/// Runs `mix` for this number of `seconds`, asserts that it passes, and returns its summary.
+fn passing_summary(mix: &str, seed: u32, seconds: u32, extra_args: &[&str]) -> serde_json::Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
     command
         .args([
@@ -24,7 +29,7 @@ fn assert_mix_passes(mix: &str, seed: u32, extra_args: &[&str]) {
             "--seed",
             &seed.to_string(),
             "--seconds",
-            &SECONDS.to_string(),
+            &seconds.to_string(),
         ])
         .args(extra_args);
     let output = command.output().expect("the program that cargo built runs");
@@ -36,12 +41,13 @@ fn assert_mix_passes(mix: &str, seed: u32, extra_args: &[&str]) {
     let summary: serde_json::Value =
         serde_json::from_str(stdout.lines().last().unwrap_or_default()).expect("a summary");
     assert_eq!(summary["verdict"], "pass", "{stderr}");
+    summary
 }
 
 /// The tests that need network namespaces. `ops/test` skips them by this module's name on machines
 /// where they cannot run.
 mod on_hosts_of_their_own {
-    use super::assert_mix_passes;
+    use super::{assert_mix_passes, passing_summary};
 
     #[test]
     fn what_was_acknowledged_survives_leaders_that_die_again_and_again() {
@@ -76,6 +82,14 @@ mod on_hosts_of_their_own {
     #[test]
     fn reactions_run_once_while_masters_fail() {
         assert_mix_passes("reactor", 10, &["--masters", "3"]);
+    }
+
+    /// One schedule may skip nothing, and runs on three minions.
+    #[test]
+    fn scheduled_jobs_run_once_every_second_for_two_minutes_while_masters_fail() {
+        let summary = passing_summary("schedules", 11, 120, &["--masters", "3"]);
+        let count = |name: &str| summary["occurrences"][name].as_u64();
+        assert!(count("ran") >= Some(3 * 120) && count("skipped") > Some(0), "{summary}");
     }
 
     #[test]

@@ -61,7 +61,7 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
 }
 
 /// All fault points: the named places at which a test can make a program die, sleep or fail.
-pub const POINTS: [Point; 40] = {
+pub const POINTS: [Point; 43] = {
     use Program::{Master, Minion, StateRun, Supervisor};
 
     [
@@ -96,6 +96,9 @@ pub const POINTS: [Point; 40] = {
         point("outbox.remove.after", Minion, false),
         point("event.save.after", Minion, false),
         point("event.remove.before", Minion, false),
+        point("schedule.start.before", Minion, false),
+        point("schedule.verdict.before", Minion, false),
+        point("schedule.verdict.after", Minion, false),
         point("job.run.before", Supervisor, false),
         point("job.run.after", Supervisor, false),
         point("outbox.rename.before", Supervisor, true),
