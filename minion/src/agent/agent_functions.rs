@@ -4,6 +4,7 @@
 //! These functions never access the agent's state directly. They send requests to the agent's loop
 //! through a [`LoopHandle`].
 
+use super::scheduler::ScheduleRequest;
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 use crate::config::MineFunction;
 use crate::executor::JobSpec;
@@ -48,6 +49,10 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
                 .await
                 .ok()?,
         ),
+        Request::Record(finished) => {
+            let record = |reply| LoopRequest::Schedule(ScheduleRequest::Record(finished, reply));
+            Response::Event(loop_handle.request(record).await.ok()?)
+        }
         Request::Agent(call) => {
             let context = loop_handle.request(LoopRequest::Context).await.ok()?;
             let Outcome { success, value, .. } =

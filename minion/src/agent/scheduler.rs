@@ -16,6 +16,7 @@ use crate::modules::{FunctionError, Invocation};
 use crate::outbox::OutboxError;
 use crate::schedule::{Occurrence, Run, RunStatus, STILL_RUNNING, Scheduler};
 use futures::FutureExt;
+use saltern_states::masters::FinishedCall;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::run_report::{RunReport, RunVerdict, USER};
@@ -46,6 +47,9 @@ const MISSED_COUNTER: &str = "scheduled_run_missed";
 /// The name under which `status.refusals` counts the failed writes of scheduled runs.
 const UNWRITABLE_COUNTER: &str = "scheduled_runs_unwritable";
 
+/// The schedule name under which a call of `salt-call --return` is reported.
+const SALT_CALL: &str = "salt-call";
+
 /// The reply to a request that changes a schedule. The error is a message for the operator.
 type Reply = oneshot::Sender<Result<(), String>>;
 
@@ -57,6 +61,8 @@ pub(super) enum ScheduleRequest {
     Status(String, oneshot::Sender<Option<RunStatus>>),
     /// Begin a run of the named schedule now.
     RunNow(String, Reply),
+    /// Report a finished call of `salt-call --return` like a run of a schedule.
+    Record(Box<FinishedCall>, Reply),
     /// Skip one run of a schedule, or postpone it to `to_ms`.
     Skip { name: String, due_ms: u64, to_ms: Option<u64>, reply: Reply },
 }
@@ -262,6 +268,7 @@ impl AgentCore {
                 drop(reply.send(self.scheduled.scheduler.status(&name, running)));
             }
             ScheduleRequest::RunNow(name, reply) => drop(reply.send(self.run_schedule_now(&name))),
+            ScheduleRequest::Record(finished, reply) => drop(reply.send(self.record(*finished))),
             ScheduleRequest::Skip { name, due_ms, to_ms, reply } => {
                 let scheduler = &mut self.scheduled.scheduler;
                 let skipped = scheduler.skip(&name, due_ms, to_ms);
@@ -364,13 +371,8 @@ impl AgentCore {
     ///
     /// Fails with the reason if the run cannot begin.
     fn begin_run(&mut self, Occurrence { schedule, due_ms }: Occurrence) -> Result<(), String> {
-        // Results of scheduled runs leave half of the outbox to the jobs of operators.
-        let outbox_bytes = self.outbox.bytes();
-        if schedule.return_job && outbox_bytes >= self.config.outbox_bytes_max / 2 {
-            return Err(format!(
-                "unsent job results ({outbox_bytes} bytes) fill half of outbox_bytes_max; check \
-                 that the minion is connected and that the cluster has a quorum"
-            ));
+        if schedule.return_job {
+            self.check_outbox_room()?;
         }
         if let Some(reason) = self.refusal_of_host() {
             return Err(reason);
@@ -401,6 +403,42 @@ impl AgentCore {
         } else {
             self.start_run(spec);
         }
+        Ok(())
+    }
+
+    /// Checks that the results of the minion's own runs leave half of the outbox to operators' jobs.
+    fn check_outbox_room(&self) -> Result<(), String> {
+        let outbox_bytes = self.outbox.bytes();
+        if outbox_bytes >= self.config.outbox_bytes_max / 2 {
+            return Err(format!(
+                "unsent job results ({outbox_bytes} bytes) fill half of outbox_bytes_max; check \
+                 that the minion is connected and that the cluster has a quorum"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Stores a call that `salt-call` has finished as a run that waits for its report.
+    ///
+    /// Fails with the reason if the call or its outcome is not on disk.
+    fn record(&mut self, finished: FinishedCall) -> Result<(), String> {
+        let FinishedCall { call, outcome, returners } = finished;
+        self.check_outbox_room()?;
+
+        let due_ms = self.wall_ms();
+        let id = self.scheduled.scheduler.next_local_jid(due_ms);
+        let scheduled = ScheduledRun { name: SALT_CALL.into(), due_ms, metadata: Map::new() };
+        let call = self.shown_call(&self.run_spec(id, call, scheduled.clone()));
+        let mut report = RunReport { run: id, call, scheduled, returners };
+        report.shorten();
+        report.check().map_err(|error| error.to_string())?;
+
+        self.scheduled.scheduler.begin(Run { report, return_job: true })?;
+        if let Err(error) = self.outbox.put(id, &outcome) {
+            self.scheduled.scheduler.end(id, None);
+            return Err(error.to_string());
+        }
+        self.handle_run_finished(id);
         Ok(())
     }
 
@@ -526,7 +564,9 @@ impl AgentCore {
         };
 
         fault_point!("schedule.verdict.before");
-        if needs_masters(&report.call.function) {
+
+        // A state run of `salt-call` has its outcome already.
+        if needs_masters(&report.call.function) && !self.outbox.contains(id) {
             self.start_state_run(id, jid, &report.scheduled.name);
         } else if let Err(error) = self.hand_over_outcome(id, jid) {
             self.log_refusal(UNWRITABLE_COUNTER, &error);

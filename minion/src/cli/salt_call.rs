@@ -15,6 +15,9 @@ use saltern_pubsub::stdio::{self, StderrLog};
 use saltern_salt_cli::log::LogFile;
 use saltern_salt_cli::salt_call::{Arguments, REFUSED, bridge_hint};
 use saltern_salt_cli::{form, options, style};
+use saltern_states::masters::{FinishedCall, Masters, SocketMasters};
+use saltern_wire::automation::returner;
+use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -96,6 +99,14 @@ fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCod
     };
     let config = build_config(configured, flags)?;
 
+    let returners = returner::parse_names(&arguments.returners.clone().into()).map_err(usage)?;
+    if !returners.is_empty() && (config.masters.is_empty() || config.states.local) {
+        return Err(usage(
+            "--return needs a master, because the masters write to returners; remove the option",
+        ));
+    }
+    let data_dir = config.data_dir.clone();
+
     // Open the file first, so that a wrong path is reported before anything changes.
     let out_file = common.open_out_file().map_err(|error| {
         usage(format!("cannot open the --out-file: {error}; check its directory"))
@@ -123,6 +134,14 @@ fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCod
         stdio::print_progress(hint);
     }
 
+    if !returners.is_empty() {
+        let call = Invocation::from_words(&function, &function_arguments);
+        let call = call.map_err(|error| usage(error.to_string()))?;
+        let finished = FinishedCall { call, outcome, returners };
+        SocketMasters::interactive(&data_dir).record(finished).map_err(|reason| {
+            MinionCliError::other(format!("the function has run, but no returner gets it: {reason}"))
+        })?;
+    }
     Ok(code.into())
 }
 

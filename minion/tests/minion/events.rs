@@ -28,7 +28,7 @@ impl Masters for RecordingAgent {
                 self.0.lock().push(event);
                 Response::Event(Ok(()))
             }
-            Request::Master(_) | Request::Agent(_) | Request::Definitions(_) => {
+            Request::Master(_) | Request::Agent(_) | Request::Record(_) | Request::Definitions(_) => {
                 Response::Master(Ok(CallResponse::Freezes(Vec::new())))
             }
         };

@@ -12,8 +12,8 @@ pub const REFUSED: &[UnsupportedFlag] = &[
                   remove the option",
     },
     UnsupportedFlag {
-        flags: &["--return", "--metadata", "--set-metadata"],
-        instead: "local calls are not recorded; remove the option",
+        flags: &["--metadata", "--set-metadata"],
+        instead: "local calls have no metadata; remove the option",
     },
     UnsupportedFlag {
         flags: &["--master"],
@@ -25,7 +25,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
     UnsupportedFlag {
         flags: &["--no-return-event"],
-        instead: "local calls never send a return event; remove the option",
+        instead: "local calls send a return event only with --return; remove the option",
     },
 ];
 
@@ -68,6 +68,11 @@ pub struct Arguments {
     /// authentication, which the running minion has already done
     #[arg(short, long, value_name = "SECONDS")]
     pub timeout: Option<u64>,
+    /// Have the running minion report the result as a job, which the masters write to these
+    /// returners, separated by commas
+    #[arg(long = "return", value_name = "RETURNER")]
+    #[arg(conflicts_with_all = ["local", "file_root", "pillar_root"])]
+    pub returners: Option<String>,
     /// If the function fails, exit with its retcode instead of 1
     #[arg(long)]
     pub retcode_passthrough: bool,

@@ -67,6 +67,8 @@ pub enum Reason {
     PeerCall,
     /// A minion makes peer calls too often, so they have to wait.
     PeerRate,
+    /// A minion reported a run for a returner that is not defined, so no returner gets it.
+    UnknownReturner,
     /// A minion opens new sessions with this master too often.
     AttachRate,
     /// There are too many sessions of minions whose keys are not accepted.
@@ -108,7 +110,7 @@ pub enum Reason {
 
 impl Reason {
     /// All rejection reasons, in the order of their declaration.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::InboxFull,
         Self::SessionCalls,
         Self::SessionRate,
@@ -119,6 +121,7 @@ impl Reason {
         Self::EventTag,
         Self::PeerCall,
         Self::PeerRate,
+        Self::UnknownReturner,
         Self::AttachRate,
         Self::UnacceptedSessions,
         Self::UnacceptedRate,
@@ -151,6 +154,7 @@ impl Reason {
             Self::EventTag => "event_tag",
             Self::PeerCall => "peer_call",
             Self::PeerRate => "peer_rate",
+            Self::UnknownReturner => "unknown_returner",
             Self::AttachRate => "attach_rate",
             Self::UnacceptedSessions => "unaccepted_sessions",
             Self::UnacceptedRate => "unaccepted_rate",

@@ -7,6 +7,8 @@ use super::calls::Caller;
 use super::events::Admission;
 use super::{RETRY_AFTER_MS, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
+use saltern_consensus::admission::rejections::Reason;
+use saltern_wire::automation::returner;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, CommandError, MinionCommand};
 use saltern_wire::run_report::RunReport;
@@ -48,6 +50,12 @@ pub(super) async fn report(
     }
     if !tables.has_room_for_run(caller.ordinal).map_err(|error| unreadable_table_error(&error))? {
         return Err(BUSY);
+    }
+
+    // The run has happened, so it gets its job even if it names a returner that does not exist.
+    let kind_of = |name: &str| Some(tables.automation(&returner::id_of(name))?.definition.kind);
+    if returner::check_defined(&report.returners, kind_of).is_err() {
+        shared.rejections.count_and_report(Reason::UnknownReturner, caller.minion.as_str());
     }
 
     let jobs = shared.startups.jobs().ok_or(BUSY)?;

@@ -87,6 +87,7 @@ async fn options_are_obeyed_and_mistakes_are_reported() -> anyhow::Result<()> {
 
     scenario.missing_tables_and_privileges_are_named().await?;
     scenario.only_a_job_that_names_the_returner_is_written().await?;
+    scenario.salt_call_reports_its_result().await?;
     scenario.a_refused_row_becomes_a_stub().await?;
     scenario.tls_is_as_strict_as_sslmode_says().await
 }
@@ -185,6 +186,26 @@ impl Scenario {
             .await?;
         self.await_rows("SELECT (SELECT count(*) FROM jids), count(*) FROM salt_events", "0|0")
             .await
+    }
+
+    async fn salt_call_reports_its_result(&self) -> anyhow::Result<()> {
+        let call = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call";
+        self.postgres.sql("TRUNCATE salt_returns")?;
+        self.run(&format!("{call} test.echo local --return db"))?;
+        self.run(&format!("{call} state.single test.nop name=a --return db"))?;
+        let query = "SELECT fun, id, success FROM salt_returns ORDER BY fun";
+        self.await_rows(query, "state.single|minion-1|true\ntest.echo|minion-1|true").await?;
+
+        let large = format!("{call} cmd.run 'seq 100000' --return db > /dev/null");
+        let expected = ["has run, but no returner gets it", "run the function as a job with"];
+        self.shell.check_output(&large, 1, &expected)?;
+
+        let masterless = "cd $LAB; echo 'data_dir: /nonexistent' > alone.yaml; \
+                          ! SALTERN_MINION_CONFIG=alone.yaml salt-call test.ping --return db";
+        self.shell.check_output(masterless, 0, &["--return needs a master, because the masters"])?;
+
+        self.run(&format!("{call} test.ping --return mysql"))?;
+        self.wait_for("grep unknown_returner master-1/log").map(drop)
     }
 
     async fn a_refused_row_becomes_a_stub(&self) -> anyhow::Result<()> {

@@ -21,6 +21,7 @@ use saltern_wire::Value;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
+use saltern_wire::job::Outcome;
 use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::pillar::PillarDefinitions;
 use saltern_wire::session::{Call, CallResponse};
@@ -62,6 +63,19 @@ pub enum Request {
     Event(MinionEvent),
     /// The schedules and beacons of the minion's current pillar, which the agent adopts.
     Definitions(Box<PillarDefinitions>),
+    /// A finished call that the agent stores and then reports to the masters as a job.
+    Record(Box<FinishedCall>),
+}
+
+/// A call of `salt-call --return`, with its outcome.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FinishedCall {
+    /// The function and its arguments.
+    pub call: Invocation,
+    /// The outcome, in which secrets are masked.
+    pub outcome: Outcome,
+    /// The names of the returners that get the outcome.
+    pub returners: Vec<String>,
 }
 
 impl Request {
@@ -70,7 +84,7 @@ impl Request {
     fn is_repeatable(&self) -> bool {
         let call = match self {
             Self::Master(_) | Self::Definitions(_) => return true,
-            Self::Event(_) => return false,
+            Self::Event(_) | Self::Record(_) => return false,
             Self::Agent(call) => call,
         };
 
@@ -94,7 +108,8 @@ pub enum Response {
     Master(MasterResult),
     /// The return value of the agent's function, or its error message.
     Agent(Result<Value, String>),
-    /// The confirmation that the event is on disk, or the reason why it is not sent.
+    /// The confirmation that the event, or the call of [`Request::Record`], is on disk, or the
+    /// reason why it is not sent.
     Event(Result<(), String>),
     /// A message for each schedule and beacon that is invalid, or the reason why none was adopted.
     Definitions(Result<Vec<String>, String>),
@@ -153,6 +168,25 @@ pub trait Masters: Send + Sync {
     /// Returns whether the agent is running, or is expected back so that requests wait for it.
     fn is_running(&self) -> bool {
         true
+    }
+
+    /// Passes `finished` to the agent, and waits until it is on disk. The agent then reports it to
+    /// the masters exactly once.
+    ///
+    /// Fails if the outcome is too large, the outbox is full or the agent cannot be reached.
+    fn record(&self, finished: FinishedCall) -> Result<(), String> {
+        let request = Request::Record(Box::new(finished));
+        if saltern_wire::encode(&request).len() as u64 > socket::CALL_BYTES_MAX {
+            return Err(format!(
+                "the result exceeds {} KiB; run the function as a job with `salt --return` instead",
+                socket::CALL_BYTES_MAX / 1024
+            ));
+        }
+
+        match self.request(request)()? {
+            Response::Event(result) => result,
+            Response::Master(_) | Response::Agent(_) | Response::Definitions(_) => Err(UNEXPECTED_RESPONSE.into()),
+        }
     }
 
     /// Sends `call` to a master without waiting. Call the returned closure to wait for the

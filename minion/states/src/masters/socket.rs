@@ -39,7 +39,7 @@ const CONNECTIONS_MAX: usize = 64;
 
 /// The maximum size of a request, in bytes. A request and its envelope must fit into one session
 /// message to a master.
-const CALL_BYTES_MAX: u64 = SESSION_MESSAGE_BYTES_MAX as u64 / 2;
+pub(super) const CALL_BYTES_MAX: u64 = SESSION_MESSAGE_BYTES_MAX as u64 / 2;
 
 /// The time after which an interactive client says that it is waiting for a master.
 const QUIET_MAX: Duration = Duration::from_secs(5);
