@@ -9,6 +9,7 @@ use saltern_client::sse::Events;
 use saltern_jepsen::real::{
     RealCluster, RealClusterOptions, SETTLE_TIMEOUT, describe_output, eventually,
 };
+use saltern_lab::postgres::Postgres;
 use saltern_sls::data;
 use saltern_wire::api::JobPage;
 use saltern_wire::api::reactor::AutomationList;
@@ -28,12 +29,15 @@ const FREE_FIELDS: [&str; 7] = ["command", "ts", "pid", "pub", "user", "duration
 /// The events of Salt that Saltern does not send.
 const UNSENT_TAGS: [&str; 2] = ["minion_start", "salt/presence/present"];
 
+/// The cases that need a PostgreSQL server.
+const POSTGRESQL_CASES: [&str; 2] = ["returner-pgjsonb", "returner-postgres"];
+
 /// The only case that has to wait for a timer of the masters.
 const SLOW_CASE: &str = "event-presence";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
-    play_all(|name| !name.starts_with("reaction-") && name != SLOW_CASE).await
+    play_all(|name| !name.starts_with("reaction-") && !name.starts_with("returner-") && name != SLOW_CASE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,6 +48,11 @@ async fn reactions_are_as_in_salt() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn presence_events_are_as_in_salt() -> anyhow::Result<()> {
     play_all(|name| name == SLOW_CASE).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgresql_gets_the_same_rows_as_from_salt() -> anyhow::Result<()> {
+    play_all(|name| POSTGRESQL_CASES.contains(&name)).await
 }
 
 #[test]
@@ -84,6 +93,7 @@ async fn play_all(is_selected: fn(&str) -> bool) -> anyhow::Result<()> {
     let mut differences = Vec::new();
     for name in names {
         let text = std::fs::read_to_string(Path::new(CASES).join(format!("{name}.case")))?;
+        let text = stage.provide_database(text).await?;
         let case = Case::parse(&text.replace("{tmp}", &stage.path("tmp")));
         let commands = stage.play(&case).await.with_context(|| format!("in the case {name}"))?;
         if let Err(difference) = case.compare(&commands, &stage.seen) {
@@ -165,6 +175,8 @@ struct Stage {
     stream: Events,
     /// The events of the current case.
     seen: Vec<Event>,
+    /// The database of the current case, if it has one.
+    postgres: Option<Postgres>,
 }
 
 impl Stage {
@@ -186,13 +198,39 @@ impl Stage {
         let shell = Shell::of(&test_cluster)?;
         shell.run("mkdir $LAB/tmp $LAB/tree")?;
 
-        let mut stage = Self { test_cluster, shell, client, stream, seen: Vec::new() };
+        let mut stage = Self { test_cluster, shell, client, stream, seen: Vec::new(), postgres: None };
         stage.await_events("salt/minion/*/start", MINIONS.len(), &[]).await?;
         Ok(stage)
     }
 
     fn path(&self, name: &str) -> String {
         self.test_cluster.dir.path().join(name).display().to_string()
+    }
+
+    /// Starts a database with the tables of the case `text`, if the case needs one. Returns the
+    /// case with the database's port filled in.
+    async fn provide_database(&mut self, text: String) -> anyhow::Result<String> {
+        if !text.contains("{PGPORT}") {
+            return Ok(text);
+        }
+
+        let postgres = self.postgres.insert(Postgres::start(Path::new("/tmp")).await?);
+        postgres.sql(Case::parse(&text).section("schema"))?;
+        Ok(text.replace("{PGPORT}", &postgres.port.to_string()))
+    }
+
+    /// Returns the rows of `query` in the form of an answer, which marks JSON objects in a text.
+    fn query(&self, query: &str) -> anyhow::Result<Value> {
+        let postgres = self.postgres.as_ref().context("the case has no database")?;
+        let sql = format!("SELECT coalesce(json_agg(found), '[]') FROM ({query}) AS found");
+        let mut rows: Vec<saltern_wire::Map> = serde_json::from_str(&postgres.sql(&sql)?)?;
+        for value in rows.iter_mut().flat_map(|row| row.values_mut()) {
+            let text = value.as_str().unwrap_or_default();
+            if let Ok(object) = serde_json::from_str::<saltern_wire::Map>(text) {
+                *value = json!({ "json text": object });
+            }
+        }
+        Ok(json!({ "rows": rows }))
     }
 
     /// Plays `case`, and returns the exit code and the output of each command that is not quiet.
@@ -216,6 +254,7 @@ impl Stage {
                         fleet.minions[number].process.take().context("it is running")?.kill();
                     }
                 }
+                "sql" => commands.push(self.query(&words[1])?),
                 "quiet" => {
                     let result = self.run(&line["quiet ".len()..])?;
                     ensure!(result["exit"] == 0, "{result}");
