@@ -4,8 +4,8 @@
 //! These functions never access the agent's state directly. They send requests to the agent's loop
 //! through a [`LoopHandle`].
 
-use super::scheduler::ScheduleRequest;
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
+use super::scheduler::ScheduleRequest;
 use crate::config::MineFunction;
 use crate::executor::JobSpec;
 use crate::modules::limit::Layer;

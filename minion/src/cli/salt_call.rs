@@ -139,7 +139,9 @@ fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCod
         let call = call.map_err(|error| usage(error.to_string()))?;
         let finished = FinishedCall { call, outcome, returners };
         SocketMasters::interactive(&data_dir).record(finished).map_err(|reason| {
-            MinionCliError::other(format!("the function has run, but no returner gets it: {reason}"))
+            MinionCliError::other(format!(
+                "the function has run, but no returner gets it: {reason}"
+            ))
         })?;
     }
     Ok(code.into())

@@ -37,7 +37,10 @@ const SLOW_CASE: &str = "event-presence";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
-    play_all(|name| !name.starts_with("reaction-") && !name.starts_with("returner-") && name != SLOW_CASE).await
+    play_all(|name| {
+        !name.starts_with("reaction-") && !name.starts_with("returner-") && name != SLOW_CASE
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -198,7 +201,8 @@ impl Stage {
         let shell = Shell::of(&test_cluster)?;
         shell.run("mkdir $LAB/tmp $LAB/tree")?;
 
-        let mut stage = Self { test_cluster, shell, client, stream, seen: Vec::new(), postgres: None };
+        let mut stage =
+            Self { test_cluster, shell, client, stream, seen: Vec::new(), postgres: None };
         stage.await_events("salt/minion/*/start", MINIONS.len(), &[]).await?;
         Ok(stage)
     }

@@ -202,7 +202,11 @@ impl Scenario {
 
         let masterless = "cd $LAB; echo 'data_dir: /nonexistent' > alone.yaml; \
                           ! SALTERN_MINION_CONFIG=alone.yaml salt-call test.ping --return db";
-        self.shell.check_output(masterless, 0, &["--return needs a master, because the masters"])?;
+        self.shell.check_output(
+            masterless,
+            0,
+            &["--return needs a master, because the masters"],
+        )?;
 
         self.run(&format!("{call} test.ping --return mysql"))?;
         self.wait_for("grep unknown_returner master-1/log").map(drop)
