@@ -28,9 +28,10 @@ impl Masters for RecordingAgent {
                 self.0.lock().push(event);
                 Response::Event(Ok(()))
             }
-            Request::Master(_) | Request::Agent(_) | Request::Record(_) | Request::Definitions(_) => {
-                Response::Master(Ok(CallResponse::Freezes(Vec::new())))
-            }
+            Request::Master(_)
+            | Request::Agent(_)
+            | Request::Record(_)
+            | Request::Definitions(_) => Response::Master(Ok(CallResponse::Freezes(Vec::new()))),
         };
         Box::new(|| Ok(response))
     }

@@ -185,7 +185,9 @@ pub trait Masters: Send + Sync {
 
         match self.request(request)()? {
             Response::Event(result) => result,
-            Response::Master(_) | Response::Agent(_) | Response::Definitions(_) => Err(UNEXPECTED_RESPONSE.into()),
+            Response::Master(_) | Response::Agent(_) | Response::Definitions(_) => {
+                Err(UNEXPECTED_RESPONSE.into())
+            }
         }
     }
 

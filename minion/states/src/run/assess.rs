@@ -28,7 +28,8 @@ impl Masters for StubAgent {
             Request::Agent(call) if call.function == "mine.get" => {
                 Ok(Response::Agent(Ok(Map::new().into())))
             }
-            Request::Agent(_) | Request::Record(_)
+            Request::Agent(_)
+            | Request::Record(_)
             | Request::Master(_)
             | Request::Event(_)
             | Request::Definitions(_) => {
