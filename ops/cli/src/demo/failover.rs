@@ -5,10 +5,10 @@
 //! independently of what the cluster reports. Probes on the surviving masters measure how long
 //! writes pause, and how long the leader's minions take to reconnect.
 
-use super::DemoNarrator;
+use super::{DemoNarrator, schedule};
 use super::reactor::ReactorDemo;
 use super::report::FailoverReport;
-use super::states::StatesDemo;
+use super::states::{StatesDemo, Terminal};
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
@@ -120,6 +120,7 @@ pub async fn kill_leader_during_burst(
     }
 
     let reactions = reactor.finish(&mut client, narrator).await?;
+    let schedule = schedule::finish(&Terminal::of(cluster)?, &mut client, narrator).await?;
 
     Ok(FailoverReport {
         masters: cluster.fleet.masters.len(),
@@ -134,6 +135,7 @@ pub async fn kill_leader_during_burst(
         minion_gap_ms_p99: percentile(reconnect_ms, 99),
         minions_moved: orphaned.len(),
         reactions,
+        schedule,
         load: load(),
     })
 }

@@ -6,7 +6,7 @@
 //! 1. Start the masters and minions.
 //! 2. Show keys, `test.ping`, `cmd.run`, targeting by grain, and the mine.
 //! 3. Push a state tree and make a plan, which is a dry run that can be applied later. Define a
-//!    reactor rule.
+//!    reactor rule and a schedule.
 //! 4. Kill the leader with `kill -9` during a burst of jobs, while the plan is being applied and
 //!    the rule is reacting to events.
 //! 5. Show drift detection, and report the returns that the surviving masters have stored.
@@ -15,13 +15,14 @@
 //! and the demo shows the loss of a region instead (see [`regions`]).
 //!
 //! Every figure that the demo prints was reported by a master or counted on disk. The exit code is
-//! 0 only if every targeted minion returned exactly once per job, and every event had exactly one
-//! reaction.
+//! 0 only if every targeted minion returned exactly once per job, every event had exactly one
+//! reaction, and every occurrence of the schedule had exactly one job.
 
 pub mod failover;
 pub mod reactor;
 pub mod regions;
 pub mod report;
+pub mod schedule;
 pub mod states;
 pub mod tour;
 pub mod web_ui;

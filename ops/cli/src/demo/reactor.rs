@@ -4,13 +4,14 @@
 //! Every reaction appends a line to a file on this machine, so reactions are counted on disk,
 //! independently of what the cluster reports.
 
-use super::DemoNarrator;
+use super::{DemoNarrator, schedule};
 use super::states::Terminal;
 use futures::future::try_join_all;
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_wire::Value;
-use saltern_wire::api::JobPage;
+use saltern_wire::api::{JobPage, JobSummary};
+use saltern_wire::event::Cause;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -65,7 +66,7 @@ pub struct ReactorDemo {
 }
 
 impl ReactorDemo {
-    /// Writes the reaction file and the rule, and pushes both to the masters.
+    /// Writes the reaction file, the rule and the demo's schedule, and pushes them to the masters.
     ///
     /// Fails if a file cannot be written or a `saltern` command fails.
     pub async fn define(cluster: &Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<Self> {
@@ -74,10 +75,11 @@ impl ReactorDemo {
         let reaction = REACTION.replace("LOG", &format!("'{}'", log.display()));
         std::fs::create_dir_all(dir.join("reactor"))?;
         std::fs::write(dir.join("reactor/order.sls"), reaction)?;
-        std::fs::write(dir.join("automation.yaml"), RULES)?;
+        std::fs::write(dir.join("automation.yaml"), [RULES, schedule::DEFINITION].concat())?;
 
         let terminal = Terminal::of(cluster)?;
         narrator.print_line("\nA reactor rule will run a command for each event shop/order/*.");
+        narrator.print_line("A schedule will ping minion-1 every second.");
         terminal.run("files push --reactor reactor", 0, narrator).await?;
         terminal.run("automation push automation.yaml --yes", 0, narrator).await?;
         Ok(Self { terminal, log, outstanding: 0 })
@@ -120,7 +122,7 @@ impl ReactorDemo {
 
         self.terminal.run("reactor list", 0, narrator).await?;
         let jobs = client.get::<JobPage>("/v1/jobs", "limit=1000").await?.value.jobs;
-        if let Some(cause) = jobs.iter().find_map(|job| job.cause.as_ref()) {
+        if let Some(cause) = jobs.iter().find_map(cause_of_reaction) {
             self.terminal.run(&format!("event why {}", cause.event), 0, narrator).await?;
         }
         Ok(self.count())
@@ -132,7 +134,7 @@ impl ReactorDemo {
         loop {
             let is_complete = self.count().lost == 0;
             let open = client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
-            if is_complete && open.jobs.iter().all(|job| job.cause.is_none()) {
+            if is_complete && open.jobs.iter().all(|job| cause_of_reaction(job).is_none()) {
                 return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -150,4 +152,9 @@ impl ReactorDemo {
             duplicates: log.lines().count() - distinct,
         }
     }
+}
+
+/// Returns the cause of `job` if a rule opened it, and `None` if a schedule or an operator did.
+fn cause_of_reaction(job: &JobSummary) -> Option<&Cause> {
+    job.cause.as_ref().filter(|cause| cause.due_ms.is_none())
 }

@@ -2,6 +2,7 @@
 
 use super::DemoNarrator;
 use super::reactor::ReactorReport;
+use super::schedule::ScheduleReport;
 use saltern_wire::text::plural;
 use serde::Serialize;
 
@@ -34,14 +35,16 @@ pub struct FailoverReport {
     pub minions_moved: usize,
     /// The reactions to the events that were sent just before the leader was killed.
     pub reactions: ReactorReport,
+    /// The jobs of the schedule that was due every second.
+    pub schedule: ScheduleReport,
     /// The machine's one-minute load average when the report was made.
     pub load: f64,
 }
 
 impl FailoverReport {
     /// Returns whether the demo passed: at least 100 returns were expected, none was lost or
-    /// executed twice, all surviving masters store the same returns, and every event had exactly
-    /// one reaction.
+    /// executed twice, all surviving masters store the same returns, every event had exactly one
+    /// reaction, and every occurrence of the schedule had exactly one job.
     pub fn passed(&self) -> bool {
         self.returned == self.targeted
             && self.targeted >= 100
@@ -50,6 +53,8 @@ impl FailoverReport {
             && self.identical
             && self.reactions.lost == 0
             && self.reactions.duplicates == 0
+            && self.schedule.lost == 0
+            && self.schedule.duplicates == 0
     }
 
     /// Prints the measurements as sentences, followed by the verdict.
@@ -71,6 +76,12 @@ impl FailoverReport {
         narrator.print_line(&format!(
             "{events} events, {outstanding} still waiting for their reaction when the leader died; \
              {lost} reactions lost, {duplicates} run twice."
+        ));
+
+        let ScheduleReport { occurrences, lost, duplicates } = self.schedule;
+        narrator.print_line(&format!(
+            "{} of the schedule; {lost} lost, {duplicates} run twice.",
+            plural(occurrences, "occurrence")
         ));
         narrator.print_line(&format!(
             "Writes paused for {:.0} ms. The killed master's {} reconnected within {:.0} ms (99th \
@@ -116,6 +127,7 @@ mod tests {
             minion_gap_ms_p99: 1.0,
             minions_moved: 3,
             reactions: ReactorReport::default(),
+            schedule: ScheduleReport::default(),
             load: 1.0,
         };
 
@@ -123,6 +135,8 @@ mod tests {
         for (lost, duplicates) in [(1, 0), (0, 1)] {
             let reactions = ReactorReport { lost, duplicates, ..ReactorReport::default() };
             assert!(!FailoverReport { reactions, ..good.clone() }.passed());
+            let schedule = ScheduleReport { occurrences: 5, lost, duplicates };
+            assert!(!FailoverReport { schedule, ..good.clone() }.passed());
         }
         assert!(!FailoverReport { returned: 127, lost: 1, ..good.clone() }.passed());
         assert!(!FailoverReport { duplicates: 1, ..good.clone() }.passed());
