@@ -808,7 +808,7 @@ impl Schema for MasterKeys {
     }
 
     fn explain_unknown_key(key: &str) -> Option<String> {
-        if key == "reactor_phases" {
+        if key == "reactor_phases" || key.split('.').next() == Some("returner") {
             return Some(format!(
                 "`{key}` defines automations; move it to the file for `saltern automation push`"
             ));

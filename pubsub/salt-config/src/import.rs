@@ -48,7 +48,7 @@ pub struct ImportReport {
     pub role: String,
     /// Salt's configuration directory.
     pub source: PathBuf,
-    /// The new files. The first is the configuration, and the others hold reactor rules or
+    /// The new files. The first is the configuration, and the others hold automations or
     /// secrets.
     pub files: Vec<PathBuf>,
     /// Whether the files were written. False for a dry run.
@@ -240,7 +240,7 @@ impl OutputFile {
     }
 }
 
-/// Returns the configuration file, followed by the reactor's rules and a file for each password.
+/// Returns the configuration file, followed by the automations and a file for each password.
 fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<OutputFile> {
     let role = salt.role;
     let mut text = format!("# Imported from the configuration of a Salt {role}.\n");
@@ -260,7 +260,11 @@ fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<O
 
     if let Some(rules) = conversion.automation_yaml() {
         let text = format!("# Imported from Salt, for `saltern automation push`.\n{rules}");
-        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private: false });
+
+        // The arguments of a schedule, and a returner's URL, may hold passwords.
+        let is_sensitive = |key: &String| key == "schedule" || key.starts_with("returner.");
+        let is_private = conversion.automation.keys().any(is_sensitive);
+        files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private });
     }
 
     for secret in &conversion.secrets {
@@ -351,7 +355,8 @@ fn master_steps(
 
     if !conversion.automation.is_empty() {
         steps.push(format!(
-            "Once the cluster has the reaction files, start the rules: saltern automation push {}",
+            "Once the cluster has its files, start the rules, schedules and returners: saltern \
+             automation push {}",
             output_dir.join(AUTOMATION_FILE).display()
         ));
     }

@@ -22,7 +22,8 @@ use tokio::process::Command;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The command writes master.yaml, minion.yaml or both, and changes nothing in Salt's directory.
-A master's reactor rules go into automation.yaml, for `saltern automation push`.
+A master's reactor rules, schedules, returners and permissions of peers go into automation.yaml,
+for `saltern automation push`.
 On a host that has only the minion's package, run `saltern-minion import` instead.
 
 Examples:

@@ -237,9 +237,15 @@ pub static ROWS: &[Row] = &[
     row(
         MASTER,
         Rewritten,
-        "master_job_cache ext_job_cache event_return event_return_blacklist event_return_queue \
-         event_return_queue_max_seconds event_return_whitelist",
+        "master_job_cache ext_job_cache event_return event_return_blacklist \
+         event_return_whitelist",
         "it moves to automation.yaml, which `saltern automation push` stores in the cluster",
+    ),
+    row(
+        MASTER,
+        NotNeeded,
+        "event_return_queue event_return_queue_max_seconds",
+        "a returner collects events into batches by itself",
     ),
     row(MASTER, NotNeeded, "return", "only a minion reads it"),
     row(

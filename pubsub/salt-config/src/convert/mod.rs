@@ -3,6 +3,7 @@
 //! The table of Salt's keys decides what becomes of a key. The submodules handle the keys whose
 //! values need rewriting, and add the keys that give Saltern one of Salt's defaults.
 
+mod automation;
 mod master;
 mod minion;
 mod reactor;
@@ -109,7 +110,7 @@ struct Entry {
 ///
 /// Reads the directories in `file_roots` and `pillar_roots`, to expand globs, to find the
 /// targets of symbolic links, and to see whether pillar templates use the master's host. Also reads
-/// the reaction files, to find the permissions that they need.
+/// the reaction files, to find the permissions that they need, and this host's time zone.
 pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     let mut converter =
         Converter { salt, check, entries: Vec::new(), findings: Vec::new(), secrets: Vec::new() };
@@ -122,10 +123,16 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
         Role::Minion => converter.complete_minion(),
     }
     converter.convert_roots();
-    let reactor = match salt.role {
-        Role::Master => converter.convert_reactor(),
-        Role::Minion => reactor::ConvertedReactor::default(),
-    };
+
+    let mut reactor = reactor::ConvertedReactor::default();
+    if salt.role == Role::Master {
+        reactor = converter.convert_reactor();
+        let zone = automation::local_time_zone();
+        let warnings = converter.convert_schedules(&mut reactor.config, zone.as_deref());
+        reactor.security_warnings.extend(warnings);
+        converter.convert_returners(&mut reactor.config);
+        converter.convert_peers(&mut reactor.config);
+    }
 
     let keys = converter.accepted_keys();
     let mut security_warnings = converter.security_warnings(&keys);
@@ -287,6 +294,7 @@ impl Converter<'_> {
                 None
             }
             ("file_roots" | "pillar_roots" | "reactor" | "presence_events", _) => None,
+            (_, Role::Master) if automation::KEYS.contains(&key) => None,
             // Each entry is set by itself, so that an invalid one does not take the others with it.
             ("schedule" | "beacons", Role::Minion) if value.is_object() => {
                 let section = if key == "schedule" { "schedule" } else { "beacons" };

@@ -65,7 +65,7 @@ impl Converter<'_> {
                 continue;
             }
 
-            converted.security_warnings.extend(needs.warnings(&tag));
+            converted.security_warnings.extend(needs.warnings(&format!("rule for {tag:?}")));
             rules.push(rule);
         }
 
@@ -213,14 +213,14 @@ impl Converter<'_> {
     }
 
     /// Sets the keys without which a master runs no Python.
-    fn enable_python(&mut self, reason: &str) {
+    pub(super) fn enable_python(&mut self, reason: &str) {
         self.add("salt_bridge", true.into(), reason);
         self.add("pillar_host_access", true.into(), reason);
     }
 
     /// Returns why a call in the reaction file `file` will be refused, if it will. Enables the
     /// bridge for a runner that only Python has.
-    fn check_call(&mut self, file: &str, client: &str, function: &str) -> Option<String> {
+    pub(super) fn check_call(&mut self, file: &str, client: &str, function: &str) -> Option<String> {
         let client = match client {
             "runner" => Client::Runner,
             "wheel" => Client::Wheel,
@@ -257,6 +257,12 @@ impl Needs {
 
     /// Returns the body of a rule with these permissions and the reaction files `names`.
     fn to_rule(&self, names: &[String]) -> Value {
+        let allow = self.to_allow();
+        if allow.is_empty() { json!(names) } else { json!({ "files": names, "allow": allow }) }
+    }
+
+    /// Returns the value of `allow` that grants these permissions.
+    fn to_allow(&self) -> Map {
         let mut allow = Map::new();
         if self.changes_keys {
             allow.insert("keys".into(), json!(["*"]));
@@ -264,22 +270,37 @@ impl Needs {
         if !self.url_prefixes.is_empty() {
             allow.insert("urls".into(), json!(self.url_prefixes));
         }
-        if allow.is_empty() { json!(names) } else { json!({ "files": names, "allow": allow }) }
+        allow
     }
 
-    fn warnings(&self, tag: &str) -> Vec<String> {
+    /// Returns a warning for each permission without a limit. `holder` names the rule or schedule.
+    fn warnings(&self, holder: &str) -> Vec<String> {
         let wide = [
             (self.changes_keys, "change the key of any minion", "keys"),
             (self.url_prefixes.contains("*"), "request any URL", "urls"),
         ];
         let warn = |(_, action, key): (bool, &str, &str)| {
             format!(
-                "The rule for {tag:?} may {action}, as in Salt. Narrow its `{key}` in \
+                "The {holder} may {action}, as in Salt. Narrow its `{key}` in \
                  automation.yaml."
             )
         };
         wide.into_iter().filter(|(is_wide, _, _)| *is_wide).map(warn).collect()
     }
+}
+
+/// Returns the `allow` that the schedule `name` needs for its runner `function`, if it needs one,
+/// and the security warnings about it. `entry` has the schedule's arguments.
+pub(super) fn permissions_for(
+    name: &str,
+    function: &str,
+    entry: &Value,
+) -> (Option<Value>, Vec<String>) {
+    let mut needs = Needs::default();
+    needs.add_call(function, &entry.to_string());
+
+    let allow = Some(needs.to_allow()).filter(|allow| !allow.is_empty());
+    (allow.map(Value::from), needs.warnings(&format!("schedule {name:?}")))
 }
 
 /// Returns the client and the function of each `runner`, `wheel` and `caller` call in `text`.
