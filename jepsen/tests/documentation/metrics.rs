@@ -8,16 +8,21 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 11] = [
+const LABELS: [(&str, &str); 13] = [
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),
     ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),
     ("peer", "The name of another master."),
     ("queue", "The queue in which a request was waiting when its deadline passed."),
-    ("reason", "Why a request was rejected, a minion moved, or a rule paused or skipped an event."),
+    (
+        "reason",
+        "Why a request was rejected, a minion moved, or an automation paused or skipped work.",
+    ),
     ("result", "What came of a request to a webhook."),
+    ("returner", "The name of a returner. A cluster has at most 32."),
     ("rule", "The name of a reactor rule, or `presence`. A cluster has at most 1,000."),
+    ("schedule", "The name of a schedule of the cluster. A cluster has at most 1,000."),
     ("tree", "`files`, `pillar` or `reactor`."),
     ("version", "The version of Saltern."),
 ];
@@ -33,8 +38,9 @@ curl --silent --unix-socket /run/saltern/master.sock http://localhost/metrics
 The values are those of the master that you ask, so scrape every master. Counters start at zero when
 the master starts. The backup metrics exist only on masters that have `backup_dir` set.
 
-The metrics with the label `rule` are the exception. They come from the cluster state, so every
-master reports the same values: combine them with `max`, and not with `sum`. A rule has 13 series.
+The metrics with the label `rule`, `schedule` or `returner` are the exception. They come from the
+cluster state, so every master reports the same values: combine them with `max`, and not with `sum`.
+A rule has 13 series, a schedule has 11, and a returner has 8.
 
 [Monitor a cluster](../how-to/monitoring.md) explains how to set up Prometheus, and
 [Alerts](alerts.md) lists the alerting rules.

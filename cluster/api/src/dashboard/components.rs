@@ -4,6 +4,8 @@ use super::html::Path;
 use super::session::{FORM_KEY, Viewer};
 use maud::{Markup, Render, html};
 use saltern_wire::api::Coverage;
+use saltern_wire::api::reactor::{AutomationView, is_failing};
+use saltern_wire::api::wording::millis_text;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::text::plural;
@@ -148,14 +150,53 @@ pub fn result_link(jid: JobId, minion: &MinionId) -> Markup {
     html! { a href=(job_path(jid).segment(minion)) { (minion) } }
 }
 
-/// Returns the path of the page of a reactor rule.
-pub fn rule_path(rule: &AutomationId) -> Path {
-    Path::new("/ui/reactor").segment(rule)
+/// Returns the path of the page of a rule, a schedule or another automation.
+pub fn automation_path(id: &AutomationId) -> Path {
+    Path::new("/ui/automations").segment(id)
 }
 
-/// Renders a rule's name as a link to its page.
-pub fn rule_link(rule: &AutomationId) -> Markup {
-    html! { a href=(rule_path(rule)) { (rule) } }
+/// Renders an automation's name as a link to its page.
+pub fn automation_link(id: &AutomationId) -> Markup {
+    html! { a href=(automation_path(id)) { (id) } }
+}
+
+/// Renders the links to the lists of automations, and marks the one with the title `current`.
+pub fn automation_menu(current: &str) -> Markup {
+    let lists = [
+        ("/ui/reactor", "Reactor"),
+        ("/ui/schedules", "Schedules"),
+        ("/ui/returners", "Returners"),
+        ("/ui/peers", "Peers"),
+    ];
+
+    html! {
+        ul class="choice" aria-label="Kinds of automation" {
+            @for (path, title) in lists {
+                li { a href=(path) aria-current=[(title == current).then_some("true")] { (title) } }
+            }
+        }
+    }
+}
+
+/// Renders the state of an automation, and whether it is failing or behind.
+pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
+    let schedule = view.status.schedule.as_ref();
+    let tone =
+        if view.automation.paused.is_some() || schedule.is_some_and(|schedule| schedule.is_ahead) {
+            Tone::Warn
+        } else if view.status.waiting_for.is_some() {
+            Tone::Busy
+        } else if schedule.is_some_and(|schedule| schedule.next_run_ms.is_none()) {
+            Tone::Plain
+        } else {
+            Tone::Good
+        };
+
+    html! {
+        (badge(tone, view.state_text()))
+        @if view.is_behind() { " " (badge(Tone::Warn, "behind")) }
+        @if is_failing(&view.automation, now) { " " (badge(Tone::Bad, "failing")) }
+    }
 }
 
 /// Renders an event's id as a link to its page.
@@ -163,10 +204,15 @@ pub fn event_link(event: Cursor) -> Markup {
     html! { a href=(Path::new("/ui/events").segment(event)) { (event) } }
 }
 
-/// Renders the rule and the event that caused something, with links to both.
+/// Renders the rule and the event that caused something, with links to both, or the schedule and
+/// the due time.
 pub fn cause_links(cause: &Cause) -> Markup {
+    if let Some(due_ms) = cause.due_ms {
+        return html! { "schedule " (automation_link(&cause.rule)) ", due at " (millis_text(due_ms)) };
+    }
+
     html! {
-        "rule " (rule_link(&cause.rule))
+        "rule " (automation_link(&cause.rule))
         @if cause.event != Cursor::default() { ", after event " (event_link(cause.event)) }
         " " (code(&cause.tag))
     }

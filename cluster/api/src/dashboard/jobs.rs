@@ -1,8 +1,8 @@
 //! The pages for jobs: the list, one job, one minion's result, and pausing or killing a job.
 
 use super::components::{
-    Tone, badge, cause_links, code, coverage_warning, fact, form_key_field, hidden_field, job_link,
-    job_path, live_section, minion_path, result_link, rule_link, table, timestamp,
+    Tone, automation_link, badge, cause_links, code, coverage_warning, fact, form_key_field,
+    hidden_field, job_link, job_path, live_section, minion_path, result_link, table, timestamp,
     timestamp_with_age,
 };
 use super::html::Path;
@@ -20,6 +20,7 @@ use maud::{Markup, html};
 use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::JobChanges;
+use saltern_wire::api::wording::millis_text;
 use saltern_wire::api::{
     ApiErrorCode, HistoryStepKind, JobHistory, JobPage, JobState, JobSummary, JobView,
     MissingMinion, ReturnView,
@@ -145,7 +146,8 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
             td { code { (truncate(&job.target.expression, CELL_CHARS_MAX)) } }
             td class="wide" {
                 (job.user)
-                @if let Some(cause) = &job.cause { " (" (rule_link(&cause.rule)) ")" }
+                @if let Some(cause) = &job.cause { " (" (automation_link(&cause.rule)) ")" }
+                @if let Some(run) = &job.scheduled { " (" (run.name) ")" }
             }
             td { (timestamp_with_age(job.opened, now)) }
             td { (job_badge(job)) }
@@ -173,7 +175,7 @@ fn command_line(job: &JobSummary) -> String {
 }
 
 /// Renders the state of a job as a whole, with the number of minions on which it failed.
-fn job_badge(job: &JobSummary) -> Markup {
+pub(super) fn job_badge(job: &JobSummary) -> Markup {
     let is_paused = job.batch.is_some_and(|batch| batch.status.paused);
     let failures = (job.failed > 0).then(|| badge(Tone::Bad, format!("{} failed", job.failed)));
 
@@ -301,6 +303,10 @@ pub(super) fn show_body(
             (fact("Submitted by", html! { (job.user) " on master " (view.master) }))
             (fact("Submitted", timestamp_with_age(job.opened, now)))
             @if let Some(cause) = &job.cause { (fact("Caused by", cause_links(cause))) }
+            @if let Some(run) = &job.scheduled {
+                (fact("Schedule of the minion", &run.name))
+                (fact("Due", millis_text(run.due_ms)))
+            }
             @if let Some(batch) = &job.batch {
                 (fact("Batch", html! {
                     (batch.slots) " at a time: " (batch.held) " queued, "

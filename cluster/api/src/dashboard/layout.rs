@@ -30,7 +30,7 @@ const NAVIGATION: [(Tab, &str, &str); 11] = [
     (Tab::Files, "/ui/files", "Files"),
     (Tab::Mine, "/ui/mine", "Mine"),
     (Tab::Events, "/ui/events", "Events"),
-    (Tab::Reactor, "/ui/reactor", "Reactor"),
+    (Tab::Automation, "/ui/reactor", "Automation"),
     (Tab::Drills, "/ui/drills", "Drills"),
 ];
 
@@ -55,8 +55,8 @@ pub enum Tab {
     Mine,
     /// The event stream.
     Events,
-    /// The reactor's rules and their reactions.
-    Reactor,
+    /// The reactor's rules, the cluster's schedules, returners and the permissions of peers.
+    Automation,
     /// Reports of fault-injection drills.
     Drills,
     /// No entry. The sign-in page and error pages use this.

@@ -7,6 +7,7 @@ use super::components::{
 use super::html::Path;
 use super::json;
 use super::layout::{Freshness, Page, Tab, all_events};
+use super::minion_activity::Activity;
 use super::session::Viewer;
 use super::text::NO_VALUE;
 use crate::http::{HttpError, Operator, PathPart, Query};
@@ -257,10 +258,11 @@ pub async fn show(
     id: PathPart,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = minion::show(State(Arc::clone(&api)), operator, id, fresh).await?;
+    let answer = minion::show(State(Arc::clone(&api)), operator.clone(), id, fresh).await?;
     let (freshness, minion) = Freshness::split(answer);
     let history = connection_history(&api, &minion.id);
     let mine = api.consensus.tables().mine_of(&minion.id)?;
+    let activity = Activity::read(&api, operator, &minion.id).await?;
     let now = freshness.now(&api);
 
     let page = Page {
@@ -268,7 +270,7 @@ pub async fn show(
         tab: Tab::Minions,
         freshness: Some(freshness),
         stream: Some(all_events()),
-        body: show_body(&viewer, &minion, &history, &mine, now),
+        body: show_body(&viewer, &minion, &history, &activity, &mine, now),
     };
     Ok(page.respond(&api, &viewer))
 }
@@ -289,11 +291,13 @@ fn connection_history(api: &Api, minion: &MinionId) -> Vec<ConnectionChange> {
         .collect()
 }
 
-/// Renders one minion: its connection, the history of that connection, its grains and its mine.
+/// Renders one minion: its connection, the history of that connection, the recent work of its
+/// schedules and beacons, its grains and its mine.
 pub(super) fn show_body(
     viewer: &Viewer,
     minion: &MinionView,
     history: &[ConnectionChange],
+    activity: &Activity,
     mine: &[MineEntry],
     now: LogicalTime,
 ) -> Markup {
@@ -332,6 +336,7 @@ pub(super) fn show_body(
             a class="button quiet" href=(key_path) { "View key" }
         }
         (live_section("minion-past", history_section(history)))
+        (activity.render(&minion.id, now))
 
         h2 { "Grains" }
         @if let Some(grains) = &minion.grains {

@@ -18,6 +18,7 @@
 //! The master keeps no list of signed-in users; see [`session`].
 
 mod asset;
+mod automations;
 mod cluster;
 mod components;
 mod drills;
@@ -31,6 +32,7 @@ mod keys;
 mod layout;
 mod login;
 mod mine;
+mod minion_activity;
 mod minions;
 mod reactor;
 mod run;
@@ -108,7 +110,10 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/events", get(events::show))
         .route("/ui/events/{id}", get(reactor::show_event))
         .route("/ui/reactor", get(reactor::list))
-        .route("/ui/reactor/{id}", get(reactor::show))
+        .route("/ui/schedules", get(automations::schedules))
+        .route("/ui/returners", get(automations::returners))
+        .route("/ui/peers", get(automations::peers))
+        .route("/ui/automations/{id}", get(reactor::show))
         .route("/ui/drills", get(drills::list))
         .route("/ui/drills/{name}", get(drills::show));
 
@@ -119,7 +124,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()
         .route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
-        .route("/ui/reactor/{id}/change", post(reactor::change));
+        .route("/ui/automations/{id}/change", post(reactor::change));
 
     let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require_role);
     let pages = viewer_pages

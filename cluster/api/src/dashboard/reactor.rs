@@ -1,9 +1,10 @@
 //! The pages of the reactor: the list of rules, one rule with its reactions, and one event with
-//! what each rule did about it.
+//! what each rule did about it. The page of one rule also serves every other kind of automation.
 
+use super::automations;
 use super::components::{
-    Tone, badge, cause_links, code, event_link, fact, form_key_field, hidden_field, job_link,
-    live_section, rule_link, rule_path, table, timestamp_with_age,
+    Tone, automation_link, automation_path, badge, cause_links, code, event_link, fact,
+    form_key_field, hidden_field, job_link, live_section, state_badges, table, timestamp_with_age,
 };
 use super::json;
 use super::layout::{Freshness, Page, Tab, all_events};
@@ -20,11 +21,11 @@ use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::automation::{Explanation, PhaseStatus, Verdict};
 use saltern_wire::api::reactor::{
-    AutomationView, EventReport, RetryReactionRequest, is_failing, kind_word, outcome_text,
-    skip_text, source_text,
+    AutomationView, EventReport, RetryReactionRequest, kind_word, outcome_text, skip_text,
+    source_text,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
-use saltern_wire::automation::{AutomationId, to_config};
+use saltern_wire::automation::{AutomationId, DefinitionKind, to_config};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
 use saltern_wire::{LogicalTime, RequestId};
@@ -41,28 +42,25 @@ pub async fn list(
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = automation::list(State(Arc::clone(&api)), operator, fresh).await?;
-    let (freshness, list) = Freshness::split(answer);
-    let body = list_body(&list.automations, freshness.now(&api));
-
-    let page = Page {
-        title: "Reactor",
-        tab: Tab::Reactor,
-        freshness: Some(freshness),
-        stream: Some(all_events()),
-        body,
-    };
-    Ok(page.respond(&api, &viewer))
+    automations::respond(api, &viewer, operator, fresh, "Reactor", list_body).await
 }
 
-/// Renders the list of automations.
+/// Renders the table of the rules, and of the other automations that have no list of their own.
 pub(super) fn list_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
+    let has_no_list = |view: &&AutomationView| {
+        view.schedule().is_none() && view.returner().is_none() && view.peers().is_none()
+    };
+    let views: Vec<&AutomationView> = automations.iter().filter(has_no_list).collect();
+    if views.is_empty() {
+        return automations::none_defined("There are no rules.");
+    }
+
     let columns = ["Name", "~Kind", "State", "Lag", "Actions", "Failed", "~Skipped"];
     let rows = html! {
-        @for view in automations {
+        @for view in views {
             @let counts = &view.automation.counts;
             tr {
-                th scope="row" { (rule_link(view.id())) }
+                th scope="row" { (automation_link(view.id())) }
                 td class="wide" { (kind_word(&view.automation.definition.kind)) }
                 td { (state_badges(view, now)) }
                 td { (view.lag_text()) }
@@ -72,19 +70,7 @@ pub(super) fn list_body(automations: &[AutomationView], now: LogicalTime) -> Mar
             }
         }
     };
-
-    live_section(
-        "rules",
-        html! {
-            @if automations.is_empty() {
-                p class="empty" {
-                    "There are no rules. Define some with " code { "saltern automation push" } "."
-                }
-            } @else {
-                (table("Rules and other automations", &columns, rows))
-            }
-        },
-    )
+    table("Rules and other automations", &columns, rows)
 }
 
 /// The query parameters of a rule's page.
@@ -94,8 +80,8 @@ pub struct RuleParameters {
     before: Option<Cursor>,
 }
 
-/// Serves `GET /ui/reactor/{id}`. Fails if there is no such automation, or if the user may not read
-/// all minions.
+/// Serves `GET /ui/automations/{id}`. Fails if there is no such automation, or if the user may not
+/// read all minions.
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -113,12 +99,13 @@ pub async fn show(
     let answer = automation::history(state(), operator, PathPart(id), query, checked).await?;
     let (_, records) = Freshness::split(answer);
 
-    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
-    let body = show_body(&viewer, &view, &records, request_id, freshness.now(&api));
-    let title = format!("Rule {}", view.id());
+    let request_id = || RequestId::from_bytes(draw(&*api.io.entropy));
+    let body = show_body(&viewer, &view, &records, &request_id, freshness.now(&api));
+    let (initial, rest) = view.automation.definition.noun().split_at(1);
+    let title = format!("{}{rest} {}", initial.to_uppercase(), view.id());
     let page = Page {
         title: &title,
-        tab: Tab::Reactor,
+        tab: Tab::Automation,
         freshness: Some(freshness),
         stream: Some(all_events()),
         body,
@@ -126,12 +113,13 @@ pub async fn show(
     Ok(page.respond(&api, &viewer))
 }
 
-/// Renders one automation: its state, its reactions and its definition.
+/// Renders one automation: its state, its reactions or runs, and its definition. `request_id` makes
+/// the request id of each form.
 pub(super) fn show_body(
     viewer: &Viewer,
     view: &AutomationView,
     records: &[ReactionRecord],
-    request_id: RequestId,
+    request_id: &dyn Fn() -> RequestId,
     now: LogicalTime,
 ) -> Markup {
     let automation = &view.automation;
@@ -142,18 +130,15 @@ pub(super) fn show_body(
             @if let Some(pause) = &automation.paused {
                 (fact("Paused", timestamp_with_age(pause.since, now)))
             }
-            (fact("Lag", view.lag_text()))
-            (fact("Actions", automation.counts.acted))
-            (fact("Failed", automation.counts.failed))
-            @for (reason, count) in &automation.counts.skipped {
-                (fact("Skipped", format!("{count}: {}", skip_text(*reason))))
-            }
+            @for (name, value) in view.facts() { (fact(name, value)) }
         }
         @if let Some(waiting_for) = &view.status.waiting_for { p { "Reason: " (waiting_for) } }
         @if let Some(error) = &automation.last_error {
             p {
                 "Last failure, " (timestamp_with_age(error.time, now))
-                @if error.event != Cursor::default() { ", for event " (event_link(error.event)) }
+                @if error.event != Cursor::default() && view.schedule().is_none() {
+                    ", for event " (event_link(error.event))
+                }
                 ": " (code(&error.message))
             }
         }
@@ -163,19 +148,22 @@ pub(super) fn show_body(
     html! {
         (live_section("rule-now", summary))
         @if viewer.has_role(Role::Admin) && view.is_pushed() {
-            (pause_form(viewer, view, request_id))
+            (pause_form(viewer, view, request_id()))
+            @if view.schedule().is_some() { (run_form(viewer, view, request_id())) }
         }
         @if view.is_pushed() {
-            h2 { "Reactions" }
-            (live_section("rule-reactions", reactions(view.id(), records, now)))
+            @if view.returner().is_none() && view.peers().is_none() {
+                h2 { "History" }
+                (live_section("rule-reactions", history(view, records, now)))
+            }
             h2 { "Definition" }
             (json::full(&to_config(std::slice::from_ref(&automation.definition))))
         }
     }
 }
 
-/// Serves `POST /ui/reactor/{id}/change` by pausing or resuming a rule or retrying one of its
-/// reactions, and redirecting to the rule's page.
+/// Serves `POST /ui/automations/{id}/change` by pausing or resuming an automation, retrying a
+/// reaction or running a schedule, and redirecting to the automation's page.
 ///
 /// Fails if the form is invalid, or if the API rejects the change.
 pub async fn change(
@@ -185,7 +173,7 @@ pub async fn change(
     Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
     let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
-    let path = rule_path(&AutomationId(id.clone()));
+    let path = automation_path(&AutomationId(id.clone()));
     let id = PathPart(id);
     let invalid = |name: &str| {
         let message = format!("invalid {name} {:?} in the form; reload the page", form.field(name));
@@ -195,6 +183,9 @@ pub async fn change(
     let freshness = match form.field("operation") {
         "pause" => Freshness::split(automation::pause(state, operator, id, request_id).await?).0,
         "resume" => Freshness::split(automation::resume(state, operator, id, request_id).await?).0,
+        "run" => {
+            Freshness::split(automation::run_schedule(state, operator, id, request_id).await?).0
+        }
         "retry" => {
             let event = form.field("event").parse().map_err(|_| invalid("event"))?;
             let request = JsonBody(RetryReactionRequest { event });
@@ -264,21 +255,6 @@ pub(super) fn event_body(
     }
 }
 
-/// Renders the state of an automation, and whether it is failing or behind.
-fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
-    let tone = match (&view.automation.paused, &view.status.waiting_for) {
-        (Some(_), _) => Tone::Warn,
-        (None, Some(_)) => Tone::Busy,
-        (None, None) => Tone::Good,
-    };
-
-    html! {
-        (badge(tone, view.state_text()))
-        @if view.is_behind() { " " (badge(Tone::Warn, "behind")) }
-        @if is_failing(&view.automation, now) { " " (badge(Tone::Bad, "failing")) }
-    }
-}
-
 /// Renders the phase of a rule with phases, and the numbers that its conditions use.
 fn current_phase(phase: &PhaseStatus, now: LogicalTime) -> Markup {
     html! {
@@ -293,12 +269,28 @@ fn current_phase(phase: &PhaseStatus, now: LogicalTime) -> Markup {
     }
 }
 
-/// Renders one page of a rule's reactions, with a link to the next page if this one is full.
-fn reactions(rule: &AutomationId, records: &[ReactionRecord], now: LogicalTime) -> Markup {
+/// Renders one page of a rule's reactions or of a schedule's runs, with a link to the next page if
+/// this one is full.
+fn history(view: &AutomationView, records: &[ReactionRecord], now: LogicalTime) -> Markup {
+    let noun = if view.schedule().is_some() { "runs" } else { "reactions" };
     let Some(last) = records.last() else {
-        return html! { p class="empty" { "No reactions found." } };
+        return html! { p class="empty" { "No " (noun) " found." } };
     };
 
+    html! {
+        @if view.schedule().is_some() {
+            (automations::runs_table(records, now))
+        } @else {
+            (reactions_table(records, now))
+        }
+        @if records.len() == REACTIONS_PER_PAGE {
+            @let older = automation_path(view.id()).query("before", last.event);
+            p { a rel="next" href=(older) { "Older " (noun) } }
+        }
+    }
+}
+
+fn reactions_table(records: &[ReactionRecord], now: LogicalTime) -> Markup {
     let rows = html! {
         @for record in records {
             tr {
@@ -309,14 +301,7 @@ fn reactions(rule: &AutomationId, records: &[ReactionRecord], now: LogicalTime) 
             }
         }
     };
-
-    html! {
-        (table("Reactions, newest first", &["Event", "Tag", "~Time", "Outcome"], rows))
-        @if records.len() == REACTIONS_PER_PAGE {
-            @let older = rule_path(rule).query("before", last.event);
-            p { a rel="next" href=(older) { "Older reactions" } }
-        }
-    }
+    table("Reactions, newest first", &["Event", "Tag", "~Time", "Outcome"], rows)
 }
 
 /// Renders the table of what each rule did about one event.
@@ -328,7 +313,7 @@ fn explanations(rules: &[Explanation]) -> Markup {
     let rows = html! {
         @for rule in rules {
             tr {
-                th scope="row" { (rule_link(&rule.rule)) }
+                th scope="row" { (automation_link(&rule.rule)) }
                 td { (rule.reason) }
                 td {
                     @if let Some(record) = &rule.record {
@@ -374,19 +359,36 @@ fn has_failure(record: &ReactionRecord) -> bool {
     record.actions.iter().any(|action| matches!(action.outcome, ActionOutcome::Failed(_)))
 }
 
-/// Renders the form that pauses an active rule or resumes a paused one, with what that will do.
+/// Renders the form that pauses an active automation or resumes a paused one, with what that will
+/// do.
 fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Markup {
-    let (operation, label, effect) = match view.automation.paused {
-        None => ("pause", "Pause", "Events wait while the rule is paused. Its jobs continue."),
-        Some(_) => (
-            "resume",
-            "Resume",
+    let (of_pause, of_resume) = match view.automation.definition.kind {
+        DefinitionKind::Schedule(_) => (
+            "The schedule does not run while it is paused. Its jobs continue.",
+            "The schedule may run at once, if its policy makes up for missed runs.",
+        ),
+        DefinitionKind::Returner(_) => (
+            "Events wait while the returner is paused, until they expire.",
+            "The returner will write the events that have waited, unless a restore paused it.",
+        ),
+        DefinitionKind::Peers(_) => {
+            ("Every peer call is refused during the pause.", "Minions can make peer calls again.")
+        }
+        DefinitionKind::Rule(_)
+        | DefinitionKind::Phases(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Runner(_) => (
+            "Events wait while the rule is paused. Its jobs continue.",
             "The rule will react to the events that have waited, unless a restore paused it.",
         ),
     };
+    let (operation, label, effect) = match view.automation.paused {
+        None => ("pause", "Pause", of_pause),
+        Some(_) => ("resume", "Resume", of_resume),
+    };
 
     html! {
-        form class="row" method="post" action=(rule_path(view.id()).segment("change")) {
+        form class="row" method="post" action=(automation_path(view.id()).segment("change")) {
             (form_key_field(viewer))
             (hidden_field("operation", operation))
             (hidden_field("request", request_id))
@@ -396,10 +398,27 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
     }
 }
 
+/// Renders the form that runs a schedule now. The button is folded away, because it may change
+/// every host.
+fn run_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> Markup {
+    html! {
+        details {
+            summary { "Run the schedule now" }
+            form class="row" method="post" action=(automation_path(view.id()).segment("change")) {
+                (form_key_field(viewer))
+                (hidden_field("operation", "run"))
+                (hidden_field("request", request_id))
+                button class="danger" { "Run " (view.id()) }
+                p { "It runs on its whole target. Its next due time does not change." }
+            }
+        }
+    }
+}
+
 /// Renders the form that repeats the failed actions of `record`.
 fn retry_form(viewer: &Viewer, record: &ReactionRecord, request_id: RequestId) -> Markup {
     html! {
-        form class="row" method="post" action=(rule_path(&record.rule).segment("change")) {
+        form class="row" method="post" action=(automation_path(&record.rule).segment("change")) {
             (form_key_field(viewer))
             (hidden_field("operation", "retry"))
             (hidden_field("event", record.event))

@@ -22,7 +22,7 @@ use saltern_wire::api::{
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
-use saltern_wire::job::Progress;
+use saltern_wire::job::{Progress, ScheduledRun};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::{Endpoints, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
@@ -307,6 +307,39 @@ fn reactor_views(text: &str) -> (AutomationView, ReactionRecord, EventReport) {
     )
 }
 
+/// Returns a schedule that has run, a returner and the permissions of peers.
+fn other_automations(text: &str) -> [AutomationView; 3] {
+    let request = serde_json::json!({"runner": {"client": "runner", "function": text}});
+    let config = serde_json::json!({"schedule": {"a": {"function": "test.arg", "seconds": 1}}});
+    let definitions = saltern_wire::automation::parse(&config).expect("a schedule");
+    let mut schedule = serde_json::json!(definitions[0].kind);
+    schedule["schedule"]["request"] = request;
+
+    let run = serde_json::json!({
+        "rule": text, "event": "7.0", "tag": "", "time": 0,
+        "actions": [{"source": {"file": ""}, "outcome": {"failed": text}}],
+        "occurrences": {"due_ms": 0, "until_ms": 0, "count": 1, "requested_by": text},
+    });
+    let progress =
+        serde_json::json!({"last": run, "late_ms": 0, "has_ended": false, "is_ahead": false});
+
+    let permission = serde_json::json!({"function": text, "targets": text});
+    let peers = serde_json::json!({"jobs": [{"callers": text, "permissions": [permission]}]});
+    let returner = serde_json::json!({"returner": {"module": text}});
+    [schedule, returner, serde_json::json!({"peers": peers})].map(|kind| {
+        let progress = kind.get("schedule").map(|_| &progress);
+        let view = serde_json::json!({
+            "automation": {
+                "definition": {"id": text, "kind": kind, "grant": {"role": "viewer"}},
+                "version": 1, "began": "1.0", "cursor": "1.0",
+                "counts": {"acted": 0, "failed": 0, "skipped": {}},
+            },
+            "status": {"lag_events": 0, "lag_ms": 0, "schedule": progress},
+        });
+        serde_json::from_value(view).expect("an automation")
+    })
+}
+
 /// Returns the name and body of each page of the web UI, with `text` in every field that comes from
 /// outside. Tests use this to check that untrusted text is escaped.
 fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
@@ -340,10 +373,28 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     }))
     .expect("a form");
 
+    let defined = other_automations(text);
+    let runs = Vec::from_iter(defined[0].last_run().cloned());
+    let scheduled = ScheduledRun { name: text.to_owned(), due_ms: 0, metadata: Map::new() };
+    let activity = minion_activity::Activity {
+        runs: vec![JobSummary { scheduled: Some(scheduled), ..job_summary(text) }],
+        events: vec![event.event.clone()],
+    };
+
     vec![
         ("cluster", cluster::body(&cluster_status(text), &[], 3)),
         ("minions", minions::list_body(&minion_list, &Default::default(), NOW).expect("a page")),
-        ("minion", minions::show_body(&user, &minion_view(text), &connections, &mine_entries, NOW)),
+        (
+            "minion",
+            minions::show_body(
+                &user,
+                &minion_view(text),
+                &connections,
+                &activity,
+                &mine_entries,
+                NOW,
+            ),
+        ),
         ("keys", key_list(&user, &keys)),
         ("key", keys::confirm_body(&user, Decision::Accept, &selected_keys, request_id)),
         ("jobs", jobs::list_body(&user, &job_list, &Default::default(), NOW)),
@@ -353,7 +404,12 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("run?", run::confirm_body(&user, &run_form, &[minion("web-1")], request_id)),
         ("mine", mine::body(&Default::default(), Some(&mine_entries))),
         ("rules", reactor::list_body(std::slice::from_ref(&rule), NOW)),
-        ("rule", reactor::show_body(&user, &rule, &[reaction], request_id, NOW)),
+        ("rule", reactor::show_body(&user, &rule, &[reaction], &|| request_id, NOW)),
+        ("schedules", automations::schedules_body(&defined, NOW)),
+        ("schedule", reactor::show_body(&user, &defined[0], &runs, &|| request_id, NOW)),
+        ("returners", automations::returners_body(&defined, NOW)),
+        ("returner", reactor::show_body(&user, &defined[1], &[], &|| request_id, NOW)),
+        ("peers", automations::peers_body(&defined, NOW)),
         ("event", reactor::event_body(&user, &event, &|| request_id, NOW)),
         ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),

@@ -1,5 +1,5 @@
-//! Routes that define, inspect, pause and resume automations, and that explain, try and retry their
-//! reactions.
+//! Routes that define, inspect, pause and resume automations, that explain, try and retry the
+//! reactions of rules, and that run and reset schedules.
 //!
 //! A rule can react to the events of any minion and act on any other. Reading about rules therefore
 //! needs the permission to read all minions. Only admins may change, try or export a rule, because
@@ -33,10 +33,10 @@ use std::sync::Arc;
 const DEFAULT_LIMIT: usize = 20;
 
 /// The subject of the error for a caller that may not read all minions.
-const SUBJECT: &str = "the reactor's rules";
+const SUBJECT: &str = "the cluster's automations";
 
 /// The text that replaces an error message for a caller who is not an admin.
-const HIDDEN_FAILURE: &str = "only admins can see the reason, because it may quote a reaction file";
+const HIDDEN_FAILURE: &str = "only admins can see the reason, because it may contain a password";
 
 /// Handles `GET /v1/automations`: returns all automations with their progress.
 pub async fn list(
@@ -132,6 +132,35 @@ pub async fn resume(
     request_id: ClientRequestId,
 ) -> ApiResult<AutomationView> {
     set_paused(&api, &operator, AutomationId(id), false, request_id).await
+}
+
+/// Handles `POST /v1/automations/{id}/run`: runs a schedule now, and returns the record of the run.
+///
+/// Fails if there is no such schedule, or if its earlier runs have reached `maxrunning`.
+pub async fn run_schedule(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    request_id: ClientRequestId,
+) -> ApiResult<ReactionRecord> {
+    let request_id = request_id.bind(&api, &operator, "schedule.run", &id)?;
+    let id = AutomationId(id);
+    Ok(api.answer(api.automations.run_schedule(operator.actor(), &id, request_id).await?))
+}
+
+/// Handles `POST /v1/automations/{id}/reset`: makes a schedule continue from the current time, and
+/// returns it. The schedule has no next run until the leader has computed one.
+pub async fn reset_schedule(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    request_id: ClientRequestId,
+) -> ApiResult<AutomationView> {
+    let request_id = request_id.bind(&api, &operator, "schedule.reset", &id)?;
+    let id = AutomationId(id);
+    let command = Command::Automation(AutomationCommand::ResetSchedule(id.clone()));
+    api.propose(&operator, command, request_id).await?.applied?;
+    Ok(api.answer(current_view(&api, &operator, &id)?))
 }
 
 /// The query parameters of a rule's history.
@@ -284,10 +313,18 @@ async fn set_paused(
     let request_id = request_id.bind(api, operator, "automation.pause", &(&id, paused))?;
     let command = Command::Automation(AutomationCommand::SetPaused { id: id.clone(), paused });
     api.propose(operator, command, request_id).await?.applied?;
+    Ok(api.answer(current_view(api, operator, &id)?))
+}
 
-    let row = find(api.consensus.tables(), &id)?;
+/// Returns the automation `id` with its progress, as `operator` may see it.
+fn current_view(
+    api: &Api,
+    operator: &Operator,
+    id: &AutomationId,
+) -> Result<AutomationView, HttpError> {
+    let row = find(api.consensus.tables(), id)?;
     let status = api.automations.progress(std::slice::from_ref(&row)).pop().unwrap_or_default();
-    Ok(api.answer(view(status, row, operator)))
+    Ok(view(status, row, operator))
 }
 
 /// Returns the automation `id`. Fails with `NotFound` if there is none.

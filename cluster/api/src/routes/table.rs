@@ -138,8 +138,12 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .role(Operator)
         .streams("application/json"),
-        Route::get("/v1/automations", automation::list, "List reactor rules and other automations")
-            .role(Viewer),
+        Route::get(
+            "/v1/automations",
+            automation::list,
+            "List rules, schedules, returners and other automations",
+        )
+        .role(Viewer),
         Route::post("/v1/automations", automation::push, "Replace the definitions of automations"),
         Route::get("/v1/automations/{id}", automation::show, "Get an automation and its progress")
             .role(Viewer),
@@ -148,13 +152,19 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get(
             "/v1/automations/{id}/reactions",
             automation::history,
-            "List the reactions of a rule, newest first",
+            "List the reactions of a rule or the runs of a schedule, newest first",
         )
         .role(Viewer),
         Route::post(
             "/v1/automations/{id}/retry",
             automation::retry,
             "Repeat the failed actions of a reaction",
+        ),
+        Route::post("/v1/automations/{id}/run", automation::run_schedule, "Run a schedule now"),
+        Route::post(
+            "/v1/automations/{id}/reset",
+            automation::reset_schedule,
+            "Make a schedule continue from the current time",
         ),
         Route::get("/v1/reactor/config", automation::export, "Get the definitions of automations"),
         Route::post(

@@ -3,7 +3,7 @@
 use super::Api;
 use saltern_wire::api::ClusterWarning;
 use saltern_wire::api::reactor::{failure_text, is_failing, pause_text};
-use saltern_wire::automation::{Automation, PauseReason};
+use saltern_wire::automation::{Automation, DefinitionKind, PauseReason};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use saltern_wire::{LogicalTime, MasterId};
@@ -13,8 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// those of `base`.
 const HIDDEN_WARNINGS_MAX: usize = 5;
 
-/// The maximum number of rules that get a warning. A restore pauses all rules at once.
+/// The maximum number of automations that get a warning. A restore pauses them all at once.
 const RULE_WARNINGS_MAX: usize = 5;
+
+/// The remedy for a rule or a returner that an operator has paused.
+const RESUME_IN_TIME: &str = "run `saltern automation resume` before the waiting events expire";
 
 /// Collects the cluster-wide warnings for the status.
 ///
@@ -110,9 +113,9 @@ fn rule_warnings(automations: &[Automation], now: LogicalTime) -> Vec<ClusterWar
     warnings.truncate(RULE_WARNINGS_MAX);
     if omitted > 0 {
         warnings.push(ClusterWarning {
-            check: "reactor".into(),
+            check: "automations".into(),
             subject: "cluster".into(),
-            text: format!("further rules are paused or failing ({omitted} more)"),
+            text: format!("further automations are paused or failing ({omitted} more)"),
             remedy: "list them with `saltern automation list`".into(),
             is_error: false,
         });
@@ -124,8 +127,23 @@ fn rule_warnings(automations: &[Automation], now: LogicalTime) -> Vec<ClusterWar
 ///
 /// The warning omits the error message, because every viewer can read the cluster's status.
 fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarning> {
+    let noun = automation.definition.noun();
+    let (check, if_paused) = match automation.definition.kind {
+        DefinitionKind::Schedule(_) => {
+            ("schedules", "it does not run until you run `saltern schedule resume`")
+        }
+        DefinitionKind::Peers(_) => {
+            ("peers", "peer calls are refused until you run `saltern automation resume peers`")
+        }
+        DefinitionKind::Returner(_) => ("returners", RESUME_IN_TIME),
+        DefinitionKind::Rule(_)
+        | DefinitionKind::Phases(_)
+        | DefinitionKind::Presence
+        | DefinitionKind::Runner(_) => ("reactor", RESUME_IN_TIME),
+    };
+
     let warning = |text: String, remedy: &str, is_error| ClusterWarning {
-        check: "reactor".into(),
+        check: check.into(),
         subject: automation.definition.id.to_string(),
         text,
         remedy: remedy.into(),
@@ -134,20 +152,19 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
 
     if let Some(pause) = &automation.paused {
         let (remedy, is_error) = match pause.reason {
-            PauseReason::Operator(_) => {
-                ("run `saltern automation resume` before the waiting events expire", false)
-            }
+            PauseReason::Operator(_) => (if_paused, false),
             PauseReason::Loop => ("fix the loop as runbook/reactor.md describes", true),
             PauseReason::Restored => {
                 ("unless this is a practice restore, run `saltern automation resume --all`", true)
             }
         };
-        let text = format!("the rule was {} at {}", pause_text(&pause.reason), pause.since);
+        let text = format!("the {noun} was {} at {}", pause_text(&pause.reason), pause.since);
         return Some(warning(text, remedy, is_error));
     }
 
     let error = automation.last_error.as_ref().filter(|_| is_failing(automation, now))?;
-    let text = format!("the rule had a failure {}", failure_text(error));
+    let text =
+        format!("the {noun} had a failure {}", failure_text(&automation.definition.kind, error));
     Some(warning(text, "see the reason with `saltern automation show`", false))
 }
 
@@ -189,6 +206,6 @@ mod tests {
         assert_eq!(errors, [true, true, false, false, false, false]);
         assert!(warnings[0].text.contains("paused because of a loop"));
         assert!(warnings[1].remedy.contains("saltern automation resume --all"));
-        assert_eq!(warnings[5].text, "further rules are paused or failing (2 more)");
+        assert_eq!(warnings[5].text, "further automations are paused or failing (2 more)");
     }
 }

@@ -57,7 +57,7 @@ impl ReactorScenario {
 
         self.push_reaction(REACTION)?;
         self.check("saltern automation push rules.yaml < /dev/null", 64, &["pass --yes"])?;
-        self.check("saltern automation list", 0, &["There are no rules."]).map(drop)
+        self.check("saltern reactor list", 0, &["There are no rules."]).map(drop)
     }
 
     fn a_rule_can_be_tried_before_it_is_pushed(&self) -> anyhow::Result<()> {
@@ -190,7 +190,7 @@ impl ReactorScenario {
         // A tag may name any minion, so a restricted token does not see it in a job's cause.
         let narrow = as_token("narrow", "--role viewer --target minion-2")?;
         for command in ["reactor list", "reactor history other", "automation show other"] {
-            self.check(&format!("{narrow} {command}"), 77, &["the reactor's rules"])?;
+            self.check(&format!("{narrow} {command}"), 77, &["the cluster's automations"])?;
         }
         for verb in [format!("show {jid}"), "list".to_owned()] {
             self.run(&format!("{narrow} job {verb} | grep 'after event {event}$'"))?;
@@ -209,7 +209,7 @@ impl ReactorScenario {
         browser.open(&format!("{}/ui/jobs/{jid}", self.address()))?;
         for (control, next_page) in [
             ("main a[href^='/ui/events/']", "What each rule did"),
-            ("main a[href^='/ui/reactor/shop']", "Reactions, newest first"),
+            ("main a[href^='/ui/automations/shop']", "Reactions, newest first"),
             ("main form button", "paused by"),
             ("main form button", "Events wait while the rule is paused."),
         ] {

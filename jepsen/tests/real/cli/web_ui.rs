@@ -20,7 +20,7 @@ use std::path::PathBuf;
 const MINIONS: usize = 3;
 
 /// The pages of the web UI that need no parameters.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 13] = [
     "/ui/",
     "/ui/minions",
     "/ui/keys",
@@ -30,6 +30,9 @@ const PAGES: [&str; 10] = [
     "/ui/mine",
     "/ui/events",
     "/ui/reactor",
+    "/ui/schedules",
+    "/ui/returners",
+    "/ui/peers",
     "/ui/drills",
 ];
 

@@ -26,9 +26,9 @@ const METRIC_LIST_HEADER: &str = "\
 
 /// The allowed metric labels. Each has a bounded set of values, so none is a minion id, a jid, a
 /// user or a path.
-const LABELS: [&str; 12] = [
+const LABELS: [&str; 14] = [
     "class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le",
-    "result", "rule",
+    "result", "rule", "schedule", "returner",
 ];
 
 /// Suffixes that a metric's name must not have, because Prometheus conventions call for base units
@@ -75,8 +75,12 @@ async fn metrics_are_named_by_the_conventions(
     };
     tokio::time::timeout(WAIT_TIMEOUT, first_backup).await.context("no backup was made")?;
 
-    // The metrics of rules need a rule.
-    let config = serde_json::json!({"reactor": [{"shop/*": ["salt://absent.sls"]}]});
+    // The metrics of rules, schedules and returners need one of each.
+    let config = serde_json::json!({
+        "reactor": [{"shop/*": ["salt://absent.sls"]}],
+        "schedule": {"daily": {"function": "test.arg", "days": 1}},
+        "returner.pgjsonb": {"host": "127.0.0.1", "port": 1},
+    });
     let push = serde_json::json!({"config": config, "force": true});
     test_cluster.cluster.client(0).post::<_, Value>("/v1/automations", &push).await?;
 
@@ -157,13 +161,17 @@ fn render_metric_list(kinds: &BTreeMap<String, String>, response: &str) -> Strin
     list
 }
 
-/// Polls `/metrics` until the metrics that appear late (peer latency and backup age) are present,
+/// Polls `/metrics` until the metrics that appear late are present, such as the backup's age,
 /// and returns the response.
 async fn wait_for_all_metrics(test_cluster: &RealCluster) -> anyhow::Result<String> {
     let measured = async {
         loop {
             let text = get_text(test_cluster, "/metrics").await?;
-            let awaited = ["saltern_peer_round_trip_p99_seconds{", "saltern_backup_age_seconds "];
+            let awaited = [
+                "saltern_peer_round_trip_p99_seconds{",
+                "saltern_backup_age_seconds ",
+                "saltern_schedule_next_run_timestamp_seconds{",
+            ];
             if awaited.iter().all(|name| text.contains(name)) {
                 return anyhow::Ok(text);
             }

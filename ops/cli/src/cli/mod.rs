@@ -5,7 +5,8 @@
 //!   saltern [global options] NOUN VERB …
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
-//!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor
+//!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
+//!     returner · peer
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -229,12 +230,24 @@ enum ApiCommand {
     /// Manage the webhooks that turn HTTP requests into events
     #[command(subcommand)]
     Webhook(webhook::WebhookCommand),
-    /// Define, inspect, pause and resume reactor rules
+    /// Define, inspect, pause and resume rules, schedules, returners and peer calls
     #[command(subcommand)]
     Automation(automation::AutomationCommand),
     /// List the reactions of rules, try rules, and retry failed reactions
     #[command(subcommand)]
     Reactor(automation::ReactorCommand),
+    /// List schedules with their last and next run, and run, pause and reset them
+    #[command(subcommand)]
+    Schedule(automation::schedule::ScheduleCommand),
+    /// List the beacons of minions
+    #[command(subcommand)]
+    Beacon(automation::minions::BeaconCommand),
+    /// Show how far each returner has written
+    #[command(subcommand)]
+    Returner(automation::returner::ReturnerCommand),
+    /// List the calls that minions may make to each other
+    #[command(subcommand)]
+    Peer(automation::peer::PeerCommand),
     /// Manage API tokens and their permissions
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -465,6 +478,10 @@ impl ApiCommand {
             Self::Event(command) => event::run(command, session).await,
             Self::Automation(command) => automation::run(command, session).await,
             Self::Reactor(command) => automation::run_reactor(command, session).await,
+            Self::Schedule(command) => automation::schedule::run(command, session).await,
+            Self::Beacon(command) => automation::minions::run_beacon(command, session).await,
+            Self::Returner(command) => automation::returner::run(command, session).await,
+            Self::Peer(automation::peer::PeerCommand::List) => automation::peer::run(session).await,
             Self::Token(command) => token::run(command, session).await,
             Self::Pillar(command) => pillar::run(command, session).await,
             Self::Webhook(command) => webhook::run(command, session).await,

@@ -4,6 +4,7 @@
 //! `NOUN-VERB.json` describes the JSON document of a command. `NOUN-VERB.line.json` describes one
 //! line of its ndjson output, and exists only if a line differs from the document.
 
+use super::automation::minions::MinionEntry;
 use super::{audit, cluster, debug, doctor, drill, job, minion, snapshot, tally};
 use saltern_drill::report::Report;
 use saltern_drill::scenario::Scenario;
@@ -40,6 +41,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("automation-list", list::<AutomationView>()),
         ("automation-push", single::<AutomationChanges>()),
         ("automation-show", single::<AutomationView>()),
+        ("beacon-list", list::<MinionEntry>()),
         ("cluster-change", single::<cluster::member::Change>()),
         ("cluster-forecast", single::<Forecast>()),
         ("cluster-join-token", single::<JoinTokenView>()),
@@ -77,13 +79,21 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("minion-list", with_lines::<MinionList, MinionView>()),
         ("minion-move", single::<minion::moving::MoveReport>()),
         ("minion-show", single::<MinionView>()),
+        ("peer-list", list::<saltern_wire::api::wording::PeerPermissionView>()),
         ("plan", single::<JobChanges>()),
         ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),
         ("reactor-history", list::<ReactionRecord>()),
         ("reactor-list", list::<AutomationView>()),
         ("reactor-retry", single::<ReactionRecord>()),
         ("reactor-try", list::<saltern_wire::api::automation::Trial>()),
+        ("returner-list", list::<AutomationView>()),
+        ("returner-show", single::<AutomationView>()),
         ("run", with_lines::<tally::RunDocument, tally::RunLine>()),
+        ("schedule-history", list::<ReactionRecord>()),
+        ("schedule-list", list::<AutomationView>()),
+        ("schedule-list-minions", list::<MinionEntry>()),
+        ("schedule-run", single::<ReactionRecord>()),
+        ("schedule-show", single::<AutomationView>()),
         ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
         ("snapshot-inspect", single::<snapshot::ArchiveFacts>()),
         ("state-test", list::<saltern_wire::migration::TestCase>()),

@@ -38,6 +38,9 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     if let ApiCommand::Automation(command) = command {
         return command.is_read_only();
     }
+    if let ApiCommand::Schedule(command) = command {
+        return command.is_read_only();
+    }
     if let ApiCommand::Reactor(command) = command {
         return command.is_read_only();
     }
@@ -45,6 +48,8 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     matches!(
         command,
         ApiCommand::Mine(_)
+            | ApiCommand::Returner(_)
+            | ApiCommand::Peer(_)
             | ApiCommand::Event(
                 super::event::EventCommand::List(_) | super::event::EventCommand::Why { .. }
             )

@@ -5,10 +5,10 @@
 //! independently of what the cluster reports. Probes on the surviving masters measure how long
 //! writes pause, and how long the leader's minions take to reconnect.
 
-use super::{DemoNarrator, schedule};
 use super::reactor::ReactorDemo;
 use super::report::FailoverReport;
 use super::states::{StatesDemo, Terminal};
+use super::{DemoNarrator, schedule};
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;

@@ -4,8 +4,8 @@
 //! Every reaction appends a line to a file on this machine, so reactions are counted on disk,
 //! independently of what the cluster reports.
 
-use super::{DemoNarrator, schedule};
 use super::states::Terminal;
+use super::{DemoNarrator, schedule};
 use futures::future::try_join_all;
 use saltern_client::Client;
 use saltern_lab::fleet::bring_up::Cluster;

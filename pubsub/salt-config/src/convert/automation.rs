@@ -45,7 +45,11 @@ const BUILT_IN_RETURNERS: [&str; 5] = ["pgjsonb", "postgres", "http", "rawfile_j
 impl Converter<'_> {
     /// Adds the master's schedules to the definitions in `config`. `zone` is the time zone of
     /// Salt's master, or `None` if that is UTC or unknown. Returns the security warnings.
-    pub(super) fn convert_schedules(&mut self, config: &mut Map, zone: Option<&str>) -> Vec<String> {
+    pub(super) fn convert_schedules(
+        &mut self,
+        config: &mut Map,
+        zone: Option<&str>,
+    ) -> Vec<String> {
         let mut entries = self.mapping_of("schedule");
         let mut shared = Map::new();
         for key in SHARED_SCHEDULE_KEYS {
@@ -199,7 +203,8 @@ impl Converter<'_> {
 
         // `multi_returner` stands for the returners in the key of that name.
         let is_several = *salt.get(key) == "multi_returner";
-        let mut names = match parse_names(salt.get(if is_several { "multi_returner" } else { key })) {
+        let mut names = match parse_names(salt.get(if is_several { "multi_returner" } else { key }))
+        {
             Ok(names) => names,
             Err(problem) => {
                 self.report(key, Class::Unsupported, format!("it was left out: {problem}"));

@@ -220,7 +220,12 @@ impl Converter<'_> {
 
     /// Returns why a call in the reaction file `file` will be refused, if it will. Enables the
     /// bridge for a runner that only Python has.
-    pub(super) fn check_call(&mut self, file: &str, client: &str, function: &str) -> Option<String> {
+    pub(super) fn check_call(
+        &mut self,
+        file: &str,
+        client: &str,
+        function: &str,
+    ) -> Option<String> {
         let client = match client {
             "runner" => Client::Runner,
             "wheel" => Client::Wheel,

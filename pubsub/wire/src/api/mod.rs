@@ -31,6 +31,7 @@ pub mod reactor;
 mod region;
 pub mod runner;
 mod token;
+pub mod wording;
 
 pub use crate::submission::SubmitJobRequest;
 pub use audit::AuditPage;

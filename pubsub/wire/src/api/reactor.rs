@@ -27,8 +27,8 @@ pub const REACTIONS_PAGE_MAX: usize = 1_000;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PushAutomationsRequest {
-    /// The definitions, as an object with the keys `reactor`, `reactor_phases` and
-    /// `presence_events`. Definitions that it does not contain are deleted.
+    /// The definitions, as an object with keys such as `reactor`, `schedule`, `event_return` and
+    /// `peer`. Definitions that it does not contain are deleted.
     pub config: Value,
     /// Whether to return the changes without making them.
     #[serde(default)]
@@ -134,23 +134,46 @@ impl AutomationView {
         !matches!(self.automation.definition.kind, DefinitionKind::Runner(_))
     }
 
-    /// Returns whether the automation is active, but has left an event unhandled for too long.
+    /// Returns the age of the oldest unhandled event in milliseconds, or for a schedule the time by
+    /// which its next run is overdue.
+    pub fn lag_ms(&self) -> u64 {
+        self.status.schedule.as_ref().map_or(self.status.lag_ms, |schedule| schedule.late_ms)
+    }
+
+    /// Returns whether the automation is active, but has left an event or an occurrence unhandled
+    /// for too long.
     pub fn is_behind(&self) -> bool {
-        self.automation.paused.is_none() && self.status.lag_ms >= BEHIND_MS
+        self.automation.paused.is_none() && self.lag_ms() >= BEHIND_MS
     }
 
     /// Describes the automation's state in a few words, such as `active` or `paused by alice`.
     pub fn state_text(&self) -> String {
-        match (&self.automation.paused, &self.status.waiting_for) {
-            (Some(pause), _) => pause_text(&pause.reason),
-            (None, Some(_)) => "waiting".to_owned(),
-            (None, None) => "active".to_owned(),
+        if let Some(pause) = &self.automation.paused {
+            return pause_text(&pause.reason);
         }
+
+        let progress = self.status.schedule.as_ref();
+        let state = if self.schedule().is_some_and(|schedule| !schedule.enabled) {
+            "disabled"
+        } else if progress.is_some_and(|progress| progress.has_ended) {
+            "ended"
+        } else if progress.is_some_and(|progress| progress.is_ahead) {
+            "ahead of the clock"
+        } else if self.status.waiting_for.is_some() {
+            "waiting"
+        } else {
+            "active"
+        };
+        state.to_owned()
     }
 
-    /// Describes the events that the automation has not handled yet, such as `3 events, 2 min`.
+    /// Describes the events that the automation has not handled yet, such as `3 events, 2 min`, or
+    /// how late a schedule is.
     pub fn lag_text(&self) -> String {
         let status = &self.status;
+        if status.schedule.is_some() && self.is_behind() {
+            return human_millis(self.lag_ms());
+        }
         if status.lag_events == 0 {
             // An active rule stores its cursor as soon as an event has to wait, so it has no lag
             // beyond the events that were read. A paused rule may have.
@@ -238,9 +261,10 @@ pub fn outcome_text(outcome: &ActionOutcome) -> String {
     }
 }
 
-/// Describes when a failure happened, and for which event if it had one.
-pub fn failure_text(error: &LastError) -> String {
-    if error.event == Cursor::default() {
+/// Describes when a failure of the automation of this `kind` happened, and for which event if it
+/// had one.
+pub fn failure_text(kind: &DefinitionKind, error: &LastError) -> String {
+    if error.event == Cursor::default() || matches!(kind, DefinitionKind::Schedule(_)) {
         return format!("at {}", error.time);
     }
     format!("at {}, for event {}", error.time, error.event)

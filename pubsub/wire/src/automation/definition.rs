@@ -25,10 +25,15 @@ pub struct Definition {
 impl Definition {
     /// Returns the word by which messages refer to the automation, such as `rule`.
     pub fn noun(&self) -> &'static str {
-        if matches!(self.kind, DefinitionKind::Returner(_)) {
-            return "returner";
+        match self.kind {
+            DefinitionKind::Schedule(_) => "schedule",
+            DefinitionKind::Returner(_) => "returner",
+            DefinitionKind::Peers(_) => "automation",
+            DefinitionKind::Rule(_)
+            | DefinitionKind::Phases(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Runner(_) => "rule",
         }
-        if matches!(self.kind, DefinitionKind::Schedule(_)) { "schedule" } else { "rule" }
     }
 }
 

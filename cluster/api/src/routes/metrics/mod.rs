@@ -4,9 +4,10 @@
 //! from the modules that own them at each scrape. Only the API's request metrics are stored here.
 //!
 //! No label may have an unbounded set of values chosen by operators or minions. There are therefore
-//! no labels for minion ids, jids, users or paths. Reactor rules have one, because only admins name
+//! no labels for minion ids, jids, users or paths. Automations have one, because only admins name
 //! them and their number is limited.
 
+mod automations;
 mod backup;
 mod events;
 mod files;
@@ -18,7 +19,7 @@ mod reactor;
 mod regions;
 mod traffic;
 
-pub(super) use reactor::rule_lags;
+pub(super) use reactor::automation_statuses;
 
 use crate::routes::Api;
 use axum::http::StatusCode;
@@ -30,6 +31,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+use saltern_wire::api::automation::AutomationStatus;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::cast;
 use std::collections::BTreeMap;
@@ -87,13 +89,13 @@ impl Metrics {
     }
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
-    /// `lags` has the lag of each reactor rule, which takes too long to read here.
+    /// `statuses` has the progress of the automations, which takes too long to read here.
     ///
     /// Fails only if a metric cannot be encoded.
     pub fn render(
         &self,
         api: &Api,
-        lags: &BTreeMap<AutomationId, Duration>,
+        statuses: &BTreeMap<AutomationId, AutomationStatus>,
     ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
@@ -121,8 +123,9 @@ impl Metrics {
         files::register(&mut registry, api);
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);
-        let automations = api.consensus.tables().automations();
-        reactor::register(&mut registry, &automations, lags, api.consensus.now());
+        let rows = api.consensus.tables().automations();
+        reactor::register(&mut registry, &rows, statuses, api.consensus.now());
+        automations::register(&mut registry, &rows, statuses, api.consensus.now());
 
         register_counter(
             &mut registry,

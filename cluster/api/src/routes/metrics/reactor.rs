@@ -11,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use saltern_wire::LogicalTime;
+use saltern_wire::api::automation::AutomationStatus;
 use saltern_wire::api::reactor::{is_failing, is_rule};
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind, PauseReason};
@@ -46,22 +47,28 @@ const SKIP_REASONS: [(SkipReason, &str); 6] = [
     (SkipReason::Gap, "gap"),
 ];
 
-/// Returns the age of the oldest unhandled event of each active rule. The map is empty if the
-/// events cannot be read within [`LAGS_TIMEOUT`].
-pub(crate) async fn rule_lags(api: &Arc<Api>) -> BTreeMap<AutomationId, Duration> {
-    let mut rules = api.consensus.tables().automations();
-    rules.retain(|row| is_rule(&row.definition.kind) && row.paused.is_none());
-    if rules.is_empty() {
+/// The label of every reason for a pause.
+pub(super) const PAUSE_LABELS: [&str; 3] = ["operator", "loop", "restored"];
+
+/// Returns the progress of each active rule, and of each schedule and returner. The map is empty if
+/// the events cannot be read within [`LAGS_TIMEOUT`].
+pub(crate) async fn automation_statuses(
+    api: &Arc<Api>,
+) -> BTreeMap<AutomationId, AutomationStatus> {
+    let mut rows = api.consensus.tables().automations();
+    rows.retain(|row| match row.definition.kind {
+        DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => row.paused.is_none(),
+        DefinitionKind::Schedule(_) | DefinitionKind::Returner(_) => true,
+        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
+    });
+    if rows.is_empty() {
         return BTreeMap::new();
     }
 
     let reading = api.read_unpinned(move |api, _| {
-        let mut lags = BTreeMap::new();
-        let statuses = api.automations.progress(&rules);
-        for (rule, status) in rules.into_iter().zip(statuses) {
-            lags.insert(rule.definition.id, Duration::from_millis(status.lag_ms));
-        }
-        Ok(lags)
+        let statuses = api.automations.progress(&rows);
+        let ids = rows.into_iter().map(|row| row.definition.id);
+        Ok(ids.zip(statuses).collect::<BTreeMap<_, _>>())
     });
 
     match tokio::time::timeout(LAGS_TIMEOUT, reading).await {
@@ -70,11 +77,11 @@ pub(crate) async fn rule_lags(api: &Arc<Api>) -> BTreeMap<AutomationId, Duration
     }
 }
 
-/// Registers the state, the lag and the totals of each definition among `automations`.
+/// Registers the state, the lag and the totals of each rule among `automations`.
 pub(super) fn register(
     registry: &mut Registry,
     automations: &[Automation],
-    lags: &BTreeMap<AutomationId, Duration>,
+    statuses: &BTreeMap<AutomationId, AutomationStatus>,
     now: LogicalTime,
 ) {
     let rules = automations.iter().filter(|row| is_rule(&row.definition.kind)).count();
@@ -82,7 +89,10 @@ pub(super) fn register(
     register_gauge(registry, "reactor_rules", help, rules as u64);
 
     let lag = Family::<RuleLabel, Gauge<f64, AtomicU64>>::default();
-    for (id, age) in lags {
+    for row in automations.iter().filter(|row| is_rule(&row.definition.kind)) {
+        let id = &row.definition.id;
+        let Some(status) = statuses.get(id) else { continue };
+        let age = Duration::from_millis(status.lag_ms);
         lag.get_or_create(&RuleLabel { rule: id.to_string() }).set(age.as_secs_f64());
     }
     registry.register_with_unit(
@@ -93,10 +103,10 @@ pub(super) fn register(
         lag,
     );
 
-    // A runner call in progress is named after its jid, which must not become a label.
-    let is_definition =
-        |row: &&Automation| !matches!(row.definition.kind, DefinitionKind::Runner(_));
-    let definitions: Vec<&Automation> = automations.iter().filter(is_definition).collect();
+    let belongs_to_reactor = |row: &&Automation| {
+        is_rule(&row.definition.kind) || matches!(row.definition.kind, DefinitionKind::Presence)
+    };
+    let definitions: Vec<&Automation> = automations.iter().filter(belongs_to_reactor).collect();
     register_states(registry, &definitions, now);
     register_totals(registry, &definitions);
 }
@@ -107,7 +117,7 @@ fn register_states(registry: &mut Registry, rules: &[&Automation], now: LogicalT
     let paused = Family::<ReasonLabels, Gauge>::default();
     for row in rules {
         let rule = row.definition.id.to_string();
-        for reason in ["operator", "loop", "restored"] {
+        for reason in PAUSE_LABELS {
             let labels = ReasonLabels { rule: rule.clone(), reason };
             paused.get_or_create(&labels).set(i64::from(pause_label(row) == Some(reason)));
         }
@@ -164,7 +174,7 @@ fn register_totals(registry: &mut Registry, rules: &[&Automation]) {
 }
 
 /// Returns the label for the reason why `rule` is paused, or `None` if it is active.
-fn pause_label(rule: &Automation) -> Option<&'static str> {
+pub(super) fn pause_label(rule: &Automation) -> Option<&'static str> {
     rule.paused.as_ref().map(|pause| match pause.reason {
         PauseReason::Operator(_) => "operator",
         PauseReason::Loop => "loop",

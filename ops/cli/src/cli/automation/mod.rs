@@ -1,9 +1,14 @@
 //! `saltern automation`, `saltern reactor` and `saltern event why`: define the reactor's rules, and
 //! find out what they have done or would do.
 //!
-//! `automation` manages definitions of every kind. `reactor` is about the reactions of rules.
+//! `automation` manages definitions of every kind. `reactor` is about the reactions of rules. The
+//! submodules have the commands for schedules, beacons, returners and peers.
 
+pub(super) mod minions;
 mod pages;
+pub(super) mod peer;
+pub(super) mod returner;
+pub(super) mod schedule;
 
 use super::{CliError, Session};
 use crate::output::style::sanitize;
@@ -12,8 +17,8 @@ use pages::{AutomationPage, AutomationsPage, ConfigPage, HistoryPage, TrialsPage
 use saltern_client::{query, segment};
 use saltern_wire::api::automation::Trial;
 use saltern_wire::api::reactor::{
-    AutomationChanges, AutomationList, EventReport, PushAutomationsRequest, RetryReactionRequest,
-    TryRuleRequest, is_rule,
+    AutomationChanges, AutomationList, AutomationView, EventReport, PushAutomationsRequest,
+    RetryReactionRequest, TryRuleRequest, is_rule, kind_word,
 };
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -26,19 +31,19 @@ use std::path::{Path, PathBuf};
 /// The subcommands of `saltern automation`.
 #[derive(Debug, clap::Subcommand)]
 pub enum AutomationCommand {
-    /// Replace the cluster's reactor rules with those in a file
+    /// Replace the cluster's rules, schedules, returners and permissions of peers
     ///
-    /// The file has the keys `reactor`, `reactor_phases` and `presence_events`. The command shows
-    /// the difference, and asks before it changes anything. Rules that the file does not contain
-    /// are deleted. A rule that keeps its name continues where it is, and a new rule begins with
-    /// the next event.
+    /// The file has keys of a Salt master, such as `reactor`, `schedule`, `event_return` and `peer`.
+    /// The command shows the difference, and asks before it changes anything. Definitions that the
+    /// file does not contain are deleted. One that keeps its name continues where it is, and a new
+    /// one begins now.
     #[command(after_help = "Examples:\n  saltern automation push automation.yaml\n  saltern \
                             automation push automation.yaml --dry-run")]
     Push(PushArguments),
     /// Print the cluster's definitions as a file that you can edit and push
     #[command(after_help = "Example:\n  saltern automation export > automation.yaml")]
     Export,
-    /// List all rules and other automations, with their state and lag
+    /// List all rules, schedules, returners and other automations, with their state and lag
     #[command(after_help = "Example:\n  saltern automation list")]
     List,
     /// Show one automation: its state, lag, totals, last failure and definition
@@ -49,13 +54,14 @@ pub enum AutomationCommand {
     },
     /// Stop an automation from acting
     ///
-    /// Events wait for a paused rule until they expire. Jobs that the rule has opened continue.
+    /// Events wait for a paused rule or returner until they expire. A paused schedule does not run,
+    /// and while `peers` is paused, every peer call is refused. Open jobs continue.
     #[command(after_help = "Example:\n  saltern automation pause 'salt/minion/*/start'")]
     Pause(Selection),
     /// Let a paused automation act again
     ///
-    /// A rule first reacts to the events that have waited for it. If a restore or a recovery paused
-    /// the rule, it continues with new events instead.
+    /// A rule or a returner first handles the events that have waited for it, and a schedule follows
+    /// its policy for missed runs. After a restore or a recovery, all continue from now instead.
     #[command(after_help = "Examples:\n  saltern automation resume 'salt/minion/*/start'\n  \
                             saltern automation resume --all")]
     Resume(Selection),
@@ -173,13 +179,12 @@ pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8
             session.screen.show(&config)?;
         }
         AutomationCommand::List => {
-            let automations = fetch_all(session).await?;
-            session.screen.show_list(&automations, NO_RULES)?;
+            let (views, now) = fetch_all(session).await?;
+            let if_empty = "There are no automations. Define some with `saltern automation push`.";
+            session.screen.show_list(&AutomationsPage(views, now), if_empty)?;
         }
         AutomationCommand::Show { name } => {
-            let response = session.client.get(&path(&name, ""), "").await?;
-            let now = response.as_of;
-            let automation = AutomationPage(session.unwrap_response(response)?, now);
+            let automation = fetch(&name, session).await?;
             session.screen.show(&automation)?;
         }
         AutomationCommand::Pause(selection) => set_paused(selection, true, session).await?,
@@ -194,9 +199,9 @@ pub async fn run(command: AutomationCommand, session: &mut Session) -> Result<u8
 pub async fn run_reactor(command: ReactorCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         ReactorCommand::List => {
-            let mut rules = fetch_all(session).await?;
-            rules.0.retain(|view| is_rule(&view.automation.definition.kind));
-            session.screen.show_list(&rules, NO_RULES)?;
+            let (mut rules, now) = fetch_all(session).await?;
+            rules.retain(|view| is_rule(&view.automation.definition.kind));
+            session.screen.show_list(&AutomationsPage(rules, now), NO_RULES)?;
             Ok(0)
         }
         ReactorCommand::History { rule, before, limit } => {
@@ -249,11 +254,54 @@ fn path(name: &str, suffix: &str) -> String {
     format!("/v1/automations/{}{suffix}", segment(name))
 }
 
-/// Fetches all automations, sorted by name.
-async fn fetch_all(session: &mut Session) -> Result<AutomationsPage, CliError> {
+/// Fetches all automations, sorted by name, and the cluster time at which they were read.
+async fn fetch_all(session: &mut Session) -> Result<(Vec<AutomationView>, LogicalTime), CliError> {
     let response = session.client.get::<AutomationList>("/v1/automations", "").await?;
     let now = response.as_of;
-    Ok(AutomationsPage(session.unwrap_response(response)?.automations, now))
+    Ok((session.unwrap_response(response)?.automations, now))
+}
+
+/// Fetches the automation `name`.
+async fn fetch(name: &str, session: &mut Session) -> Result<AutomationPage, CliError> {
+    let response = session.client.get(&path(name, ""), "").await?;
+    let now = response.as_of;
+    Ok(AutomationPage(session.unwrap_response(response)?, now))
+}
+
+/// Fetches the automation `name`. Fails unless it is of the `kind` `schedule` or `returner`.
+async fn fetch_one(
+    name: &str,
+    kind: &str,
+    session: &mut Session,
+) -> Result<AutomationPage, CliError> {
+    let page = fetch(name, session).await?;
+    if kind_word(&page.0.automation.definition.kind) != kind {
+        return Err(wrong_kind(name, kind));
+    }
+    Ok(page)
+}
+
+/// Returns the error for a command that expects the automation `name` to be of another `kind`.
+fn wrong_kind(name: &str, kind: &str) -> CliError {
+    CliError::Usage(format!(
+        "the automation {name:?} is not a {kind}; see its kind with `saltern automation list`"
+    ))
+}
+
+/// Fetches up to `limit` records of the automation `name` from before the id `before`, newest first.
+async fn fetch_history(
+    name: &str,
+    before: Option<Cursor>,
+    limit: usize,
+    session: &mut Session,
+) -> Result<Vec<ReactionRecord>, CliError> {
+    let limit = limit.to_string();
+    let before = before.map(|event| event.to_string());
+    let mut parameters = vec![("limit", limit.as_str())];
+    parameters.extend(before.as_deref().map(|event| ("before", event)));
+
+    let response = session.client.get(&path(name, "/reactions"), &query(&parameters)).await?;
+    session.unwrap_response(response)
 }
 
 /// Reads a YAML file of definitions. The masters check its content.
@@ -350,13 +398,11 @@ async fn history(
     limit: usize,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    let limit_text = limit.to_string();
-    let before = before.map(|event| event.to_string());
-    let mut parameters = vec![("limit", limit_text.as_str())];
-    parameters.extend(before.as_deref().map(|event| ("before", event)));
+    let records = fetch_history(rule, before, limit, session).await?;
+    if records.iter().any(|record| record.occurrences.is_some()) {
+        return Err(wrong_kind(rule, "rule"));
+    }
 
-    let response = session.client.get(&path(rule, "/reactions"), &query(&parameters)).await?;
-    let records: Vec<ReactionRecord> = session.unwrap_response(response)?;
     let next = records.get(limit - 1).map(|last| last.event);
     session.screen.show_list(&HistoryPage(records), "No reactions found.")?;
 

@@ -15,6 +15,7 @@ use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord, Request}
 use saltern_wire::automation::to_config;
 use saltern_wire::freeze::name_some;
 use saltern_wire::{LogicalTime, Value};
+use serde::Serialize;
 use similar::{ChangeTag, TextDiff};
 
 /// The headings of a table of reactions.
@@ -23,6 +24,37 @@ const REACTION_COLUMNS: [&str; 5] = ["EVENT", "TIME", "TAG", "ACTION", "OUTCOME"
 /// Formats one line of the `nested` format, indented by `level` steps.
 fn line(level: usize, colour: Style, text: &str) -> String {
     format!("{}{}\n", "    ".repeat(level), style::paint(colour, &style::sanitize(text)))
+}
+
+/// A list that people see as a table, and that programs get as an array of its items.
+pub(super) struct ListPage {
+    items: Vec<Value>,
+    table: Table,
+}
+
+impl ListPage {
+    /// Creates the list of `items`, for which `table` has one row each.
+    pub(super) fn new<T: Serialize>(items: &[T], table: Table) -> Self {
+        Self { items: items.iter().map(document).collect(), table }
+    }
+}
+
+impl Printable for ListPage {
+    fn document(&self) -> Value {
+        self.items.clone().into()
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.items.clone()
+    }
+
+    fn nested(&self) -> String {
+        if self.items.is_empty() { String::new() } else { self.table.text() }
+    }
+
+    fn table(&self) -> Table {
+        self.table.clone()
+    }
 }
 
 /// The output of `automation export`.
@@ -110,7 +142,7 @@ impl Printable for AutomationsPage {
 }
 
 /// Describes the state of an automation at the time `now`, such as `active, failing`.
-fn state_text(view: &AutomationView, now: LogicalTime) -> String {
+pub(super) fn state_text(view: &AutomationView, now: LogicalTime) -> String {
     let mut text = view.state_text();
     if view.is_behind() {
         text += ", behind";
@@ -161,14 +193,11 @@ impl Printable for AutomationPage {
         if let Some(pause) = &automation.paused {
             fact("paused since", pause.since.to_string());
         }
-        fact("lag", view.lag_text());
-        fact("actions", automation.counts.acted.to_string());
-        fact("failed", automation.counts.failed.to_string());
-        for (reason, count) in &automation.counts.skipped {
-            fact("skipped", format!("{count}: {}", skip_text(*reason)));
+        for (name, value) in view.facts() {
+            fact(&name.to_lowercase(), value);
         }
         if let Some(error) = &automation.last_error {
-            fact("last failure", failure_text(error));
+            fact("last failure", failure_text(&automation.definition.kind, error));
             for part in error.message.lines() {
                 fact("", part.to_owned());
             }

@@ -249,8 +249,10 @@ fn automations_without_messages(list: &AutomationList) -> Value {
             "state": view.state_text(),
             "cursor": view.automation.cursor,
             "lag_events": view.status.lag_events,
-            "lag_ms": view.status.lag_ms,
+            "lag_ms": view.lag_ms(),
             "counts": view.automation.counts,
+            "next_run_ms": view.status.schedule.as_ref().and_then(|schedule| schedule.next_run_ms),
+            "returner": view.status.returner,
             "last_failure": view.automation.last_error.as_ref().map(|error| error.time),
         })
     };

@@ -1,23 +1,45 @@
-//! Reports reactor rules that are behind, without any I/O. The masters themselves report paused and
-//! failing rules, as warnings in the cluster's status.
+//! Reports rules, schedules and returners that do not keep up, without any I/O. The masters
+//! themselves report paused and failing automations, as warnings in the cluster's status.
 
 use super::Finding;
 use saltern_wire::api::reactor::AutomationView;
 
-/// Returns a warning if the automation has left an event unhandled for too long.
+/// Returns a finding if the automation has left an event or an occurrence unhandled for too long,
+/// or if it is a schedule that waits for the clock to catch up.
 pub fn judge_lag(view: &AutomationView) -> Option<Finding> {
+    let name = &view.id().0;
+    if view.status.schedule.as_ref().is_some_and(|schedule| schedule.is_ahead) {
+        let text = format!(
+            "the schedule is ahead of the masters' clocks, which were set back; its next run is {}",
+            view.next_run_text()
+        );
+        let remedy = "if the clocks are right now, run `saltern schedule reset`";
+        return Some(Finding::error("schedules", name, text, remedy));
+    }
+
+    let (check, remedy) = if view.schedule().is_some() {
+        ("schedules", "its run is overdue; see runbook/schedule.md in the documentation")
+    } else if view.returner().is_some() {
+        let remedy = "its records are lost if their events expire; see runbook/returner.md in the \
+                      documentation";
+        ("returners", remedy)
+    } else {
+        let remedy = "its reactions are late, and are lost if their events expire; see \
+                      runbook/reactor.md in the documentation";
+        ("reactor", remedy)
+    };
+
+    let noun = view.automation.definition.noun();
     let reason = view.status.waiting_for.as_deref().unwrap_or("this master knows no reason");
-    let text = format!("the rule is behind by {}: {reason}", view.lag_text());
-    let remedy = "its reactions are late, and are lost if their events expire; see \
-                  runbook/reactor.md in the documentation";
-    view.is_behind().then(|| Finding::warning("reactor", &view.id().0, text, remedy))
+    let text = format!("the {noun} is behind by {}: {reason}", view.lag_text());
+    view.is_behind().then(|| Finding::warning(check, name, text, remedy))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use saltern_wire::api::reactor::BEHIND_MS;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     #[test]
     fn only_a_rule_that_is_a_minute_behind_gets_a_warning() {
@@ -37,5 +59,42 @@ mod tests {
         let finding = judge(BEHIND_MS).expect("a warning");
         assert!(finding.text.starts_with("the rule is behind by 3 events"), "{finding:?}");
         assert!(finding.remedy.is_some_and(|remedy| remedy.contains("its reactions are late")));
+    }
+
+    /// Judges the only automation in `config`, which has this `status`.
+    fn judge_defined(config: &Value, status: &Value) -> Option<Finding> {
+        let definitions = saltern_wire::automation::parse(config).expect("a definition");
+        let view = json!({
+            "automation": {
+                "definition": definitions[0], "version": 1, "began": "1.0", "cursor": "1.0",
+                "counts": {"acted": 0, "failed": 0, "skipped": {}},
+            },
+            "status": status,
+        });
+        judge_lag(&serde_json::from_value(view).expect("a view"))
+    }
+
+    #[test]
+    fn a_schedule_is_reported_if_it_is_late_or_ahead_of_the_clock() {
+        let config = json!({"schedule": {"a": {"function": "test.arg", "days": 1}}});
+        let judge = |late_ms: u64, is_ahead: bool| {
+            let schedule = json!({"late_ms": late_ms, "has_ended": false, "is_ahead": is_ahead});
+            judge_defined(&config, &json!({"lag_events": 0, "lag_ms": 0, "schedule": schedule}))
+        };
+
+        assert_eq!(judge(BEHIND_MS - 1, false), None);
+        let late = format!("{:?}", judge(BEHIND_MS, false));
+        assert!(late.contains("the schedule is behind by 60 s"), "{late}");
+        assert!(late.contains("its run is overdue; see runbook/schedule.md"), "{late}");
+        let ahead = format!("{:?}", judge(0, true));
+        assert!(ahead.contains("the schedule is ahead of the masters' clocks"), "{ahead}");
+        assert!(ahead.contains("if the clocks are right now, run"), "{ahead}");
+    }
+
+    #[test]
+    fn a_returner_that_is_behind_points_to_its_own_runbook() {
+        let status = json!({"lag_events": 3, "lag_ms": BEHIND_MS});
+        let finding = format!("{:?}", judge_defined(&json!({"event_return": "pgjsonb"}), &status));
+        assert!(finding.contains("its records are lost if their events expire"), "{finding}");
     }
 }

@@ -200,6 +200,15 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("reactor-history", vec!["reactor", "history", "broken"]),
         ("reactor-try", vec!["reactor", "try"]),
         ("reactor-retry", vec!["reactor", "retry", "broken", &event]),
+        ("schedule-run", vec!["schedule", "run", "daily"]),
+        ("schedule-list", vec!["schedule", "list"]),
+        ("schedule-show", vec!["schedule", "show", "daily"]),
+        ("schedule-history", vec!["schedule", "history", "daily"]),
+        ("schedule-list-minions", vec!["schedule", "list", "--minions", "minion-1"]),
+        ("beacon-list", vec!["beacon", "list", "minion-1"]),
+        ("returner-list", vec!["returner", "list"]),
+        ("returner-show", vec!["returner", "show", "pgjsonb"]),
+        ("peer-list", vec!["peer", "list"]),
         ("drill-list", vec!["drill", "list"]),
         ("drill-plan", vec!["drill", "plan", "leader-crash"]),
         ("drill-report", vec!["drill", "report", "--reports", &reports]),
@@ -267,8 +276,15 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
 
 /// Pushes a rule whose reaction file is missing, and makes it react to an event. Returns the id of
 /// that event. Afterwards, the file `rules` holds a changed definition of the rule.
+///
+/// The push also defines one automation of each other kind.
 fn cause_a_failed_reaction(env: &OperatorCluster, rules: &str) -> anyhow::Result<String> {
-    std::fs::write(rules, "reactor:\n  - broken: [salt://absent.sls]\n")?;
+    let others = "\
+schedule: {daily: {function: test.arg, days: 1, maxrunning: 9}}
+returner.pgjsonb: {host: 127.0.0.1, port: 1}
+peer: {minion-1: [test.ping]}
+";
+    std::fs::write(rules, format!("reactor:\n  - broken: [salt://absent.sls]\n{others}"))?;
     run_expecting(env, 0, &["automation", "push", rules, "--force", "--yes"])?;
     std::fs::write(rules, "reactor:\n  - broken: [salt://other.sls]\n")?;
     run_expecting(env, 0, &["event", "send", "broken"])?;

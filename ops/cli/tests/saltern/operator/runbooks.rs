@@ -12,10 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// The prefixes of the runbook commands that the test runs. All other commands are skipped.
-const RUNNABLE_PREFIXES: [&str; 27] = [
+const RUNNABLE_PREFIXES: [&str; 29] = [
     "saltern automation export",
     "saltern automation resume --all",
     "saltern reactor list",
+    "saltern schedule list",
+    "saltern returner list",
     "saltern cluster status",
     "saltern cluster forecast",
     "saltern cluster join-token",
