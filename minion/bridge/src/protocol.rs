@@ -100,6 +100,17 @@ pub enum Request<'a> {
     },
     /// Lists the names of the beacon modules that Salt can load on this host.
     ListBeacons,
+    /// Calls functions of a returner module, until one fails. The response is `{done, error,
+    /// is_refused}`: the number of calls that have succeeded, the error of the next one or null,
+    /// and whether that error lies in the call's data.
+    Returner {
+        /// The name of the returner module.
+        module: &'a str,
+        /// The calls as JSON text: a list with the function's name and the arguments of each.
+        calls: &'a str,
+        /// The number of seconds after which no further call begins, if there is such a limit.
+        seconds: Option<u64>,
+    },
     /// Changes the environment of the Python process, which its programs inherit.
     Environ {
         /// The new values by name. `None` removes a variable.

@@ -25,6 +25,7 @@ import shutil
 import signal
 import sys
 import threading
+import time
 import traceback
 from collections import Counter, abc
 
@@ -38,6 +39,9 @@ LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
 MASTER_ID = "saltern_master"
 # The keyword argument with the id of the minion that has opened the job with `publish.publish`.
 CALLER_KEYWORD = "__pub_id"
+# The exceptions with which a returner refuses the data of a record. The first two are those of
+# Python's database interface.
+DATA_ERRORS = {"DataError", "IntegrityError", "AttributeError", "LookupError", "OverflowError", "TypeError", "ValueError"}
 # The same as VALUE_DEPTH_MAX in saltern-wire.
 DEPTH_MAX = 64
 # The functions that write Salt's grains file, which is deleted when this process exits.
@@ -222,6 +226,20 @@ class Log(logging.Handler):
                 self.lines.append([record.levelname.lower(), shorten(self.format(record), LOG_CHARS_MAX)])
 
 
+class LoggedErrors(logging.Handler):
+    """A log handler that keeps the first error."""
+
+    def __init__(self):
+        super().__init__(logging.ERROR)
+        self.first = None
+
+    def emit(self, record):
+        if self.first is None:
+            self.first = str(record.msg)
+            with contextlib.suppress(Exception):
+                self.first = record.getMessage()
+
+
 class Files:
     """A replacement for Salt's file server that forwards requests to the caller.
 
@@ -295,6 +313,8 @@ class Salt:
         self.callables = {}
         # The runners that the master implements or refuses. A name that ends with a dot is a module.
         self.of_master = ()
+        # The loader of returners. It is kept, because they store their connections in its context.
+        self.returners = None
         # The loader of beacons, and their `__context__`, which outlasts a change of the pillar.
         self.beacons, self.beacon_context = None, {}
 
@@ -634,6 +654,26 @@ class Salt:
         if context.get("retcode"):
             raise Unavailable(f"the runner set the exit code {context['retcode']} and returned: {plain(value)}")
         return value
+
+    def do_returner(self, module, calls, seconds):
+        if self.returners is None:
+            self.returners = self.salt.loader.returners(self.state.opts, self.state.functions, context={})
+        calls = [(self._found(self.returners, f"{module}.{name}"), arguments) for name, arguments in json.loads(calls)]
+        started, errors = time.monotonic(), LoggedErrors()
+        logging.root.addHandler(errors)
+
+        for done, (function, arguments) in enumerate(calls):
+            if done and seconds is not None and time.monotonic() - started > seconds:
+                return {"done": done, "error": None, "is_refused": False}
+            try:
+                function(*arguments)
+            except Exception as error:
+                is_refused = any(kind.__name__ in DATA_ERRORS for kind in type(error).__mro__)
+                return {"done": done, "error": describe(error), "is_refused": is_refused and not isinstance(error, OSError)}
+            # Many returners only log that their destination is away, and then return normally.
+            if errors.first is not None:
+                return {"done": done, "error": f"the module logged an error: {errors.first}", "is_refused": False}
+        return {"done": len(calls), "error": None, "is_refused": False}
 
     def _refuse_clients(self):
         """Makes Salt's clients fail at once in runners and reactions.

@@ -122,7 +122,8 @@ impl ReturnerKind {
     ) -> Result<Connection, String> {
         let setup = context.returners.setup(context.tables(), row, &self.returner)?;
         let opening = async {
-            let mut destination = context.returners.open(&context.io, &setup).await?;
+            let mut destination =
+                context.returners.open(&context.io, &context.runners, &setup).await?;
             let position = destination.position().await?;
             Ok::<_, String>(Connection { destination, position })
         };

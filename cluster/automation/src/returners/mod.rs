@@ -11,18 +11,25 @@
 //!
 //! This module has the destinations. `kinds/returner.rs` has the automation that drives one.
 
+mod file;
+mod http;
 mod postgres;
+mod python;
 mod record;
 pub(crate) mod select;
+mod syslog;
+#[cfg(test)]
+mod tests;
 
 pub use record::{Batch, Record};
 
+use crate::runners::Runners;
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::Tables;
 use saltern_wire::automation::Automation;
-use saltern_wire::automation::returner::Returner;
 use saltern_wire::automation::returner::postgres::Columns;
+use saltern_wire::automation::returner::{Returner, plain};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::Io;
 use saltern_wire::{ClusterId, Map};
@@ -157,6 +164,7 @@ impl Returners {
     pub(crate) async fn open(
         &self,
         io: &Io,
+        runners: &Runners,
         setup: &Setup,
     ) -> Result<Box<dyn Destination>, String> {
         if let Some(open) = self.replacement.get() {
@@ -165,6 +173,12 @@ impl Returners {
         if let Some(columns) = Columns::of_module(&setup.module) {
             return Ok(Box::new(postgres::Postgres::connect(io, setup, columns).await?));
         }
-        Err(format!("there is no returner module {}; correct the returner's name", setup.module))
+
+        Ok(match setup.module.as_str() {
+            plain::HTTP => Box::new(http::Http::new(setup)?),
+            plain::FILE => Box::new(file::JsonFile::new(setup)?),
+            plain::SYSLOG => Box::new(syslog::Syslog::connect(setup)?),
+            _ => Box::new(python::Python::open(runners, setup).await?),
+        })
     }
 }

@@ -7,6 +7,9 @@ use serde_json::json;
 /// The field of a stub that gives the reason why the destination refused the original.
 const STUB_FIELD: &str = "_stub";
 
+/// The field that holds a record's event id, by which a reader recognises a repeated record.
+const ID_FIELD: &str = "event_id";
+
 /// The fields that a stub keeps, with their maximum lengths. The lengths are those of the columns
 /// in Salt's tables.
 const KEPT_FIELDS: [(&str, usize); 7] = [
@@ -39,6 +42,25 @@ pub struct Record {
 }
 
 impl Record {
+    /// Returns the event in the shape that Salt's `event_return` gets, with its id.
+    pub(super) fn as_event(&self) -> Value {
+        json!({ "tag": self.event.tag, "data": self.event.data, (ID_FIELD): self.event.cursor() })
+    }
+
+    /// Returns the job or the return in the shape that Salt's returners get, with its event's id.
+    pub(super) fn as_data(&self) -> Value {
+        let mut fields = self.event.data.as_object().cloned().unwrap_or_default();
+        fields.insert(ID_FIELD.into(), self.event.cursor().to_string().into());
+        fields.into()
+    }
+
+    /// Returns what a log gets for this record: the event, the job or return, or both.
+    pub(super) fn documents(&self) -> Vec<Value> {
+        let event = self.is_event.then(|| self.as_event());
+        let data = (self.is_job || self.is_return).then(|| self.as_data());
+        event.into_iter().chain(data).collect()
+    }
+
     /// Returns the stub that stands for this record, which a destination has refused for `reason`.
     /// A stub is small and has only printable ASCII, so that any destination can store it.
     pub(crate) fn stub(&self, reason: &str) -> Self {

@@ -8,6 +8,7 @@ use super::arguments::Arguments;
 use super::invalid;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_wire::api::ApiError;
+use saltern_wire::automation::runner::{is_http_url, is_sendable_header};
 use saltern_wire::{JobId, Map, Value};
 use std::time::Duration;
 
@@ -16,9 +17,6 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 /// The header by which a server can recognise a request that it has already seen.
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
-
-/// The headers that could make a request reach another site than its URL names.
-const ROUTING_HEADERS: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
 /// The maximum size of the URL, of the data and of a header, in bytes with their escapes. Older
 /// versions of `curl` read no longer option.
@@ -165,8 +163,7 @@ impl HttpQuery {
 /// Returns the URL with the query parameters in `params`.
 fn url(arguments: &Arguments) -> Result<String, ApiError> {
     let mut url = arguments.text_or("url", "")?;
-    let has_scheme = url.starts_with("https://") || url.starts_with("http://");
-    if !has_scheme || !url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+    if !is_http_url(&url) {
         return Err(invalid(
             "http.query needs a URL that begins with https:// or http://; percent-encode spaces, \
              # and characters outside ASCII",
@@ -190,14 +187,7 @@ fn headers(arguments: &Arguments) -> Result<Vec<(String, String)>, ApiError> {
         headers.push((name.trim().into(), value.trim().into()));
     }
 
-    // `curl` would read a header that begins with `@` from a file on the master.
-    let is_valid = |(name, value): &(String, String)| {
-        !name.is_empty()
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-            && !ROUTING_HEADERS.contains(&name.to_ascii_lowercase().as_str())
-            && !value.contains(char::is_control)
-    };
-    match headers.iter().find(|header| !is_valid(header)) {
+    match headers.iter().find(|(name, value)| !is_sendable_header(name, value)) {
         Some((name, _)) => Err(invalid(format!(
             "http.query cannot send the header {:?}; write each header as `Name: value` on one \
              line, and leave out Host, Content-Length and Transfer-Encoding",

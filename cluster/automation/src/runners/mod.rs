@@ -24,6 +24,7 @@ mod python;
 
 pub use outside::Outside;
 pub(crate) use outside::{OutsideCall, Slot};
+pub(crate) use python::PythonSession;
 
 use arguments::Arguments;
 use saltern_config::pillar::PillarConfig;
@@ -227,6 +228,11 @@ impl Runners {
             return Err(invalid(response.errors.join("; ")));
         }
         Ok(response.value)
+    }
+
+    /// Returns whether this master's configuration lets it run Python runners and returners.
+    pub(crate) fn runs_python(&self) -> bool {
+        self.0.services.get().is_some_and(|services| python::is_enabled(&services.config))
     }
 
     /// Fails if `call` is left to Python and this master runs no Python runners. This gives a

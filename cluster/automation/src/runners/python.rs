@@ -4,6 +4,8 @@
 //! Each call gets a new Python process, so it sees the tree's current modules and nothing from an
 //! earlier call. The process has the master's privileges, which is why it needs
 //! `pillar_host_access`. It can call the reading runners, but cannot open jobs.
+//!
+//! Python returners use the same kind of process, through [`PythonSession`].
 
 use super::{Runners, invalid};
 use saltern_bridge::{Bridge, Peer, Request, Settings};
@@ -11,21 +13,22 @@ use saltern_config::pillar::PillarConfig;
 use saltern_repository::View;
 use saltern_sls::data::{from_json, map_of};
 use saltern_sls::{BASE, Minion, Tree};
-use saltern_wire::Value;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::catalog::{REFUSED, RUNNERS};
 use saltern_wire::automation::runner::{Client, RunnerCall};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
+use saltern_wire::value::MASK;
+use saltern_wire::{Map, Value};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The directories of the tree from which a runner's modules are loaded.
-const MODULE_DIRS: [&str; 3] = ["_runners/", "_modules/", "_utils/"];
+/// The directories of the tree from which Python on a master loads modules.
+const MODULE_DIRS: [&str; 4] = ["_runners/", "_returners/", "_modules/", "_utils/"];
 
 /// The master, as one Python runner sees it.
 struct Master {
@@ -38,11 +41,28 @@ struct Master {
     modules: Vec<(String, String)>,
     /// The token that is cancelled when the caller stops waiting.
     abandoned: CancellationToken,
+    /// The secrets that the Python code was given, which must not reach the log.
+    secrets: Vec<String>,
+}
+
+/// A Python process with stock Salt and the state tree's modules. It starts at the first request,
+/// and is killed when this value is dropped.
+pub(crate) struct PythonSession {
+    master: Master,
+    bridge: Bridge,
+    /// Salt's options in the process.
+    options: Value,
+    /// The revision of `base` from which the modules come.
+    commit: Option<ObjectId>,
+}
+
+pub(super) fn is_enabled(config: &PillarConfig) -> bool {
+    config.bridge.enabled && config.host_access
 }
 
 /// Fails unless `config` lets this master run the Python runner `call`.
 pub(super) fn check_enabled(config: &PillarConfig, call: &RunnerCall) -> Result<(), ApiError> {
-    if config.bridge.enabled && config.host_access {
+    if is_enabled(config) {
         return Ok(());
     }
     Err(invalid(format!(
@@ -65,34 +85,111 @@ pub(super) async fn run(
     let services = runners.0.services().map_err(|error| error.message)?;
     check_enabled(&services.config, call).map_err(|error| error.message)?;
 
-    let files = services.files.clone();
-    let base = runners.0.replica.tables().environment(TreeKind::Files, &Environment::base());
-    let commit = base.map(|record| record.current.commit);
-    if let Some(commit) = commit {
-        files.require(TreeKind::Files, commit).await.map_err(|error| error.to_string())?;
-    }
+    let name = call.function.clone();
+    let mut session =
+        PythonSession::open(runners, name, grant.clone(), Map::new(), timeout).await?;
+    let _stop = session.stop_on_drop();
 
-    let abandoned = CancellationToken::new();
-    let _cancel_on_drop = abandoned.clone().drop_guard();
-    let mut master = Master {
-        runners: runners.clone(),
-        runtime: Handle::current(),
-        function: call.function.clone(),
-        grant: grant.clone(),
-        view: None,
-        modules: Vec::new(),
-        abandoned,
-    };
-
-    let config = services.config.clone();
     let call = call.clone();
-    let work = move || -> Result<Value, String> {
-        let open = |commit| View::open(Arc::clone(files.repository(TreeKind::Files)), commit);
-        master.view = commit.map(open).transpose().map_err(|error| error.to_string())?;
-        master.modules = master.find_modules().map_err(|error| error.to_string())?;
-        master.request(&config, &call, timeout)
+    let work = move || {
+        let built_in = RUNNERS.iter().map(|runner| runner.name);
+        session.request(&Request::Runner {
+            function: &call.function,
+            arguments: &call.arguments,
+            keywords: &call.keywords,
+            of_master: built_in.chain(REFUSED.iter().map(|(name, _)| *name)).collect(),
+        })
     };
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+}
+
+/// Returns the current revision of the environment `base`, if there is one.
+fn base_commit(runners: &Runners) -> Option<ObjectId> {
+    let base = runners.0.replica.tables().environment(TreeKind::Files, &Environment::base());
+    base.map(|record| record.current.commit)
+}
+
+impl PythonSession {
+    /// Prepares a process for code that is called `name` in messages. `grant` limits what the code
+    /// can read through runners, `extra_options` are added to Salt's options, and `timeout` limits
+    /// each request. The caller must have checked that this master runs Python.
+    ///
+    /// Fails if the state tree cannot be read.
+    pub(crate) async fn open(
+        runners: &Runners,
+        name: String,
+        grant: Grant,
+        extra_options: Map,
+        timeout: Duration,
+    ) -> Result<Self, String> {
+        let services = runners.0.services().map_err(|error| error.message)?;
+        let files = services.files.clone();
+        let commit = base_commit(runners);
+        if let Some(commit) = commit {
+            files.require(TreeKind::Files, commit).await.map_err(|error| error.to_string())?;
+        }
+
+        // Find the tree's modules.
+        let mut master = Master {
+            runners: runners.clone(),
+            runtime: Handle::current(),
+            function: name,
+            grant,
+            view: None,
+            modules: Vec::new(),
+            abandoned: CancellationToken::new(),
+            secrets: Vec::new(),
+        };
+        let work = move || -> Result<Master, String> {
+            let open = |commit| View::open(Arc::clone(files.repository(TreeKind::Files)), commit);
+            master.view = commit.map(open).transpose().map_err(|error| error.to_string())?;
+            master.modules = master.find_modules().map_err(|error| error.to_string())?;
+            Ok(master)
+        };
+        let master =
+            tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())??;
+
+        let config = &services.config.bridge;
+        let settings = Settings {
+            python: config.python.clone(),
+            timeout_seconds: timeout.as_secs().min(config.timeout_seconds),
+            memory_mib: config.memory_mib,
+        };
+        let mut options = config.options.clone();
+        options.extend(extra_options);
+        options.insert("id".into(), "saltern_master".into());
+
+        let bridge = Bridge::new(settings, Arc::clone(&runners.0.io.clock));
+        Ok(Self { master, bridge, options: options.into(), commit })
+    }
+
+    /// Keeps `secrets` out of the messages that the Python code logs.
+    pub(crate) fn masking(mut self, secrets: Vec<String>) -> Self {
+        self.master.secrets = secrets;
+        self
+    }
+
+    /// Returns a guard whose drop ends the request in progress, and all later ones.
+    pub(crate) fn stop_on_drop(&self) -> DropGuard {
+        self.master.abandoned.clone().drop_guard()
+    }
+
+    /// Returns whether the modules are those of the state tree's current revision.
+    pub(crate) fn is_current(&self) -> bool {
+        self.commit == base_commit(&self.master.runners)
+    }
+
+    /// Runs `request` in stock Salt. Blocks until it has ended.
+    ///
+    /// Fails if Python does not start or does not answer, or if Salt raises an exception.
+    pub(crate) fn request(&mut self, request: &Request<'_>) -> Result<Value, String> {
+        let minion = Minion {
+            grains: map_of::<&str>([]),
+            pillar: map_of::<&str>([]),
+            options: from_json(&self.options, false),
+        };
+        self.bridge.request(&minion, request, &self.master).map_err(|error| error.to_string())
+    }
 }
 
 impl Master {
@@ -106,37 +203,6 @@ impl Master {
         let paths = self.list(BASE)?.into_iter().filter(is_module);
         Ok(paths.map(|path| (BASE.to_owned(), path)).collect())
     }
-
-    /// Runs `call` in stock Salt. Blocks until it has ended.
-    fn request(
-        &self,
-        config: &PillarConfig,
-        call: &RunnerCall,
-        timeout: Duration,
-    ) -> Result<Value, String> {
-        let settings = Settings {
-            python: config.bridge.python.clone(),
-            timeout_seconds: timeout.as_secs().min(config.bridge.timeout_seconds),
-            memory_mib: config.bridge.memory_mib,
-        };
-        let mut options = config.bridge.options.clone();
-        options.insert("id".into(), "saltern_master".into());
-        let minion = Minion {
-            grains: map_of::<&str>([]),
-            pillar: map_of::<&str>([]),
-            options: from_json(&options.into(), false),
-        };
-
-        let built_in = RUNNERS.iter().map(|runner| runner.name);
-        let request = Request::Runner {
-            function: &call.function,
-            arguments: &call.arguments,
-            keywords: &call.keywords,
-            of_master: built_in.chain(REFUSED.iter().map(|(name, _)| *name)).collect(),
-        };
-        let mut bridge = Bridge::new(settings, Arc::clone(&self.runners.0.io.clock));
-        bridge.request(&minion, &request, self).map_err(|error| error.to_string())
-    }
 }
 
 impl Peer for Master {
@@ -145,6 +211,8 @@ impl Peer for Master {
     }
 
     fn log(&self, level: &str, message: &str) {
+        let mask = |text: String, secret: &String| text.replace(secret, MASK);
+        let message = self.secrets.iter().fold(message.to_owned(), mask);
         let runner = self.function.as_str();
         tracing::warn!(runner, severity = level, says = message, "log message from a runner");
     }

@@ -6,5 +6,6 @@ mod batch_slot;
 mod delivery;
 mod follow;
 mod offline_minions;
+mod python_returners;
 mod reactor;
 mod returners;

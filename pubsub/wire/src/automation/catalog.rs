@@ -272,6 +272,7 @@ pub const RUNNERS: &[Runner] = &[
     read("reactor.list", Read::Rules, &[], "list the reactor's tags with their files"),
     read("saltutil.sync_all", Read::SyncAll, SALTENV, SYNC),
     read("saltutil.sync_modules", Read::Sync, SALTENV, SYNC),
+    read("saltutil.sync_returners", Read::Sync, SALTENV, SYNC),
     read("saltutil.sync_runners", Read::Sync, SALTENV, SYNC),
     read("saltutil.sync_utils", Read::Sync, SALTENV, SYNC),
     row(
@@ -304,7 +305,10 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("reactor.", "change the rules with `saltern automation push`"),
     ("cache.", "the masters keep their caches current; remove the call"),
     ("fileserver.", "the masters have no locks or caches to clear; use fileserver.update"),
-    ("saltutil.", "masters load only _runners, _modules and _utils from the tree; remove the call"),
+    (
+        "saltutil.",
+        "masters load _runners, _returners, _modules and _utils by themselves; remove the call",
+    ),
     ("jobs.", "use `saltern job list` and `saltern job show`"),
     ("manage.", "use `saltern minion list` and `saltern key`"),
     ("key.", "minions generate their own keys; use `saltern key` or `saltern enrolment`"),

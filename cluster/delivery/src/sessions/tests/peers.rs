@@ -55,7 +55,7 @@ fn ping(number: u8, target: &str) -> PeerRequest {
     PeerRequest::Publish { id, target, call: call_of("test.ping"), timeout_ms: 60_000 }
 }
 
-fn read(number: u8, after: Option<saltern_wire::Ordinal>) -> PeerRequest {
+fn read(number: u8, after: Option<Ordinal>) -> PeerRequest {
     PeerRequest::Returns { id: PeerCallId([number; 16]), after }
 }
 

@@ -4,6 +4,7 @@
 //! destination, so minions need neither a route to it nor its password.
 
 mod config;
+pub mod plain;
 pub mod postgres;
 
 pub(super) use config::{parse, write};
@@ -178,6 +179,6 @@ fn check_options(returner: &Returner) -> Result<(), String> {
             let options = returner.options_with(&|_| SECRET_KEY.to_owned());
             postgres::Options::parse(columns, &options).map(drop)
         }
-        None => Ok(()),
+        None => plain::check(returner),
     }
 }

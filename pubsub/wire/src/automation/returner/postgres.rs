@@ -150,17 +150,17 @@ impl Options {
 }
 
 /// Returns the option `name`, unless it is missing, null or empty.
-fn given<'a>(options: &'a Map, name: &str) -> Option<&'a Value> {
+pub(super) fn given<'a>(options: &'a Map, name: &str) -> Option<&'a Value> {
     options.get(name).filter(|value| !value.is_null() && value.as_str() != Some(""))
 }
 
-fn text<'a>(options: &'a Map, name: &str) -> Result<Option<&'a str>, String> {
+pub(super) fn text<'a>(options: &'a Map, name: &str) -> Result<Option<&'a str>, String> {
     let wrong = || format!("the option {name} must be text; put its value in quotes");
     given(options, name).map(|value| value.as_str().ok_or_else(wrong)).transpose()
 }
 
 /// Returns the option `name`, which is a number from 1 to `max`, or the text of such a number.
-fn number(options: &Map, name: &str, max: u16) -> Result<Option<u16>, String> {
+pub(super) fn number(options: &Map, name: &str, max: u16) -> Result<Option<u16>, String> {
     let Some(value) = given(options, name) else { return Ok(None) };
     let digits = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     match digits.parse::<u16>() {
@@ -169,7 +169,7 @@ fn number(options: &Map, name: &str, max: u16) -> Result<Option<u16>, String> {
     }
 }
 
-fn path(options: &Map, name: &str) -> Result<Option<PathBuf>, String> {
+pub(super) fn path(options: &Map, name: &str) -> Result<Option<PathBuf>, String> {
     match text(options, name)? {
         Some(path) if !path.starts_with('/') => Err(format!(
             "{name} {path:?} is not an absolute path; specify where the file is on every master"

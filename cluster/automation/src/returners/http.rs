@@ -1,0 +1,80 @@
+//! The destination `http`, which posts each batch as one JSON document with `curl`.
+//!
+//! Viewers can read error messages, so none quotes the URL, a header or the response.
+
+use super::{Batch, Destination, Setup, WriteError};
+use saltern_wire::Value;
+use saltern_wire::automation::returner::plain::HttpOptions;
+use serde_json::json;
+use std::io::Write;
+use std::time::Duration;
+use tempfile::NamedTempFile;
+
+/// The statuses with which a server refuses the content of a request: malformed, too large, and
+/// not processable. Any other error may pass.
+const REFUSING_STATUSES: [u16; 3] = [400, 413, 422];
+
+/// A server that receives batches.
+pub(super) struct Http {
+    /// The options of `curl` that all requests share, by name.
+    options: Vec<(&'static str, String)>,
+    timeout: Duration,
+    /// The fields of each document that say where its events come from.
+    envelope: Value,
+}
+
+impl Http {
+    /// Prepares the requests. Fails if the options are invalid.
+    pub(super) fn new(setup: &Setup) -> Result<Self, String> {
+        let HttpOptions { url, mut headers, login, verifies, authorities, timeout } =
+            HttpOptions::parse(&setup.options)?;
+        if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type")) {
+            headers.push(("Content-Type".into(), "application/json".into()));
+        }
+
+        // An empty `Expect` keeps `curl` from waiting for the permission to send a large body.
+        let mut options = vec![("url", url), ("header", "Expect:".to_owned())];
+        options.extend(headers.iter().map(|(name, value)| ("header", format!("{name}: {value}"))));
+        options.extend(login.map(|(user, password)| ("user", format!("{user}:{password}"))));
+        options.extend(authorities.map(|path| ("cacert", path.display().to_string())));
+        options.extend((!verifies).then(|| ("insecure", String::new())));
+        options.push(("output", "/dev/null".into()));
+
+        let envelope = json!({"cluster": setup.cluster, "generation": setup.generation});
+        Ok(Self { options, timeout, envelope })
+    }
+}
+
+#[async_trait::async_trait]
+impl Destination for Http {
+    async fn write(&mut self, batch: &Batch<'_>) -> Result<(), WriteError> {
+        let mut document = self.envelope.clone();
+        document["events"] = batch.records.iter().map(super::Record::as_event).collect();
+
+        // Older versions of `curl` take at most 100 KiB from their options, so the body is a file.
+        let stored = tokio::task::spawn_blocking(move || {
+            let mut file = NamedTempFile::new()?;
+            file.write_all(document.to_string().as_bytes()).map(|()| file)
+        });
+        let file = stored.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+            WriteError::Unavailable(format!(
+                "cannot write a temporary file: {error}; check the master's temporary directory"
+            ))
+        })?;
+
+        let mut options = self.options.clone();
+        options.push(("data-binary", format!("@{}", file.path().display())));
+        let (status, _) = saltern_pillar::curl(&options, self.timeout).await.map_err(|error| {
+            WriteError::Unavailable(format!("{error}; check the server and the returner's url"))
+        })?;
+
+        let response = format!("the server responded with HTTP status {status}");
+        match status {
+            200..300 => Ok(()),
+            _ if REFUSING_STATUSES.contains(&status) => Err(WriteError::Refused(response)),
+            _ => Err(WriteError::Unavailable(format!(
+                "{response}; check the server's log, and the returner's url and login"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Returners that stock Salt's Python runs on the leader.
+
+use crate::support::shell::Shell;
+use anyhow::ensure;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use serde_json::json;
+
+/// A returner that writes one line for each record. Like Salt's `mysql`, it only logs that its
+/// destination is away.
+const LEDGER: &str = r#"
+import logging, os
+
+def _write(*words):
+    option = __salt__["config.option"]
+    if not os.path.isdir(option("ledger.dir")):
+        logging.getLogger(__name__).critical("no ledger for %s", option("ledger.pass"))
+        return
+    with open(option("returner.ledger.dir") + "/lines", "a") as file:
+        print("v1", len(option("ledger.pass")), *words, file=file)
+
+def save_load(jid, load):
+    _write("job", load["fun"])
+
+def returner(ret):
+    if ret["return"] == "poison":
+        raise ValueError("unwritable")
+    _write("return", ret["return"])
+
+def event_return(events):
+    for event in events:
+        _write("event", event["tag"])
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returner_of_the_tree_gets_everything_after_an_outage() -> anyhow::Result<()> {
+    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
+    let installed = std::process::Command::new(setup).output()?;
+    ensure!(installed.status.success(), "{}", describe_output(&installed));
+    let python = String::from_utf8(installed.stdout)?;
+    let master_extra =
+        format!("salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n", python.trim());
+    let options = RealClusterOptions { masters: 1, minions: 1, master_extra, ..Default::default() };
+    let test_cluster = RealCluster::start_with(options).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    let dir = test_cluster.dir.path();
+    let config = json!({
+        "event_return": "ledger", "event_return_whitelist": ["shop/*"], "master_job_cache": "ledger",
+        "ledger.dir": dir.join("ledger"), "ledger.pass": {"secret": "ledger"},
+    });
+    shell.run("mkdir -p $LAB/tree/_returners")?;
+    std::fs::write(dir.join("tree/_returners/ledger.py"), LEDGER)?;
+    std::fs::write(dir.join("automation.yaml"), config.to_string())?;
+    shell
+        .run("saltern files push $LAB/tree && printf hunter2hunter2 | saltern secret set ledger")?;
+    shell.run("saltern automation push $LAB/automation.yaml --yes")?;
+
+    // The logged error counts as an outage, and does not show the password.
+    shell.run("salt '*' test.echo first && salt '*' test.echo poison")?;
+    shell.run("saltern event send shop/open")?;
+    let error = shell.retry("saltern automation show ledger -o json | grep 'no ledger for'")?;
+    let advice = "check the destination, the returner's options and its Python module";
+    ensure!(error.contains(advice) && !error.contains("hunter2"), "{error}");
+
+    // The search for the refused return repeats none of the calls before it.
+    shell.run("mkdir $LAB/ledger")?;
+    shell.retry("grep event $LAB/ledger/lines")?;
+    let lines = shell.run("cut -d ' ' -f 2-4 $LAB/ledger/lines")?;
+    let expected = "14 job test.echo\n14 return first\n14 job test.echo\n14 return {'_stub':\n\
+                    14 event shop/open";
+    ensure!(lines == expected, "{lines}");
+
+    // A push of the state tree replaces the module.
+    shell.run("sed -i s/v1/v2/ $LAB/tree/_returners/ledger.py && saltern files push $LAB/tree")?;
+    shell.run("saltern event send shop/closed")?;
+    shell.retry("grep 'v2 14 event shop/closed' $LAB/ledger/lines").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_the_bridge_a_python_returner_names_the_settings_that_it_needs()
+-> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    shell.run("echo 'event_return: mysql' > $LAB/automation.yaml")?;
+    shell.run("saltern automation push $LAB/automation.yaml --yes --force")?;
+    shell.run("saltern event send shop/open")?;
+
+    let error = shell.retry("saltern automation show mysql -o json | grep pillar_host_access")?;
+    ensure!(error.contains("the returner module mysql is not built in; correct its name"));
+    Ok(())
+}
