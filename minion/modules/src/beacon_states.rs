@@ -28,16 +28,21 @@ fn edit(function: &'static str, arguments: Vec<Value>) -> Edit {
     Edit { function, arguments, keywords: Map::new() }
 }
 
-fn check_present(host: &Host, args: &Args) -> CheckResult {
-    let name = args.required_text("name")?;
-
-    // Salt's documentation spells the option `enable` in this state.
+/// Returns the configuration, as Salt's list of mappings, that the arguments of a `beacon.present`
+/// state describe.
+pub fn beacon_config_of_state(args: &Args) -> Value {
     let mut config = Vec::new();
     for (key, value) in args.keywords() {
+        // Salt's documentation spells the option `enable` in this state.
         let key = if key == "enable" { "enabled" } else { key.as_str() };
         config.push(json!({key: value}));
     }
-    let arguments = vec![json!(name), config.into()];
+    config.into()
+}
+
+fn check_present(host: &Host, args: &Args) -> CheckResult {
+    let name = args.required_text("name")?;
+    let arguments = vec![json!(name), beacon_config_of_state(args)];
 
     let outcome = if find(host, &name)?.is_none() {
         let comment = format!("Adding {name} to beacons");

@@ -71,6 +71,7 @@ mod timezone;
 pub mod unknown_arguments;
 mod webutil;
 
+pub use beacon_states::beacon_config_of_state;
 pub use file::accumulated::Accumulators;
 pub use file::unified_diff;
 pub use module::module_run_calls;

@@ -12,12 +12,16 @@ use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::schedule::TimeZone;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::time::Duration;
 
 /// The maximum number of invalid entries that one event describes.
 const REPORTED_MAX: usize = 20;
 
 /// The maximum length of the reason for each of them, in characters.
 const REASON_CHARS_MAX: usize = 500;
+
+/// The default time limit of the functions `beacons.*`, as in Salt.
+const BEACONS_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl AgentCore {
     /// Logs the schedules and beacons that have become invalid, and sends one event about them.
@@ -59,7 +63,20 @@ impl LoopHandle {
     /// Runs a function for which [`definitions::is_function`] is true. Secrets are masked in its
     /// result, because entries from the pillar may contain them.
     pub(super) async fn call_definition_function(&self, name: &str, args: &Args) -> FunctionResult {
-        let mut value = match name {
+        let mut value = if name.starts_with("beacons.") {
+            // The check of a Python beacon waits for the masters and for Salt.
+            let limit = args.seconds("timeout")?.unwrap_or(BEACONS_TIMEOUT);
+            let reply = tokio::time::timeout(limit, self.unmasked_reply(name, args)).await;
+            reply.map_err(|_| timed_out(name))??
+        } else {
+            self.unmasked_reply(name, args).await?
+        };
+        self.executor.mask(&mut value);
+        Ok(value.into())
+    }
+
+    async fn unmasked_reply(&self, name: &str, args: &Args) -> Reply {
+        Ok(match name {
             "schedule.job_status" => self.job_status(args).await?,
             "schedule.show_next_fire_time" => self.next_fire_time(args).await?,
             "schedule.run_job" => self.run_job(args).await?,
@@ -75,9 +92,7 @@ impl LoopHandle {
                 true.into()
             }
             _ => self.call_store(name, args).await?,
-        };
-        self.executor.mask(&mut value);
-        Ok(value.into())
+        })
     }
 
     /// Has the agent's loop run `function` on the definitions.
@@ -221,5 +236,39 @@ impl LoopHandle {
             self.beacons.status().into_iter().map(|(name, status)| (name, json!(status))).collect();
         all.extend(invalid.as_object().cloned().unwrap_or_default());
         Ok(all.into())
+    }
+}
+
+fn timed_out(function: &str) -> FunctionError {
+    FunctionError::Failed(format!(
+        "{function} did not finish within its timeout; call beacons.list to see whether it has \
+         changed anything, and pass a higher `timeout`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::InProcess;
+    use saltern_pubsub::disk::SystemDisk;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_beacon_function_gives_up_at_its_timeout() {
+        // No loop answers the requests.
+        let (requests, _receiver) = tokio::sync::mpsc::channel(1);
+        let loop_handle = LoopHandle {
+            beacons: crate::agent::beacons::handle(&requests, &Default::default(), None),
+            requests,
+            executor: Arc::new(InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new())),
+            mine_functions: Arc::default(),
+            states: Arc::default(),
+        };
+
+        let args = Args::default().with("timeout", 0.01);
+        let result = loop_handle.call_definition_function("beacons.list", &args).await;
+
+        let error = result.expect_err("no reply").to_string();
+        assert!(error.contains("did not finish within its timeout; call beacons.list"), "{error}");
     }
 }

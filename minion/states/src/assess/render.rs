@@ -3,6 +3,7 @@
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::{AssessmentInput, FileTemplate};
+use crate::definitions::obstacles;
 use saltern_sls::compile::{High, State};
 use saltern_sls::data::{Value, map_of, pairs, python_str};
 use saltern_sls::top::{self, SlsSelection};
@@ -263,6 +264,12 @@ fn assess_highstate(
             findings.add_error(severity, PILLAR_TREE, &error);
             severity = Unknown;
         }
+    }
+
+    // The merged pillar does not say which file has set a key.
+    let definitions = saltern_sls::pillar::controls(&rendered.minion.pillar).definitions;
+    for error in obstacles::of_pillar(definitions, &SourceLocation::new("top.sls".into(), 1)) {
+        findings.add_error(Refused, PILLAR_TREE, &error);
     }
 
     // Select the minion's SLS from the top file, then compile and validate them.

@@ -16,6 +16,7 @@
 //! published, and does not affect the other entries.
 
 mod beacon_functions;
+pub(crate) mod obstacles;
 pub(crate) mod pillar_file;
 mod reply;
 mod resolve;

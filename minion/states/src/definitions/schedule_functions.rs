@@ -122,7 +122,7 @@ fn build_item(name: &str, args: &Args) -> Reply {
 /// Builds the entry of the schedule `name` from the `keywords` of a function, with Salt's defaults.
 ///
 /// Fails with a comment for the mistakes that Salt's functions report too.
-fn build(name: &str, keywords: &Map) -> Result<Value, String> {
+pub(super) fn build(name: &str, keywords: &Map) -> Result<Value, String> {
     let mut entry = keywords.clone();
     entry.retain(|key, value| !OPTIONS.contains(&key.as_str()) && !value.is_null());
 

@@ -5,12 +5,14 @@ use super::engine::{Engine, RunLocation, failed};
 use super::pillar_passes;
 use super::roots::LocalRoots;
 use crate::assess::{AssessmentInput, OfflineHost, PillarPass};
+use crate::definitions::obstacles;
 use crate::masters::{Masters, Pending, Request, Response};
 use crate::settings::StateSettings;
 use saltern_bridge::Bridge;
 use saltern_modules::grains::{DIFFERING_GRAINS, merge_layers};
 use saltern_modules::{Context, FunctionError, find_state};
-use saltern_sls::data::from_json;
+use saltern_sls::compile::State;
+use saltern_sls::data::{from_json, to_json};
 use saltern_sls::{Minion, Tree};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::migration::{Assessment, ServedTrees};
@@ -125,7 +127,8 @@ pub fn assess(
         pillar_host: host(true),
         has_state: |name| find_state(name).is_some(),
         validate_state: &|state, minion| {
-            engine.find_problems(&custom_python, state, minion).into_errors()
+            let errors = engine.find_problems(&custom_python, state, minion).into_errors();
+            if errors.is_empty() { definition_errors(state) } else { errors }
         },
         find_missing_inputs: &|state, minion, generates_content| {
             engine.find_missing_inputs(state, minion, generates_content)
@@ -137,6 +140,15 @@ pub fn assess(
     };
     crate::assess::assess(&input, against_salt.then_some(&new_bridge as &dyn Fn() -> Bridge))
         .map_err(failed)
+}
+
+/// Returns the reasons why a schedule or beacon that `state` defines would not run. In a real run,
+/// these fail only that state, or the schedule's runs.
+fn definition_errors(state: &State) -> Vec<saltern_sls::Error> {
+    let Some(function) = find_state(&state.full_function()) else { return Vec::new() };
+    let chunk = state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
+    let args = function.bind(&super::arguments_for(function, chunk));
+    args.map(|args| obstacles::of_state(function.name, &args, &state.location)).unwrap_or_default()
 }
 
 /// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt.

@@ -301,6 +301,30 @@ db-2: {}";
     );
 }
 
+#[test]
+fn assess_finds_schedules_and_beacons_that_would_not_run() {
+    let files = "
+-- salt/top.sls
+base: {'*': [a]}
+-- salt/a.sls
+good: {schedule.present: [function: state.apply, hours: 1]}
+bad: {schedule.present: [function: state.apply, cron: '61 * * * *']}
+wtmp: beacon.present
+-- pillar/top.sls
+base: {'*': [a]}
+-- pillar/a.sls
+schedule: {volumes: {function: lvm.version, days: 1}, typo: {function: test.ping, dais: 1}}";
+    let sandbox = MinionSandbox::new("", files);
+
+    let expected = [
+        "a.sls:2: the schedule \"bad\" does not run",
+        "a.sls:3: the beacon 'wtmp'",
+        "pillar:top.sls:1: the function 'lvm.version' of the schedule 'volumes'",
+        "pillar:top.sls:1: the schedule \"typo\" does not run: the key `dais`",
+    ];
+    sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
+}
+
 /// Starts a web server that responds with 503 to its first connection and with 200 afterwards.
 /// Returns its port.
 fn start_initially_unready_server() -> u16 {

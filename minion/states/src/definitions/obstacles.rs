@@ -1,0 +1,62 @@
+//! Finds the schedules and beacons of a tree that would not run, for `saltern assess`.
+
+use super::resolve;
+use super::schedule_functions::build;
+use super::sources::{Kind, Sources};
+use saltern_modules::Args;
+use saltern_sls::{Error, SourceLocation};
+use saltern_wire::pillar::PillarDefinitions;
+use saltern_wire::{Map, Value, catalog};
+use serde_json::json;
+
+/// Returns an error at `location` for each schedule and beacon of a pillar that is invalid or needs
+/// the Salt bridge.
+pub(crate) fn of_pillar(pillar: PillarDefinitions, location: &SourceLocation) -> Vec<Error> {
+    let schedules = of_entries(Kind::Schedule, pillar.schedule, location);
+    [schedules, of_entries(Kind::Beacon, pillar.beacons, location)].concat()
+}
+
+/// Returns an error at `location` if the state `function` defines a schedule or a beacon that is
+/// invalid or needs the Salt bridge.
+pub(crate) fn of_state(function: &str, args: &Args, location: &SourceLocation) -> Vec<Error> {
+    let name = args.required_text("name").unwrap_or_default();
+    match function {
+        "schedule.present" => match build(&name, args.keywords()) {
+            Ok(entry) => of_entries(Kind::Schedule, json!({name: entry}), location),
+            Err(comment) => vec![location.error(comment)],
+        },
+        "beacon.present" => {
+            let config = saltern_modules::beacon_config_of_state(args);
+            of_entries(Kind::Beacon, json!({name: config}), location)
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn of_entries(kind: Kind, entries: Value, location: &SourceLocation) -> Vec<Error> {
+    let sources = Sources::new(Map::new(), &Value::Null, entries);
+    let has_bridge = true;
+    let invalid = resolve::problems(kind, &sources, has_bridge);
+    let mut errors: Vec<Error> =
+        invalid.iter().map(|problem| location.error(problem.to_string())).collect();
+
+    match kind {
+        Kind::Schedule => {
+            for (name, schedule) in resolve::schedules(&sources).0.entries {
+                let function = schedule.call.function;
+                if catalog::find(&function).is_none() {
+                    let what = format!("the function '{function}' of the schedule '{name}'");
+                    errors.push(location.needs_bridge(what));
+                }
+            }
+        }
+        Kind::Beacon => {
+            let mut without_bridge = resolve::problems(kind, &sources, !has_bridge);
+            without_bridge.retain(|problem| !invalid.contains(problem));
+            for problem in without_bridge {
+                errors.push(location.needs_bridge(format!("the beacon '{}'", problem.name)));
+            }
+        }
+    }
+    errors
+}
