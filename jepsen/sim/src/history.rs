@@ -5,9 +5,11 @@
 
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};
 
+use saltern_history::occurrences::Fact;
 use saltern_history::reactions::Reaction;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 /// One line of a simulation's history.
@@ -116,6 +118,40 @@ pub enum Op {
         #[serde(rename = "r")]
         state: String,
     },
+    /// An expectation or an observation about a schedule.
+    Schedule {
+        /// The timetable, the start or the skip.
+        #[serde(rename = "v")]
+        fact: Fact,
+    },
+    /// A sender stored an item that has to arrive once. If the operation did not succeed, the item
+    /// may or may not have been stored.
+    Store {
+        /// The kind of item.
+        #[serde(rename = "k")]
+        stream: Stream,
+        /// The unique name of the item.
+        #[serde(rename = "v")]
+        item: String,
+    },
+    /// At the end of the run, the receiver held one copy of an item.
+    Arrive {
+        /// The kind of item.
+        #[serde(rename = "k")]
+        stream: Stream,
+        /// The unique name of the item.
+        #[serde(rename = "v")]
+        item: String,
+    },
+    /// A sender reported that it had dropped items for lack of space.
+    Dropped {
+        /// The kind of item.
+        #[serde(rename = "k")]
+        stream: Stream,
+        /// The number of dropped items.
+        #[serde(rename = "v")]
+        count: usize,
+    },
     /// A master installed a snapshot from the leader.
     InstallSnapshot {
         /// The master's name.
@@ -163,6 +199,31 @@ pub enum Op {
     },
 }
 
+/// A kind of item that a sender has to deliver exactly once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stream {
+    /// The runs that minions start for their own schedules. Each must become one job.
+    Runs,
+    /// The results of those runs. Each must become the return of its job.
+    Results,
+    /// The events of minions' beacons. Each must become one stored event.
+    Beacons,
+    /// The stored events. Each must become one row in the returner's database.
+    Rows,
+}
+
+impl fmt::Display for Stream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Runs => "scheduled runs",
+            Self::Results => "scheduled results",
+            Self::Beacons => "beacon events",
+            Self::Rows => "returner rows",
+        })
+    }
+}
+
 /// A job as one master stores it at the end of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedJob {
@@ -171,7 +232,8 @@ pub struct ObservedJob {
     pub request: String,
     /// Whether the job is exempt from the check that it starts at most once. This holds if its
     /// function has no side effects, so that minions may run it again after a crash, or if the
-    /// agent runs it itself.
+    /// agent runs it itself. A run of a minion's own schedule is exempt too, because its starts are
+    /// counted by due time.
     pub pure: bool,
     /// Whether the job's time to live may have expired during the run.
     pub may_expire: bool,

@@ -38,7 +38,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 
 /// The search settings for each deliberately planted bug that the simulation should catch: the bug,
 /// the kind of faults, and the number of faults per run.
-pub const HUNTS: [Hunt; 22] = [
+pub const HUNTS: [Hunt; 28] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -61,6 +61,12 @@ pub const HUNTS: [Hunt; 22] = [
     hunt(Planted::EventsFromMemory, Nemesis::Reactor, 8),
     hunt(Planted::EventNumberNotChecked, Nemesis::Reactor, 8),
     hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 12),
+    hunt(Planted::NewLeaderRestartsSchedule, Nemesis::Schedules, 5),
+    hunt(Planted::ScheduleByLeaderClock, Nemesis::Schedules, 12),
+    hunt(Planted::DueTimeNotJournalled, Nemesis::Schedules, 8),
+    hunt(Planted::RunNumberNotChecked, Nemesis::Schedules, 12),
+    hunt(Planted::PositionOutsideTransaction, Nemesis::Schedules, 8),
+    hunt(Planted::FailedBatchSkipped, Nemesis::Schedules, 5),
 ];
 
 /// The result of trying to detect one deliberately planted bug. Its `Display` is a row of the table

@@ -44,6 +44,7 @@ pub mod reactor;
 pub mod reactor_client;
 pub mod reads;
 pub mod requests;
+pub mod schedules;
 pub mod seeds;
 pub mod sim_io;
 pub mod socket;

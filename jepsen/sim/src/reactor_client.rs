@@ -75,7 +75,8 @@ impl ReactorClient {
     /// Queues the pushes of the reaction files and of the rules.
     pub fn define_rules(&mut self) {
         let request = RequestId::from_bytes(self.rng.random());
-        for request in [OperatorRequest::PushReactions, OperatorRequest::PushRules { request }] {
+        let push_rules = OperatorRequest::PushConfig { config: rules::config(), request };
+        for request in [OperatorRequest::PushReactions, push_rules] {
             self.tasks.push_back(Task { request, event: None });
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of jobs to read. It is far more than a run submits.
-const JOBS_MAX: usize = 100_000;
+pub const JOBS_MAX: usize = 100_000;
 
 /// Records every job, every minion key and a digest of all rows of `tables` in the history, as read
 /// from the master `name` at time `at`.
@@ -87,7 +87,8 @@ fn observe_job(tables: &Tables, summary: &JobSummary) -> Result<Option<ObservedJ
         // The checker exempts pure jobs, which are safe to run twice. Unknown functions and
         // functions that the minion's agent runs itself count as pure, too.
         pure: catalog::find(&record.job.function)
-            .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent),
+            .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent)
+            || record.job.scheduled.is_some(),
         // Only a job with a shortened time to live, or slot timeout in a batch, may expire.
         may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms)
             < TTL_MS,

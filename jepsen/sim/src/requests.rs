@@ -17,9 +17,9 @@ use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{
     ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
 };
-use saltern_wire::automation::AutomationId;
+use saltern_wire::automation::{self, AutomationId};
 use saltern_wire::master::MasterRecord;
-use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId};
+use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId, Value};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -86,14 +86,16 @@ pub enum OperatorRequest {
     },
     /// Pushes the reaction files.
     PushReactions,
-    /// Pushes the reactor's rules.
-    PushRules {
+    /// Pushes the definitions of rules, schedules and returners.
+    PushConfig {
+        /// The content of the definitions file.
+        config: Value,
         /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// Pauses or resumes a rule.
+    /// Pauses or resumes a rule or a schedule.
     SetPaused {
-        /// The name of the rule.
+        /// The name of the rule or the schedule.
         rule: AutomationId,
         /// Whether to pause the rule.
         paused: bool,
@@ -251,9 +253,10 @@ async fn handle_request(
         OperatorRequest::PushReactions => {
             Ok(OperatorResponse::Written(rules::push_files(&node.files).await?, None))
         }
-        OperatorRequest::PushRules { request } => {
-            let push =
-                AutomationCommand::Push { definitions: rules::definitions()?, based_on: None };
+        OperatorRequest::PushConfig { config, request } => {
+            let definitions = automation::parse(&config)
+                .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
+            let push = AutomationCommand::Push { definitions, based_on: None };
             commit(&node.consensus, Command::Automation(push), request).await
         }
         OperatorRequest::SetPaused { rule, paused, request } => {

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The time on a correct wall clock when a simulation starts: 2026-11-23 00:00:00 UTC, in Unix
 /// microseconds.
-const START_UNIX_MICROS: u64 = 1_795_392_000_000_000;
+pub const START_UNIX_MICROS: u64 = 1_795_392_000_000_000;
 
 /// The time after which a disk has written out unsynced changes by itself.
 const WRITE_BACK: Duration = Duration::from_secs(5);

@@ -1,22 +1,33 @@
 //! Counts what a run has exercised, so that a series of runs can show its volume.
 
+use crate::check::occurrences_of;
 use crate::history::{Op, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::AddAssign;
 
-/// The numbers of faults and reactions in one or more runs.
+/// The numbers of faults, reactions and scheduled runs in one or more runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     /// The number of terms that had a leader, not counting the first of each run.
     pub leader_changes: usize,
     /// The number of times that links were cut or stalled. Links that broke together count once.
     pub partitions: usize,
-    /// The number of snapshots that masters installed. Only the plan `reactor` records them.
+    /// The number of snapshots that masters installed. Only the plans with automation record them.
     pub snapshots: usize,
     /// The number of reactions that started.
     pub reactions: usize,
+    /// The number of occurrences of schedules that ran, counted for each minion.
+    pub occurrences: usize,
+    /// The number of occurrences that were skipped, counted for each minion.
+    pub skips: usize,
+    /// The number of times that all masters' clocks jumped.
+    pub clock_jumps: usize,
+    /// The number of scheduled runs, results, beacon events and returner rows that arrived.
+    pub deliveries: usize,
+    /// The number of beacon events that minions reported as dropped.
+    pub dropped: usize,
 }
 
 impl Volume {
@@ -31,12 +42,23 @@ impl Volume {
         };
         let partitions: BTreeSet<u64> =
             history.iter().filter(is_partition).map(|operation| operation.begun_ns).collect();
+        let tally = occurrences_of(history).tally();
+        let dropped = |operation: &Operation| {
+            if let Op::Dropped { count, .. } = operation.op { count } else { 0 }
+        };
 
         Self {
             leader_changes: count(|op| matches!(op, Op::Lead { .. })).saturating_sub(1),
             partitions: partitions.len(),
             snapshots: count(|op| matches!(op, Op::InstallSnapshot { .. })),
             reactions: count(|op| matches!(op, Op::React { .. })),
+            occurrences: tally.ran,
+            skips: tally.skipped,
+            clock_jumps: count(
+                |op| matches!(op, Op::Fault { fault } if fault.starts_with("step-master-clocks")),
+            ),
+            deliveries: count(|op| matches!(op, Op::Arrive { .. })),
+            dropped: history.iter().map(dropped).sum(),
         }
     }
 }
@@ -47,16 +69,31 @@ impl AddAssign for Volume {
         self.partitions += other.partitions;
         self.snapshots += other.snapshots;
         self.reactions += other.reactions;
+        self.occurrences += other.occurrences;
+        self.skips += other.skips;
+        self.clock_jumps += other.clock_jumps;
+        self.deliveries += other.deliveries;
+        self.dropped += other.dropped;
     }
 }
 
 impl fmt::Display for Volume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { leader_changes, partitions, snapshots, reactions } = self;
+        let Self { leader_changes, partitions, snapshots, reactions, .. } = self;
         write!(
             f,
             "{leader_changes} leader changes, {partitions} partitions, \
              {snapshots} installed snapshots, {reactions} reactions"
-        )
+        )?;
+
+        let Self { occurrences, skips, clock_jumps, deliveries, dropped, .. } = self;
+        if *occurrences > 0 {
+            write!(
+                f,
+                ", {clock_jumps} clock jumps, {occurrences} scheduled runs, {skips} skipped, \
+                 {deliveries} deliveries, {dropped} dropped beacon events"
+            )?;
+        }
+        Ok(())
     }
 }

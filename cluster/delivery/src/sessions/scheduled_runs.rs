@@ -13,6 +13,7 @@ use saltern_store::command::{Command, CommandError, MinionCommand};
 use saltern_wire::automation::returner;
 use saltern_wire::run_report::RunReport;
 use saltern_wire::session::{CallError, CallResponse};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogIndex, cast};
 
 /// The error for a report that the cluster has no room for at the moment.
@@ -45,7 +46,9 @@ pub(super) async fn report(
             .run_verdict(caller.ordinal, number, run)
             .map_err(|error| unreadable_table_error(&error))
     };
-    if let Some(verdict) = verdict()? {
+    if let Some(verdict) = verdict()?
+        && !planted::is(Planted::RunNumberNotChecked)
+    {
         return Ok((CallResponse::Run(verdict), shared.replica.revision()));
     }
     if !tables.has_room_for_run(caller.ordinal).map_err(|error| unreadable_table_error(&error))? {

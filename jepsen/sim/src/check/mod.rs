@@ -9,7 +9,10 @@
 //!   no other return contradicts it.
 //! - P8: log order follows real time. A write that was acknowledged before another one began
 //!   precedes it in the log.
-//! - P14: every event triggers each of its rules exactly once.
+//! - P14: every event triggers each of its rules exactly once. Every occurrence of a schedule runs
+//!   once, or is recorded as skipped.
+//! - Every result of a minion's schedule, every beacon event and every row of a returner arrives
+//!   once.
 //! - P17: no batched job runs on more minions at once than its batch size allows.
 //! - At the end, every master has the same rows.
 //!
@@ -18,7 +21,10 @@
 //! A run that tested nothing does not pass. [`check`] also reports a violation if no fault was
 //! injected, if no master ever led, or if fewer than 30 % of the submissions were acknowledged.
 
-use crate::history::{NEVER, ObservedJob, Op, Operation};
+pub mod deliveries;
+
+use crate::history::{NEVER, ObservedJob, Op, Operation, Stream};
+use saltern_history::occurrences;
 use saltern_history::overlap::{self, Execution, Overlap};
 use saltern_history::reactions::{Breach, Ledger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +76,15 @@ pub enum Violation {
     Overlap(Overlap),
     /// A reaction was lost or doubled, or no event caused it.
     Reaction(Breach),
+    /// An occurrence of a schedule was lost or doubled, or ran when it should not have.
+    Occurrence(occurrences::Breach),
+    /// An item that a sender had stored was lost, or arrived twice.
+    Delivery {
+        /// The kind of item.
+        stream: Stream,
+        /// A description of the violation.
+        cause: String,
+    },
     /// Two masters disagree.
     Differs {
         /// A description of the data that differs.
@@ -180,6 +195,8 @@ impl fmt::Display for Violation {
             }
             Self::Overlap(overlap) => write!(f, "{overlap}"),
             Self::Reaction(breach) => write!(f, "{breach}"),
+            Self::Occurrence(breach) => write!(f, "{breach}"),
+            Self::Delivery { stream, cause } => write!(f, "{stream}: {cause}"),
             Self::Differs { what, masters } => {
                 write!(f, "the masters disagree about {what}: {masters}")
             }
@@ -275,6 +292,10 @@ impl<'a> HistoryIndex<'a> {
                 | Op::SendEvent { .. }
                 | Op::React { .. }
                 | Op::ReactionCutShort { .. }
+                | Op::Schedule { .. }
+                | Op::Store { .. }
+                | Op::Arrive { .. }
+                | Op::Dropped { .. }
                 | Op::InstallSnapshot { .. } => {}
                 Op::Submit { request, minions, jid } => {
                     index.submits.push((operation, request, minions, jid.as_ref()));
@@ -329,6 +350,8 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
     check_starts(&index, &mut violations);
     check_batches(&index, &mut violations);
     check_reactions(history, &mut violations);
+    check_occurrences(history, &mut violations);
+    violations.extend(deliveries::check(history));
     check_outcomes(&index, &mut violations);
     check_keys(&index, &mut violations);
     check_agreement(&index, &mut violations);
@@ -497,6 +520,20 @@ pub fn ledger_of(history: &[Operation]) -> Ledger {
 fn check_reactions(history: &[Operation], violations: &mut BTreeSet<Violation>) {
     let ledger = ledger_of(history);
     violations.extend(ledger.breaches().into_iter().map(Violation::Reaction));
+    violations.extend(ledger.lack_of_evidence().map(Violation::Empty));
+}
+
+/// Collects the timetables, starts and skips of a history.
+pub fn occurrences_of(history: &[Operation]) -> occurrences::Ledger {
+    occurrences::Ledger::of(history.iter().filter_map(|operation| {
+        if let Op::Schedule { fact } = &operation.op { Some(fact) } else { None }
+    }))
+}
+
+/// Checks that each occurrence of a schedule ran once or is recorded as skipped.
+fn check_occurrences(history: &[Operation], violations: &mut BTreeSet<Violation>) {
+    let ledger = occurrences_of(history);
+    violations.extend(ledger.breaches().into_iter().map(Violation::Occurrence));
     violations.extend(ledger.lack_of_evidence().map(Violation::Empty));
 }
 

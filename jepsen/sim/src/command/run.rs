@@ -28,8 +28,8 @@ pub(super) struct RunArgs {
     #[arg(long, default_value_t = FAULTS_DEFAULT)]
     steps: usize,
     /// Kind of faults and of cluster: full, classic, wide, power, elections, votes, leaders,
-    /// minions, clocks, snapshots, rot, wipe, files, runs, batches, reactor, rollback or
-    /// revocations
+    /// minions, clocks, snapshots, rot, wipe, files, runs, batches, reactor, schedules, outage,
+    /// rollback or revocations
     #[arg(long, default_value_t = Nemesis::Full)]
     nemesis: Nemesis,
     /// Name of a bug to plant before the run

@@ -5,6 +5,7 @@
 //! in [`Master`] or [`Minion`]. All other state belongs to one boot and is dropped with it.
 //! [`Master::crash`] is called after the machine's runtime is gone, and discards unsynced writes.
 
+mod beacons;
 mod events;
 mod executions;
 pub(crate) mod membership_client;
@@ -14,12 +15,15 @@ use crate::machine::executions::Executions;
 use crate::machine::membership_client::GrantedIdentity;
 use crate::net::SimTransport;
 use crate::plan::Host;
-use crate::plan::shape::ClusterShape;
+use crate::plan::shape::{ClusterShape, Season};
 use crate::reactor::{self, OutsideServer, rules};
 use crate::requests::{OperatorRequest, RequestQueue, serve};
+use crate::schedules::database::Database;
+use crate::schedules::{self, definitions};
 use crate::sim_io::{SimClock, SimDisk, SimEntropy, WallClock};
 use crate::socket::Connections;
 use futures::future::BoxFuture;
+use saltern_automation::returners::{Destination, Setup};
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::handle::Consensus;
@@ -78,6 +82,10 @@ pub struct SimContext {
     pub history: History,
     /// Whether the run is in a phase in which clients submit jobs and send events.
     pub clients_are_active: Rc<Cell<bool>>,
+    /// The time at which the minions' own schedules end, in Unix milliseconds.
+    pub minion_schedules_end_ms: u64,
+    /// The database to which the returner writes.
+    pub database: Database,
 }
 
 /// A handle with which the simulation kills the process of one machine, valid for one boot.
@@ -420,9 +428,13 @@ impl Master {
             }
         };
 
-        if self.sim_context.shape.reactor {
+        let shape = &self.sim_context.shape;
+        if shape.reactor || shape.automation.is_some() {
             let history = self.sim_context.history.clone();
             node.runners.replace_outside(Arc::new(OutsideServer { history: history.clone() }));
+            let database = self.sim_context.database.clone();
+            let open = move |_: &Setup| Box::new(database.clone()) as Box<dyn Destination>;
+            node.automations.replace_destinations(Arc::new(open));
             let recorder = reactor::record_snapshots(history, self.host, node.consensus.clone());
             tokio::task::spawn_local(recorder);
         }
@@ -566,13 +578,12 @@ impl Minion {
 
     /// Starts the minion's agent on simulated I/O, and keeps it running forever.
     async fn serve(&self, switch: &KillSwitch) -> SoftwareResult {
+        let SimContext { shape, minion_schedules_end_ms, .. } = &self.sim_context;
+        let schedule =
+            shape.automation.map(|_| definitions::minion_config(shape, *minion_schedules_end_ms));
         let config = saltern_minion::Config {
-            masters: self
-                .sim_context
-                .shape
-                .masters()
-                .map(|host| Address::new(host.name(), 4506))
-                .collect(),
+            masters: shape.masters().map(|host| Address::new(host.name(), 4506)).collect(),
+            schedule: schedule.unwrap_or_default(),
             ca_fingerprint: Some(self.ca_fingerprint),
             data_dir: MINION_DIR.into(),
             ..saltern_minion::Config::new(self.id.clone())
@@ -590,6 +601,8 @@ impl Minion {
                 inner: InProcess::new(disk, outbox(&config.data_dir), facts.clone()),
                 relay: Arc::clone(&relay),
                 executions: self.executions.clone(),
+                history: self.sim_context.history.clone(),
+                season: shape.season(),
             };
 
             let io =
@@ -609,8 +622,10 @@ impl Minion {
         let agent = Rc::new(agent);
         *self.agent.borrow_mut() = Some(Rc::clone(&agent));
 
-        if self.sim_context.shape.reactor {
+        if shape.reactor {
             events::send_events(&self.sim_context, self.host, self.boots.get(), &agent).await;
+        } else if shape.automation.is_some() {
+            beacons::send_events(&self.sim_context, self.host, self.boots.get(), &agent).await;
         }
         std::future::pending().await
     }
@@ -627,6 +642,8 @@ struct RecordingExecutor {
     inner: InProcess,
     relay: Arc<OnceLock<saltern_states::masters::Relay>>,
     executions: Executions,
+    history: History,
+    season: Season,
 }
 
 impl Executor for RecordingExecutor {
@@ -656,7 +673,13 @@ impl Executor for RecordingExecutor {
             self.inner.call(context, work.invocation())
         };
 
-        let recorded = self.executions.record(work.jid, run);
+        // A run of the minion's own schedule has no job at the masters yet.
+        let recorded = match &work.scheduled {
+            Some(scheduled) => {
+                schedules::record_run(&self.history, self.season, &work.minion, scheduled, run)
+            }
+            None => self.executions.record(work.jid, run),
+        };
         self.inner.start_with(work, recorded, ended);
         Ok(())
     }

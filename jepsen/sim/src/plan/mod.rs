@@ -20,6 +20,7 @@ mod classic;
 mod files;
 mod full;
 mod reactor;
+pub mod schedules;
 pub mod shape;
 mod wide;
 
@@ -116,11 +117,17 @@ pub enum Nemesis {
     Batches,
     /// Leaders fail, links break and masters need snapshots, while rules react to events.
     Reactor,
+    /// The faults of `Reactor`, plus jumps of the clocks and changes of daylight saving time, while
+    /// schedules, beacons and a returner work.
+    Schedules,
+    /// A minion with a schedule and a beacon is cut off for an hour, and a returner's database is
+    /// down for as long.
+    Outage,
 }
 
 impl Nemesis {
     /// Every nemesis, with its name on the command line.
-    pub const ALL: [(Self, &'static str); 18] = [
+    pub const ALL: [(Self, &'static str); 20] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -139,6 +146,8 @@ impl Nemesis {
         (Self::Runs, "runs"),
         (Self::Batches, "batches"),
         (Self::Reactor, "reactor"),
+        (Self::Schedules, "schedules"),
+        (Self::Outage, "outage"),
     ];
 }
 
@@ -241,6 +250,10 @@ pub enum NemesisAction {
     LoseFiles(Host),
     /// Corrupts an object in the repository of a master that is down.
     RotFiles(Host),
+    /// Makes the wall clocks of all masters jump by this many milliseconds.
+    StepMasterClocks(i32),
+    /// Makes the returner's database unreachable for this many milliseconds.
+    StopDatabase(u32),
 }
 
 impl fmt::Display for NemesisAction {
@@ -279,6 +292,8 @@ impl fmt::Display for NemesisAction {
             Self::RestoreDisk(host) => write!(f, "put-back {host}"),
             Self::LoseFiles(host) => write!(f, "lose-files {host}"),
             Self::RotFiles(host) => write!(f, "rot-files {host}"),
+            Self::StepMasterClocks(ms) => write!(f, "step-master-clocks {ms} ms"),
+            Self::StopDatabase(ms) => write!(f, "stop-database {ms} ms"),
         }
     }
 }
@@ -308,7 +323,7 @@ impl FaultPlan {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM);
         let wall_skew_micros =
-            shape.hosts().map(|host| (host, random_clock_skew(&mut rng))).collect();
+            shape.hosts().map(|host| (host, random_clock_skew(&mut rng, shape))).collect();
 
         let shape = shape.clone();
         let mut builder = PlanBuilder {
@@ -337,6 +352,8 @@ impl FaultPlan {
             Nemesis::Files | Nemesis::Runs => builder.files(faults),
             Nemesis::Batches => builder.batches(faults),
             Nemesis::Reactor => builder.reactor(faults),
+            Nemesis::Schedules => builder.schedules(faults),
+            Nemesis::Outage => builder.outage(faults),
         }
 
         let mut steps = builder.steps;
@@ -366,8 +383,13 @@ impl FaultPlan {
 
 /// Draws the initial offset of a wall clock, in microseconds. Most are within half a second, but
 /// one in eight may be hours off.
-fn random_clock_skew(rng: &mut ChaCha8Rng) -> i64 {
-    let micros = rng.random_range(-500_000..500_000);
+///
+/// With schedules, all clocks are within half a second of the start of the run's season.
+fn random_clock_skew(rng: &mut ChaCha8Rng, shape: &ClusterShape) -> i64 {
+    let micros: i64 = rng.random_range(-500_000..500_000);
+    if shape.automation.is_some() {
+        return shape.season().offset_seconds() * 1_000_000 + micros;
+    }
     if rng.random_bool(0.125) { micros * 20_000 } else { micros }
 }
 

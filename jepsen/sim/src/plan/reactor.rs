@@ -21,17 +21,23 @@ impl PlanBuilder {
                 self.disturb_minion();
             }
 
-            match self.rng.random_range(0..12_u8) {
-                0..=2 => self.fail_leader(NemesisAction::KillLeader),
-                3..=4 => self.fail_leader(NemesisAction::CutLeader),
-                // The leader's steps arrive after a successor has made its own.
-                5..=6 => self.fail_leader(NemesisAction::StallLeader),
-                7 => self.push(self.now, NemesisAction::HandOver),
-                8..=10 => self.lag_until_snapshot(),
-                _ => {
-                    self.power_cut();
-                    self.now = self.busy_until[&FaultTarget::Masters];
-                }
+            self.fail_master();
+        }
+    }
+
+    /// Schedules one random fault of the leader, of another master or of all masters, and waits
+    /// until it has healed.
+    pub(super) fn fail_master(&mut self) {
+        match self.rng.random_range(0..12_u8) {
+            0..=2 => self.fail_leader(NemesisAction::KillLeader),
+            3..=4 => self.fail_leader(NemesisAction::CutLeader),
+            // The leader's steps arrive after a successor has made its own.
+            5..=6 => self.fail_leader(NemesisAction::StallLeader),
+            7 => self.push(self.now, NemesisAction::HandOver),
+            8..=10 => self.lag_until_snapshot(),
+            _ => {
+                self.power_cut();
+                self.now = self.busy_until[&FaultTarget::Masters];
             }
         }
     }
@@ -63,7 +69,7 @@ impl PlanBuilder {
 
     /// Takes a minion down, or drops the masters' replies to it. Either makes the minion send
     /// events again that the cluster may already have.
-    fn disturb_minion(&mut self) {
+    pub(super) fn disturb_minion(&mut self) {
         let number = self.random_minion();
         let minion = Host::Minion(number);
         let (begin, end) = self.reserve(FaultTarget::Minion(number), 2_000);

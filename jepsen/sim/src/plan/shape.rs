@@ -6,6 +6,7 @@
 //! tenth of the time.
 
 use crate::plan::{Host, Nemesis};
+use crate::sim_io::START_UNIX_MICROS;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -29,6 +30,48 @@ const STEP: Duration = Duration::from_millis(1);
 /// twice as long as 16. Each step visits every pair of machines, so a large cluster would take
 /// minutes with short steps.
 const STEP_MACHINES: usize = 16;
+
+/// The duration of one step in a run that lasts an hour.
+const OUTAGE_STEP: Duration = Duration::from_millis(20);
+
+/// The date on which a run takes place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Season {
+    /// The run starts on 2026-11-23 at 00:00 UTC.
+    Ordinary,
+    /// The run starts on 2027-03-27 at 23:50 UTC, 70 minutes before Europe's summer time begins.
+    Spring,
+    /// The run starts on 2026-10-24 at 23:50 UTC, 70 minutes before Europe's summer time ends.
+    Autumn,
+}
+
+impl Season {
+    /// Returns the number of seconds from the start of an ordinary run to the start of this one.
+    pub fn offset_seconds(self) -> i64 {
+        match self {
+            Self::Ordinary => 0,
+            Self::Spring => 125 * 86_400 - 600,
+            Self::Autumn => -29 * 86_400 - 600,
+        }
+    }
+
+    /// Returns the correct time at the start of the run, in Unix milliseconds.
+    pub fn start_unix_ms(self) -> u64 {
+        (START_UNIX_MICROS / 1_000).saturating_add_signed(self.offset_seconds() * 1_000)
+    }
+}
+
+/// The kind of a workload with schedules, beacons and a returner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Automation {
+    /// The cluster and the minions have schedules with intervals of seconds.
+    Schedules(Season),
+    /// The run lasts an hour, and only the minions have schedules.
+    Outage {
+        /// Whether the cut-off minion's beacon events exceed the space that it has for them.
+        overflows: bool,
+    },
+}
 
 /// The size, configuration and workload of a simulated cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +115,8 @@ pub struct ClusterShape {
     pub applies_states: bool,
     /// Whether minions and an operator send events, to which rules react.
     pub reactor: bool,
+    /// The workload with schedules, beacons and a returner, if the run has one.
+    pub automation: Option<Automation>,
 }
 
 impl ClusterShape {
@@ -97,6 +142,7 @@ impl ClusterShape {
             pushes: false,
             applies_states: false,
             reactor: false,
+            automation: None,
         }
     }
 
@@ -139,6 +185,31 @@ impl ClusterShape {
                 snapshot_entries: 40,
                 log_keep_entries: 5,
                 reactor: true,
+                ..small
+            },
+            Nemesis::Schedules => {
+                let season = match seed % 3 {
+                    1 => Season::Ordinary,
+                    2 => Season::Spring,
+                    _ => Season::Autumn,
+                };
+                Self {
+                    minions: 2,
+                    operators: 1,
+                    snapshot_entries: 40,
+                    log_keep_entries: 5,
+                    automation: Some(Automation::Schedules(season)),
+                    ..small
+                }
+            }
+            // The slow timing of `Geo` allows the long steps that make an hour affordable.
+            Nemesis::Outage => Self {
+                minions: 2,
+                operators: 1,
+                profile: Profile::Geo,
+                latency_ms_max: 40,
+                snapshot_entries: 1_000,
+                automation: Some(Automation::Outage { overflows: seed.is_multiple_of(2) }),
                 ..small
             },
             Nemesis::Revocations => Self { has_rejected_minion: true, ..small },
@@ -196,6 +267,7 @@ impl ClusterShape {
             pushes: false,
             applies_states: false,
             reactor: false,
+            automation: None,
         }
     }
 
@@ -207,6 +279,19 @@ impl ClusterShape {
         rng.set_stream(STREAM_OF_FULL);
         let level = if rng.random_bool(0.5) { rng.random_range(0..LEVEL) } else { LEVEL };
         Self { level, duplicates_requests: rng.random_bool(0.5), ..Self::wide(seed) }
+    }
+
+    /// Returns the date on which the run takes place.
+    pub fn season(&self) -> Season {
+        match self.automation {
+            Some(Automation::Schedules(season)) => season,
+            Some(Automation::Outage { .. }) | None => Season::Ordinary,
+        }
+    }
+
+    /// Returns whether the run includes an outage of an hour.
+    pub fn has_outage(&self) -> bool {
+        matches!(self.automation, Some(Automation::Outage { .. }))
     }
 
     /// Returns the master hosts, in order.
@@ -226,8 +311,11 @@ impl ClusterShape {
     }
 
     /// Returns the simulated duration of one step, which is also the minimum latency of a message.
-    /// It is 1 ms for every 16 machines, rounded up.
+    /// It is 1 ms for every 16 machines, rounded up, unless the run lasts an hour.
     pub fn step(&self) -> Duration {
+        if self.has_outage() {
+            return OUTAGE_STEP;
+        }
         self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum()
     }
 
@@ -266,6 +354,9 @@ impl fmt::Display for ClusterShape {
             (self.pushes, "pushes"),
             (self.applies_states, "states"),
             (self.reactor, "reactor"),
+            (self.automation.is_some(), "schedules"),
+            (self.season() == Season::Spring, "summer time begins"),
+            (self.season() == Season::Autumn, "summer time ends"),
         ] {
             if is_enabled {
                 write!(f, ", {feature}")?;

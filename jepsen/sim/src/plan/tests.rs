@@ -78,6 +78,8 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             | NemesisAction::FailDisk(_)
             | NemesisAction::FillDisk(_)
             | NemesisAction::StepClock(..)
+            | NemesisAction::StepMasterClocks(_)
+            | NemesisAction::StopDatabase(_)
             | NemesisAction::DriftClock(..)
             | NemesisAction::HandOver
             | NemesisAction::Reject(_)
@@ -130,6 +132,8 @@ fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
             Nemesis::Rot,
             Nemesis::Rollback,
             Nemesis::Reactor,
+            Nemesis::Schedules,
+            Nemesis::Outage,
         ] {
             check_plan(&plan(nemesis, seed, 12));
         }

@@ -8,13 +8,13 @@ use saltern_history::reactions::Reaction;
 use saltern_minion::executor::JobSpec;
 use saltern_repository::layer;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::LogIndex;
-use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::api::ApiError;
+use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::automation::{self, AutomationId, Definition};
 use saltern_wire::files::TreeKind;
 use saltern_wire::job::Progress;
+use saltern_wire::{LogIndex, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -101,10 +101,8 @@ pub async fn push_files(files: &Files) -> Result<LogIndex, ApiError> {
     .await
 }
 
-/// Returns the definitions of all rules.
-///
-/// Fails with `Invalid` if the product refuses the configuration.
-pub fn definitions() -> Result<Vec<Definition>, ApiError> {
+/// Returns the definitions of all rules, as the content of a definitions file.
+pub fn config() -> Value {
     let file = |rule: &str| format!("salt://{rule}.sls");
     let entry = |rule: &str| {
         let tag = if rule == "chained" { "sim/relayed/*" } else { "sim/sent/*" };
@@ -115,8 +113,7 @@ pub fn definitions() -> Result<Vec<Definition>, ApiError> {
 
     let phase = |next: &str| json!([{"event": "sim/sent/*", "do": file(PHASED_RULE), "to": next}]);
     let phased = json!({"phases": {"even": phase("odd"), "odd": phase("even")}});
-    automation::parse(&json!({"reactor": entries, "reactor_phases": {PHASED_RULE: phased}}))
-        .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
+    json!({"reactor": entries, "reactor_phases": {PHASED_RULE: phased}})
 }
 
 /// Returns a history entry for each reaction that `tables` report as interrupted, expired or

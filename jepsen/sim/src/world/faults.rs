@@ -91,6 +91,13 @@ impl Simulation {
             NemesisAction::StepClock(host, ms) => {
                 self.change_clock(host, |wall, _| wall.step(i64::from(ms) * 1_000))
             }
+            NemesisAction::StepMasterClocks(ms) => {
+                self.masters.iter().for_each(|master| master.wall.step(i64::from(ms) * 1_000));
+                self.correct_clock.step(self.sim.elapsed(), i64::from(ms));
+            }
+            NemesisAction::StopDatabase(ms) => {
+                self.database.stop_until(self.now() + Duration::from_millis(u64::from(ms)));
+            }
             NemesisAction::DriftClock(host, permille) => {
                 self.change_clock(host, |wall, now| wall.drift(now, i64::from(permille)))
             }

@@ -14,6 +14,7 @@ mod error;
 pub(crate) mod faults;
 mod files;
 mod reactor;
+mod schedules;
 mod state_runs;
 pub(crate) mod vote_trap;
 
@@ -31,17 +32,21 @@ use crate::pusher::Pusher;
 use crate::reactor_client::ReactorClient;
 use crate::reads::record_final_state;
 use crate::requests::{OperatorRequest, OperatorResponse};
+use crate::schedules::CorrectClock;
+use crate::schedules::database::Database;
 use crate::watch::InvariantChecker;
+use crate::world::schedules::Activation;
 use crate::world::vote_trap::VoteTrap;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::raft::runtime::seed_elections;
 use saltern_members::bootstrap;
+use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::Identity;
 use saltern_wire::master::{MasterState, VOTERS_MAX};
 use saltern_wire::session::KeyStatus;
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogIndex, RequestId};
+use saltern_wire::{LogIndex, RequestId, cast};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -78,6 +83,10 @@ const CALM_AFTER: Duration = Duration::from_secs(3);
 /// The interval at which the simulated kernel writes out unsynced data. Such data exists only if a
 /// test has switched on a deliberate bug.
 const WRITE_BACK_EVERY: Duration = Duration::from_secs(5);
+
+/// The number of seconds between two bursts of the operators' jobs in a run that lasts an hour. A
+/// burst lasts two seconds.
+const OUTAGE_BURST_SECONDS: u64 = 300;
 
 /// The maximum number of segments in flight in one direction of a connection, and of connections
 /// that wait to be accepted. turmoil panics if it is exceeded.
@@ -155,6 +164,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     // Form the cluster, and run load without faults.
     simulation.form_cluster()?;
     simulation.define_rules()?;
+    simulation.define_schedules()?;
     simulation.begin_phase("quiet");
     simulation.run_for(QUIET)?;
 
@@ -185,6 +195,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     simulation.wait_for_all_masters()?;
     simulation.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
     simulation.settle_reactions()?;
+    simulation.settle_schedules()?;
     simulation.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
     simulation.settle_files()?;
     simulation.run_until(AGREEMENT_MAX, Simulation::masters_agree)?;
@@ -214,6 +225,14 @@ pub(super) struct Simulation {
     miner: Option<Miner>,
     pusher: Option<Pusher>,
     reactor: Option<ReactorClient>,
+    /// The point from which the schedules and the returner are active, if the run has them.
+    activation: Option<Activation>,
+    /// The time at which the minions' own schedules end, in Unix milliseconds.
+    minion_schedules_end_ms: u64,
+    /// The correct wall-clock time, by which the starts of scheduled jobs are judged.
+    correct_clock: CorrectClock,
+    /// The database to which the returner writes.
+    database: Database,
     /// The client for the operators' membership changes and leadership transfers.
     pub(super) admin_client: MembershipClient,
     /// The client that obtains new ids for masters that lost their data or were removed.
@@ -274,11 +293,16 @@ impl Simulation {
         let history = History::default();
         let shape = Rc::new(shape);
         let submitting = Rc::new(Cell::new(false));
+        let season = shape.season();
+        let minion_schedules_end_ms = season.start_unix_ms() + cast::millis(plan.end());
+        let database = Database::new(seed);
         let common = SimContext {
             seed,
             shape: Rc::clone(&shape),
             history: history.clone(),
             clients_are_active: Rc::clone(&submitting),
+            minion_schedules_end_ms,
+            database: database.clone(),
         };
         let mut sim = network(seed, &shape);
         let skew = |host: &Host| plan.wall_skew_micros.get(host).copied().unwrap_or(0);
@@ -360,6 +384,10 @@ impl Simulation {
             miner,
             pusher,
             reactor,
+            activation: None,
+            minion_schedules_end_ms,
+            correct_clock: CorrectClock::new(season),
+            database,
             admin_client: MembershipClient::new(stream(101)),
             rejoin_client: MembershipClient::new(stream(102)),
             invariants: InvariantChecker::default(),
@@ -420,8 +448,9 @@ impl Simulation {
 
         // Let the simulated clients act.
         let submitting = self.submitting.get();
+        let is_resting = self.shape.has_outage() && now.as_secs() % OUTAGE_BURST_SECONDS >= 2;
         for operator in &mut self.operators {
-            operator.poll(now, &self.masters, submitting);
+            operator.poll(now, &self.masters, submitting && !is_resting);
         }
 
         if let Some(miner) = &mut self.miner
@@ -728,6 +757,21 @@ impl Simulation {
             master.running.borrow().as_ref().map(|(_, consensus)| consensus.tables().level())
         };
         self.masters.iter().all(|master| current_level(master) >= supported)
+    }
+
+    /// Calls `read` with the first master's tables, or returns `None` if that master is down. One
+    /// master is enough, because another check compares the masters.
+    fn read_first_master<T>(
+        &self,
+        read: impl FnOnce(&Tables) -> Result<T, StoreError>,
+    ) -> Result<Option<T>, RunError> {
+        let master = &self.masters[0];
+        let Some((_, consensus)) = master.running.borrow().clone() else { return Ok(None) };
+        read(consensus.tables()).map(Some).map_err(|error| RunError::Read {
+            seed: self.seed,
+            master: master.host.name(),
+            cause: error.to_string(),
+        })
     }
 
     /// Records the final jobs, keys and digest of every running master in the history.

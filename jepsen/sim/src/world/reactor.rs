@@ -50,15 +50,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Returns the reactions that the first master reports as interrupted, expired or unknown. One
-    /// master is enough, because another check compares the masters.
+    /// Returns the reactions that the first master reports as interrupted, expired or unknown.
     fn reactions_cut_short(&self) -> Result<Vec<Op>, RunError> {
-        let master = &self.masters[0];
-        let Some((_, consensus)) = master.running.borrow().clone() else { return Ok(Vec::new()) };
-        rules::cut_short(consensus.tables()).map_err(|error| RunError::Read {
-            seed: self.seed,
-            master: master.host.name(),
-            cause: error.to_string(),
-        })
+        Ok(self.read_first_master(rules::cut_short)?.unwrap_or_default())
     }
 }

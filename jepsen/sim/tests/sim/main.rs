@@ -6,4 +6,6 @@ mod long;
 mod planted;
 mod reactor;
 mod runs;
+mod schedules;
 mod seeds;
+mod support;

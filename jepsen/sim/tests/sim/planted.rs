@@ -1,4 +1,4 @@
-//! Checks that the simulation catches 14 of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 20 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -103,4 +103,34 @@ fn a_minion_event_that_is_accepted_twice_is_caught() {
 #[test]
 fn an_outside_call_before_its_claim_is_caught() {
     assert_caught(Planted::CallBeforeClaim, &["on server started"]);
+}
+
+#[test]
+fn a_new_leader_that_restarts_a_schedule_is_caught() {
+    assert_caught(Planted::NewLeaderRestartsSchedule, &[" was lost"]);
+}
+
+#[test]
+fn a_schedule_that_follows_one_wrong_clock_is_caught() {
+    assert_caught(Planted::ScheduleByLeaderClock, &[" ms early"]);
+}
+
+#[test]
+fn a_due_time_that_is_not_journalled_is_caught() {
+    assert_caught(Planted::DueTimeNotJournalled, &[" started 2 times", "not in the timetable"]);
+}
+
+#[test]
+fn a_scheduled_run_that_is_accepted_twice_is_caught() {
+    assert_caught(Planted::RunNumberNotChecked, &[" arrived 2 times"]);
+}
+
+#[test]
+fn a_returner_position_outside_of_the_transaction_is_caught() {
+    assert_caught(Planted::PositionOutsideTransaction, &[" arrived 2 times"]);
+}
+
+#[test]
+fn a_returner_that_skips_a_failed_batch_is_caught() {
+    assert_caught(Planted::FailedBatchSkipped, &[" never arrived"]);
 }
