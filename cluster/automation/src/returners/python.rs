@@ -137,6 +137,13 @@ impl Python {
     }
 }
 
+fn unavailable(error: &str) -> WriteError {
+    WriteError::Unavailable(format!(
+        "{}; check the destination, the returner's options and its Python module",
+        error.trim_end_matches('.')
+    ))
+}
+
 #[async_trait::async_trait]
 impl Destination for Python {
     async fn write(&mut self, batch: &Batch<'_>) -> Result<(), WriteError> {
@@ -148,7 +155,7 @@ impl Destination for Python {
 
         let calls = self.calls_for(batch);
         let seconds = (batch.records.len() > 1).then_some(BATCH_SECONDS);
-        let report = self.request(&calls, seconds).await.map_err(WriteError::Unavailable)?;
+        let report = self.request(&calls, seconds).await.map_err(|error| unavailable(&error))?;
         if report.done == calls.len() {
             self.done.retain(|(id, _)| *id > batch.last());
             return Ok(());
@@ -159,9 +166,7 @@ impl Destination for Python {
         }
         Err(match report.error {
             Some(error) if report.is_refused => WriteError::Refused(error),
-            Some(error) => WriteError::Unavailable(format!(
-                "{error}; check the destination, the returner's options and its Python module"
-            )),
+            Some(error) => unavailable(&error),
             // Python has run out of time. A refused batch is written again in halves.
             None => WriteError::Refused(String::new()),
         })

@@ -17,8 +17,10 @@ const UNSUPPORTED_MODULE_DIRS: [&str; 3] = ["_executors", "_matchers", "_proxy"]
 
 /// The directories of custom Python modules for Salt's daemons and commands. Saltern does not load
 /// them either, but states run without them.
-const UNUSED_MODULE_DIRS: [&str; 6] =
-    ["_auth", "_engines", "_output", "_returners", "_runners", "_wheel"];
+const UNUSED_MODULE_DIRS: [&str; 4] = ["_auth", "_engines", "_output", "_wheel"];
+
+/// The directories of custom Python modules that only masters load.
+const MASTER_MODULE_DIRS: [&str; 2] = ["_returners", "_runners"];
 
 /// Scans all files of the state tree and the pillar tree as text, and adds the results to
 /// `findings`. Also reports pillar that a minion could obtain by forging a grain.
@@ -165,6 +167,15 @@ fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Find
             tree,
             location,
             format!("custom modules in {dir} are not supported and are not loaded"),
+        ),
+        dir if MASTER_MODULE_DIRS.contains(&dir) => findings.add(
+            Differs,
+            tree,
+            location,
+            format!(
+                "custom modules in {dir} run only on the masters, which need salt_bridge and \
+                 pillar_host_access for them"
+            ),
         ),
         dir if UNUSED_MODULE_DIRS.contains(&dir) => findings.add(
             Differs,

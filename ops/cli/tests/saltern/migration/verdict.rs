@@ -104,11 +104,12 @@ fn a_test_for_a_function_that_is_not_built_in_is_reported() {
 #[test]
 fn modules_that_no_state_needs_do_not_prevent_a_switch() {
     let expected = [
-        "custom modules in _returners are not loaded; states do not need them",
+        "custom modules in _engines are not loaded; states do not need them",
+        "custom modules in _returners run only on the masters, which need salt_bridge",
         "First check 2 places that will behave differently.",
     ];
     assess(
-        "a: test.nop\n-- salt/_returners/x.py\n-- salt/_runners/x.py",
+        "a: test.nop\n-- salt/_returners/x.py\n-- salt/_engines/x.py",
         "{}",
         BUILT_IN,
         &expected,
