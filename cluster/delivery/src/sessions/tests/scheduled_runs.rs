@@ -73,3 +73,21 @@ async fn invalid_and_excessive_reports_cost_no_log_entry() {
     assert!(matches!(response, Err(CallError::Busy { .. })), "{response:?}");
     assert_eq!(cluster.masters[0].consensus.proposed_commands().len(), proposed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_run_with_an_unknown_returner_gets_its_job_and_a_notice() {
+    let cluster = cluster_of(1).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+    let mut notices = cluster.masters[0].rejections.subscribe();
+    let mut call = report(1, "test.ping");
+    if let Call::ScheduledRun { report, .. } = &mut call {
+        report.returners.push("mysql".into());
+    }
+
+    let response = minion.call(call).await.1;
+
+    assert!(matches!(response, Ok(CallResponse::Run(RunVerdict::Opened(_)))), "{response:?}");
+    let notice = notices.try_recv().expect("the minion is reported");
+    assert_eq!(notice.tag, "saltern/notice/unknown_returner");
+    assert_eq!(notice.data["who"], "web-1");
+}
