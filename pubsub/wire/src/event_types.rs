@@ -261,6 +261,30 @@ pub const EVENT_TYPES: &[EventType] = &[
         ],
     },
     EventType {
+        tag: "salt/beacon/<id>/<name>/<detail>",
+        salt_tag: Some("salt/beacon/<id>/<name>/<detail>"),
+        source: Source::Log,
+        description: "The beacon `<name>` has reported something. `<detail>` may be empty or \
+                      contain slashes. It depends on the beacon, as do the further fields.",
+        fields: &[MINION],
+    },
+    EventType {
+        tag: "salt/beacon/<id>/_error/<name>",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A beacon has begun to fail, or fails in a new way. A minion sends this \
+                      event at most once a minute for each beacon.",
+        fields: &[MINION, ("beacon", "The beacon's name."), ("error", "The reason.")],
+    },
+    EventType {
+        tag: "salt/beacon/<id>/_dropped",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A minion has dropped its oldest beacon events, because too many were waiting \
+                      to be sent.",
+        fields: &[MINION, ("dropped", "The number of dropped events.")],
+    },
+    EventType {
         tag: "salt/state_result/<jid>/<id>/<name>",
         salt_tag: Some("salt/state_result/<jid>/<id>/<name>"),
         source: Source::Log,
@@ -540,7 +564,8 @@ pub const EVENT_TYPES: &[EventType] = &[
 /// event with a tag of the sender's own choice needs no description.
 pub fn is_documented(event: &Event) -> bool {
     // A minion can be allowed any tag, and can add fields of its own.
-    if matches!(event.origin, Origin::Minion(_)) && event.data["cmd"] == "_minion_event" {
+    let is_own = event.data["cmd"] == "_minion_event" || event.tag.starts_with("salt/beacon/");
+    if matches!(event.origin, Origin::Minion(_)) && is_own {
         return true;
     }
     if !event.origin.is_cluster() && check_custom_tag(&event.tag).is_ok() {

@@ -31,12 +31,6 @@ const PATTERNS_MAX: usize = 64;
 /// The fields of the envelope that only the masters write.
 const ENVELOPE_FIELDS: [&str; 5] = ["id", "tag", "data", "cmd", "_stamp"];
 
-/// The start of the tag of every beacon event.
-const BEACON_TAG_START: &str = "salt/beacon/";
-
-/// The end of the tag of the event that counts dropped beacon events.
-const DROPPED_TAG_END: &str = "_dropped";
-
 /// An event as a minion's function or beacon produces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MinionEvent {
@@ -101,31 +95,32 @@ impl MinionEvent {
     pub fn of_beacon(minion: &MinionId, name: &str, mut data: Value) -> Self {
         let end = data.as_object_mut().and_then(|data| data.shift_remove("tag"));
         let end = end.map(|end| end.as_str().map_or_else(|| end.to_string(), str::to_owned));
-        Self::under_beacon_tag(minion, &format!("{name}/{}", end.unwrap_or_default()), data)
+        let end = end.unwrap_or_default();
+        Self::valid_beacon_event(&format!("salt/beacon/{minion}/{name}/{end}"), data)
     }
 
     /// Creates the event which says that the beacon `name` has failed with `error`.
     pub fn of_failed_beacon(minion: &MinionId, name: &str, error: &str) -> Self {
         let data = json!({"beacon": name, "error": error});
-        Self::under_beacon_tag(minion, &format!("_error/{name}"), data)
+        Self::valid_beacon_event(&format!("salt/beacon/{minion}/_error/{name}"), data)
     }
 
     /// Creates the event which says that `minion` has dropped `count` events of its beacons.
     pub fn of_dropped_beacon_events(minion: &MinionId, count: u64) -> Self {
-        Self::under_beacon_tag(minion, DROPPED_TAG_END, json!({"dropped": count}))
+        let data = json!({"dropped": count});
+        Self::valid_beacon_event(&format!("salt/beacon/{minion}/_dropped"), data)
     }
 
     /// Returns the count of an event from [`Self::of_dropped_beacon_events`], and `None` for any
     /// other event.
     pub fn dropped_beacon_events(&self) -> Option<u64> {
-        let is_notice = self.is_beacon && self.tag.split('/').skip(3).eq([DROPPED_TAG_END]);
+        let is_notice = self.is_beacon && self.tag.split('/').skip(3).eq(["_dropped"]);
         self.data.get("dropped").filter(|_| is_notice)?.as_u64()
     }
 
-    /// Creates a valid beacon event with the tag `salt/beacon/MINION/END`.
-    fn under_beacon_tag(minion: &MinionId, end: &str, data: Value) -> Self {
-        let tag = shorten_tag(&format!("{BEACON_TAG_START}{minion}/{end}"));
-        let mut event = Self { is_beacon: true, ..Self::new(tag, data) };
+    /// Creates a beacon event. Shortens `tag` and omits `data` if the event is invalid otherwise.
+    fn valid_beacon_event(tag: &str, data: Value) -> Self {
+        let mut event = Self { is_beacon: true, ..Self::new(shorten_tag(tag), data) };
         if let Err(error) = event.check() {
             event.data = json!({"omitted": error.to_string()});
         }
@@ -155,7 +150,7 @@ impl MinionEvent {
     /// Returns the data that reactions and the event stream see, in Salt's format and without
     /// `_stamp`.
     pub fn envelope(&self, sender: &MinionId) -> Value {
-        if self.is_beacon && self.tag.starts_with(BEACON_TAG_START) {
+        if self.is_beacon && self.tag.starts_with("salt/beacon/") {
             let mut data = self.data.as_object().cloned().unwrap_or_default();
             data.shift_remove("_stamp");
             data.insert("id".into(), json!(sender));
