@@ -700,7 +700,10 @@ class Salt:
         return self.beacons
 
     def do_list_beacons(self):
-        return [name.partition(".")[0] for name in self._beacon_loader() if name.endswith(".beacon")]
+        # Each module whose libraries are missing would log an error.
+        logging.root.setLevel(logging.CRITICAL)
+        functions = self._beacon_loader()
+        return [name.partition(".")[0] for name in functions if name.endswith(".beacon")]
 
     def do_beacon(self, action, name, module, options):
         loader, function = self._beacon_loader(), module + ".beacon"

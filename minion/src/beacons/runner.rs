@@ -21,10 +21,10 @@ const ERROR_EVENT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The factor by which the pause after a failed check exceeds the duration of that check. A Python
 /// beacon that hangs thus leaves the shared process to the others most of the time.
-const FAILURE_PAUSE_FACTOR: u32 = 10;
+const FAILURE_PAUSE_FACTOR: u32 = 3;
 
 /// The maximum pause that a failed check causes.
-const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(300);
+const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(90);
 
 /// One running beacon.
 pub(super) struct Runner {

@@ -2,13 +2,12 @@
 //!
 //! All of them share one Python process, which keeps running between their checks. That process
 //! gets a copy of the tree's custom modules and of the pillar, so a check needs no master. The copy
-//! is renewed in the background after a state run, a `saltutil.sync_*` or a change of the grains.
+//! is renewed in the background on request, and after a state run or a change of the grains.
 //!
 //! The modules are also saved in the data directory. A minion that starts while it is cut off uses
 //! those, with an empty pillar, until it reaches a master.
 
 use super::SaltCallbacks;
-use super::sync::SYNCED_DIGESTS_FILE;
 use crate::run::STACK_BYTES;
 use crate::run::engine::{Engine, RunContext, RunLocation, failed};
 use crate::run::lock::is_state_run_in_progress;
@@ -103,8 +102,8 @@ struct Download {
 struct Version {
     reload_count: u64,
     grains: Arc<Map>,
-    /// The times of the last `saltutil.sync_*` and of the last state run.
-    modified: [Option<SystemTime>; 2],
+    /// The time at which the last state run ended, if there has been one.
+    last_state_run: Option<SystemTime>,
 }
 
 /// The handler for the callbacks that Python makes during a check. It serves the custom modules
@@ -279,11 +278,11 @@ impl SaltBeacons {
     /// Waits for the masters only if the beacon of `check` is newer than the last download.
     fn update_inputs(&mut self, check: &SaltBeaconCheck) {
         let data_dir = &self.location.data_dir;
-        let modified = |name: &str| data_dir.join(name).metadata().ok()?.modified().ok();
+        let run_lock = data_dir.join(RUN_LOCK_FILE).metadata();
         let version = Version {
             reload_count: check.reload_count,
             grains: check.context.grains.clone(),
-            modified: [SYNCED_DIGESTS_FILE, RUN_LOCK_FILE].map(modified),
+            last_state_run: run_lock.and_then(|file| file.modified()).ok(),
         };
 
         let now = check.context.clock.monotonic();

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// The name of the file in the data directory that holds the digest of each custom Python file, as
 /// of the last `saltutil.sync_*`.
-pub(super) const SYNCED_DIGESTS_FILE: &str = "synced";
+const SYNCED_DIGESTS_FILE: &str = "synced";
 
 impl Engine {
     /// Creates an engine for `call`. If the function is one that syncs grains, first runs the file
