@@ -26,6 +26,9 @@ const MINIONS: [&str; 2] = ["web-1", "web-2"];
 /// The fields of Salt's answers whose values need not match.
 const FREE_FIELDS: [&str; 7] = ["command", "ts", "pid", "pub", "user", "duration", "__kwarg__"];
 
+/// The fields of beacon events that hold a measurement, of which only the type has to match.
+const MEASURED_FIELDS: [&str; 5] = ["memusage", "diskusage", "1m", "5m", "15m"];
+
 /// The events of Salt that Saltern does not send.
 const UNSENT_TAGS: [&str; 2] = ["minion_start", "salt/presence/present"];
 
@@ -38,7 +41,8 @@ const SLOW_CASE: &str = "event-presence";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
     play_all(|name| {
-        !name.starts_with("reaction-") && !name.starts_with("returner-") && name != SLOW_CASE
+        let has_own_test = |prefix: &&str| name.starts_with(*prefix);
+        !["beacon-", "reaction-", "returner-", SLOW_CASE].iter().any(has_own_test)
     })
     .await
 }
@@ -46,6 +50,13 @@ async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reactions_are_as_in_salt() -> anyhow::Result<()> {
     play_all(|name| name.starts_with("reaction-")).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beacons_are_as_in_salt() -> anyhow::Result<()> {
+    // Each of these cases ends by stopping its minion, so it needs a cluster of its own.
+    play_all(|name| name == "beacon-inotify").await?;
+    play_all(|name| name == "beacon-levels").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -199,7 +210,7 @@ impl Stage {
         let stream = client.events("/v1/events", "", None).await?;
         test_cluster.cluster.add_minions(&mut |_| {}).await?;
         let shell = Shell::of(&test_cluster)?;
-        shell.run("mkdir $LAB/tmp $LAB/tree")?;
+        shell.run("mkdir $LAB/tmp $LAB/tree $LAB/pillar")?;
 
         let mut stage =
             Self { test_cluster, shell, client, stream, seen: Vec::new(), postgres: None };
@@ -273,15 +284,18 @@ impl Stage {
 
     /// Gives the cluster the files, node groups and rules of `case`.
     fn configure(&self, case: &Case) -> anyhow::Result<()> {
-        let mut has_files = false;
-        for (heading, text) in &case.0 {
-            if let Some(file) = heading.strip_prefix("file ") {
-                std::fs::write(self.path(&format!("tree/{file}")), text)?;
-                has_files = true;
+        let trees = [("file ", "tree", ""), ("pillar ", "pillar", "--pillar")];
+        for (prefix, directory, option) in trees {
+            let mut has_files = false;
+            for (heading, text) in &case.0 {
+                if let Some(file) = heading.strip_prefix(prefix) {
+                    std::fs::write(self.path(&format!("{directory}/{file}")), text)?;
+                    has_files = true;
+                }
             }
-        }
-        if has_files {
-            self.shell.run("saltern files push $LAB/tree")?;
+            if has_files {
+                self.shell.run(&format!("saltern files push $LAB/{directory} {option}"))?;
+            }
         }
 
         let ordered = true;
@@ -390,7 +404,9 @@ fn fits(expected: &Value, actual: &Value) -> bool {
             expected.is_empty() == actual.is_empty()
                 && MINIONS.iter().all(|id| expected.contains_key(*id) == actual.contains_key(*id))
                 && expected.iter().all(|(name, value)| {
+                    let is_measured = MEASURED_FIELDS.contains(&name.as_str()) && value.is_f64();
                     FREE_FIELDS.contains(&name.as_str())
+                        || (is_measured && actual.get(name).is_some_and(Value::is_f64))
                         || actual.get(name).is_some_and(|actual| fits(value, actual))
                 })
         }

@@ -1,5 +1,6 @@
 //! Minions and their connections: failover, crashes, proxies, slow links and large fleets.
 
+mod beacons;
 mod cloned;
 mod crashes;
 mod definitions;

@@ -3,6 +3,7 @@
 
 mod accounts;
 mod alternatives;
+mod beacons;
 mod downloads;
 mod host_files;
 mod http;
