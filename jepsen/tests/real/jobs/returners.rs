@@ -161,6 +161,10 @@ impl Scenario {
         self.push(&json!({ "returner.guest": guest }))?;
         self.expect_error("guest", "cannot create the table saltern_cursor: permission").await?;
 
+        self.run("umask 077; saltern token create eve --role viewer > token")?;
+        let shown = self.run("saltern --token-file token automation show guest -o json")?;
+        ensure!(!shown.contains("127.0.0.1"), "a viewer sees the options: {shown}");
+
         let db = self.options(&json!({}));
         self.push(&json!({ "returner.guest": guest, "returner.db": db }))?;
         self.run("salt '*' test.echo early --return db")?;

@@ -267,8 +267,8 @@ pub static ROWS: &[Row] = &[
         "master_job_cache ext_job_cache return returner_dirs disable_returners archive_jobs \
          event_return event_return_blacklist event_return_queue event_return_queue_max_seconds \
          event_return_whitelist",
-        "returners do not run, so nothing reaches the external store; the cluster stores jobs and \
-         returns",
+        "only the masters write to returners; define them in automation.yaml, where \
+         `master_job_cache` selects every job",
     ),
     row(
         MASTER,
