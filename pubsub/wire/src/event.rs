@@ -124,7 +124,7 @@ impl fmt::Display for Origin {
             Self::Minion(minion) => write!(out, "minion {minion}"),
             Self::User(name) => write!(out, "user {name}"),
             Self::Webhook(name) => write!(out, "webhook {name}"),
-            Self::Automation(id) => write!(out, "rule {id}"),
+            Self::Automation(id) => write!(out, "automation {id}"),
         }
     }
 }

@@ -160,7 +160,10 @@ impl Printable for Events {
         let mut table = Table::new(&["ID", "TIME", "TAG", "SENDER", "CAUSE"]);
         for event in &self.0 {
             let cause = event.cause.as_ref();
-            let cause = cause.map(|cause| format!("rule {} on {}", cause.rule, cause.event));
+            let cause = cause.map(|cause| match cause.due_ms {
+                Some(_) => format!("schedule {}", cause.rule),
+                None => format!("rule {} on {}", cause.rule, cause.event),
+            });
             table.row([
                 event.cursor().to_string(),
                 event.time.to_string(),

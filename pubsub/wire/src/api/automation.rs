@@ -43,6 +43,9 @@ pub struct ScheduleStatus {
     /// The newest record of a run or of skipped occurrences.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<ReactionRecord>,
+    /// The time of the last run that was due, which is still known after its record has expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_run_ms: Option<u64>,
     /// The due time of the next occurrence. Absent if the schedule is disabled or has ended, and
     /// until the leader has seen a new schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
