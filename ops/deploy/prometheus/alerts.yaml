@@ -343,3 +343,168 @@ groups:
             Events were deleted before the rule had read them, so their reactions will never run.
             Do by hand what the rule would have done.
           runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternScheduleLate
+        expr: >-
+          max by (job, schedule) (saltern_schedule_late_seconds
+          and on (job, instance) saltern_quorum_fresh == 1) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }} is overdue
+          description: >-
+            Its next run should have started more than a minute ago. Run `saltern schedule show` to
+            see what the schedule waits for.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternScheduleFailing
+        expr: >-
+          max by (job, schedule) (saltern_schedule_failing
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }} has had a failure
+          description: >-
+            A job could not be opened, or a runner failed. Run `saltern schedule history` to see the
+            reason.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternScheduleMissed
+        expr: >-
+          max by (job, schedule)
+          (increase(saltern_schedule_occurrences_skipped_total{reason="missed"}[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }} has missed a run
+          description: >-
+            An occurrence could not run on time, and the schedule has skipped it. If the run is
+            still needed, start it with `saltern schedule run`.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternScheduleAhead
+        expr: >-
+          max by (job, schedule) (saltern_schedule_ahead
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }} is ahead of the clock
+          description: >-
+            The masters' clocks were set back, and the schedule does not run until they have caught
+            up. If they are right now, run `saltern schedule reset`.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternScheduleStopped
+        expr: >-
+          max by (job, schedule) (saltern_schedule_paused{reason="restored"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }}
+            was paused by a restore or recovery
+          description: >-
+            The schedule does not run until you resume it. Unless this is a practice restore, run
+            `saltern automation resume --all`.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternReturnerFailing
+        expr: >-
+          max by (job, returner) (saltern_returner_failing
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the returner {{ $labels.returner }} cannot write to its destination
+          description: >-
+            Its records wait, and are lost if their events expire. Run `saltern returner show` to
+            see the reason.
+          runbook: ops/docs/runbook/returner.md
+
+      - alert: SalternReturnerBehind
+        expr: >-
+          max by (job, returner) (saltern_returner_lag_seconds
+          and on (job, instance) saltern_quorum_fresh == 1) > 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the returner {{ $labels.returner }} is more than an hour behind
+          description: >-
+            Its events are deleted after a day by default. Repair the destination, or keep the
+            events for longer.
+          runbook: ops/docs/runbook/returner.md
+
+      - alert: SalternReturnerPaused
+        expr: >-
+          max by (job, returner) (saltern_returner_paused
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the returner {{ $labels.returner }} has been paused for an hour
+          description: >-
+            Its destination gets nothing. Resume the returner, or remove it from the definitions.
+          runbook: ops/docs/runbook/returner.md
+
+      - alert: SalternReturnerStubs
+        expr: >-
+          max by (job, returner)
+          (increase(saltern_returner_stubs_total[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the returner {{ $labels.returner }} has written stubs
+          description: >-
+            The destination has refused some records, and has only a part of their content. Run
+            `saltern returner show` to see the reason.
+          runbook: ops/docs/runbook/returner.md
+
+      - alert: SalternReturnerGap
+        expr: >-
+          max by (job, returner)
+          (increase(saltern_returner_gaps_total[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the returner {{ $labels.returner }} has missed events
+          description: >-
+            Events were deleted before the returner had written them, so the destination will never
+            get them.
+          runbook: ops/docs/runbook/returner.md
+
+      - alert: SalternPeerCallsPaused
+        expr: >-
+          max by (job) (saltern_peer_calls_paused
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: every peer call is refused
+          description: >-
+            An operator, a restore or a recovery has paused peer calls. Run `saltern automation
+            resume peers` to allow them again.
+          runbook: ops/docs/runbook/reactor.md

@@ -550,3 +550,228 @@ tests:
                 Events were deleted before the rule had read them, so their reactions will never
                 run. Do by hand what the rule would have done.
               runbook: ops/docs/runbook/reactor.md
+
+  - name: the schedule shop is overdue
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_late_seconds{job="saltern", instance="m1", schedule="shop"}
+        values: 0x5 120x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduleLate
+      - eval_time: 15m
+        alertname: SalternScheduleLate
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+            exp_annotations:
+              summary: "saltern: the schedule shop is overdue"
+              description: >-
+                Its next run should have started more than a minute ago. Run `saltern schedule show`
+                to see what the schedule waits for.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: the schedule shop has had a failure
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_failing{job="saltern", instance="m1", schedule="shop"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduleFailing
+      - eval_time: 11m
+        alertname: SalternScheduleFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+            exp_annotations:
+              summary: "saltern: the schedule shop has had a failure"
+              description: >-
+                A job could not be opened, or a runner failed. Run `saltern schedule history` to see
+                the reason.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: the schedule shop has missed a run
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_occurrences_skipped_total{job="saltern", instance="m1", schedule="shop", reason="missed"}
+        values: 0x5 1x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduleMissed
+      - eval_time: 11m
+        alertname: SalternScheduleMissed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+            exp_annotations:
+              summary: "saltern: the schedule shop has missed a run"
+              description: >-
+                An occurrence could not run on time, and the schedule has skipped it. If the run is
+                still needed, start it with `saltern schedule run`.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: the schedule shop is ahead of the clock
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_ahead{job="saltern", instance="m1", schedule="shop"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduleAhead
+      - eval_time: 15m
+        alertname: SalternScheduleAhead
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+            exp_annotations:
+              summary: "saltern: the schedule shop is ahead of the clock"
+              description: >-
+                The masters' clocks were set back, and the schedule does not run until they have
+                caught up. If they are right now, run `saltern schedule reset`.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: the schedule shop was paused by a restore or recovery
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_paused{job="saltern", instance="m1", schedule="shop", reason="restored"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduleStopped
+      - eval_time: 11m
+        alertname: SalternScheduleStopped
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: shop }
+            exp_annotations:
+              summary: "saltern: the schedule shop was paused by a restore or recovery"
+              description: >-
+                The schedule does not run until you resume it. Unless this is a practice restore,
+                run `saltern automation resume --all`.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: the returner shop cannot write to its destination
+    interval: 1m
+    input_series:
+      - series: saltern_returner_failing{job="saltern", instance="m1", returner="shop"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReturnerFailing
+      - eval_time: 15m
+        alertname: SalternReturnerFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, returner: shop }
+            exp_annotations:
+              summary: "saltern: the returner shop cannot write to its destination"
+              description: >-
+                Its records wait, and are lost if their events expire. Run `saltern returner show`
+                to see the reason.
+              runbook: ops/docs/runbook/returner.md
+
+  - name: the returner shop is more than an hour behind
+    interval: 1m
+    input_series:
+      - series: saltern_returner_lag_seconds{job="saltern", instance="m1", returner="shop"}
+        values: 0x5 7200x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReturnerBehind
+      - eval_time: 15m
+        alertname: SalternReturnerBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, returner: shop }
+            exp_annotations:
+              summary: "saltern: the returner shop is more than an hour behind"
+              description: >-
+                Its events are deleted after a day by default. Repair the destination, or keep the
+                events for longer.
+              runbook: ops/docs/runbook/returner.md
+
+  - name: the returner shop has been paused for an hour
+    interval: 1m
+    input_series:
+      - series: saltern_returner_paused{job="saltern", instance="m1", returner="shop", reason="operator"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReturnerPaused
+      - eval_time: 70m
+        alertname: SalternReturnerPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, returner: shop }
+            exp_annotations:
+              summary: "saltern: the returner shop has been paused for an hour"
+              description: >-
+                Its destination gets nothing. Resume the returner, or remove it from the
+                definitions.
+              runbook: ops/docs/runbook/returner.md
+
+  - name: the returner shop has written stubs
+    interval: 1m
+    input_series:
+      - series: saltern_returner_stubs_total{job="saltern", instance="m1", returner="shop"}
+        values: 0x5 1x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReturnerStubs
+      - eval_time: 11m
+        alertname: SalternReturnerStubs
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, returner: shop }
+            exp_annotations:
+              summary: "saltern: the returner shop has written stubs"
+              description: >-
+                The destination has refused some records, and has only a part of their content. Run
+                `saltern returner show` to see the reason.
+              runbook: ops/docs/runbook/returner.md
+
+  - name: the returner shop has missed events
+    interval: 1m
+    input_series:
+      - series: saltern_returner_gaps_total{job="saltern", instance="m1", returner="shop"}
+        values: 0x5 1x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReturnerGap
+      - eval_time: 11m
+        alertname: SalternReturnerGap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, returner: shop }
+            exp_annotations:
+              summary: "saltern: the returner shop has missed events"
+              description: >-
+                Events were deleted before the returner had written them, so the destination will
+                never get them.
+              runbook: ops/docs/runbook/returner.md
+
+  - name: every peer call is refused
+    interval: 1m
+    input_series:
+      - series: saltern_peer_calls_paused{job="saltern", instance="m1"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternPeerCallsPaused
+      - eval_time: 25m
+        alertname: SalternPeerCallsPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: every peer call is refused"
+              description: >-
+                An operator, a restore or a recovery has paused peer calls. Run `saltern automation
+                resume peers` to allow them again.
+              runbook: ops/docs/runbook/reactor.md
