@@ -1,6 +1,7 @@
 //! The operators' interfaces: the command line, the HTTP API and the web UI.
 
 pub mod api;
+mod automations;
 mod demo;
 mod events;
 mod reactor;

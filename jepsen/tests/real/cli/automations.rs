@@ -1,0 +1,211 @@
+//! The commands, web UI and metrics for schedules, beacons, returners and peers, on a real cluster.
+
+use crate::support::shell::Shell;
+use saltern_jepsen::real::RealCluster;
+use saltern_jepsen::real::browser::Browser;
+
+/// One automation of each kind. The schedules run only on request, and nothing listens on the
+/// returner's port.
+const DEFINITIONS: &str = "\
+schedule:
+  nightly:
+    function: test.echo
+    args: [hunter2]
+    tgt: 'minion-*'
+    days: 1
+    run_on_start: false
+    maxrunning: 9
+  broken: {function: test.ping, tgt: absent, days: 1, enabled: false}
+event_return: pgjsonb
+returner.pgjsonb: {host: 127.0.0.1, port: 1}
+peer:
+  minion-1: [minion-2: [test.ping]]
+peer_run:
+  minion-1: [manage.up]
+";
+
+/// A cluster of one master and two minions. Its methods are the steps of one test, and build on
+/// each other.
+struct Scenario {
+    test_cluster: RealCluster,
+    shell: Shell,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_can_inspect_schedules_beacons_returners_and_peers() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let scenario = Scenario { shell: Shell::of(&test_cluster)?, test_cluster };
+
+    scenario.empty_lists_say_what_to_do()?;
+    std::fs::write(scenario.test_cluster.dir.path().join("all.yaml"), DEFINITIONS)?;
+    scenario.run("saltern automation push all.yaml --yes")?;
+
+    scenario.a_schedule_shows_its_last_and_next_run()?;
+    scenario.a_schedule_can_be_paused_and_reset()?;
+    scenario.a_returner_shows_why_it_cannot_write()?;
+    scenario.peers_show_their_permissions()?;
+    scenario.minions_list_their_schedules_and_beacons()?;
+    scenario.tokens_need_permission()?;
+    scenario.the_web_ui_shows_every_kind()
+}
+
+impl Scenario {
+    fn empty_lists_say_what_to_do(&self) -> anyhow::Result<()> {
+        for (command, note) in [
+            ("automation list", "There are no automations."),
+            ("schedule list", "The cluster has no schedules."),
+            ("returner list", "There are no returners."),
+            ("peer list", "No minion may make peer calls."),
+            ("beacon list '*'", "The minions that answered have none."),
+        ] {
+            self.check(&format!("saltern {command}"), 0, &[note])?;
+        }
+
+        let no_target = "a target option needs a target; add --minions TARGET";
+        self.check("saltern schedule list -G", 64, &[no_target])?;
+        self.check("saltern beacon list absent", 2, &[]).map(drop)
+    }
+
+    fn a_schedule_shows_its_last_and_next_run(&self) -> anyhow::Result<()> {
+        self.shell.retry("saltern schedule list | grep -E '^nightly .* active +none +2.*Z$'")?;
+        self.run("saltern schedule list | grep -E '^broken .* disabled +none +none$'")?;
+
+        self.check("saltern schedule run nightly", 0, &["requested by", "opened job"])?;
+        self.run("saltern schedule list | grep -E '^nightly .* every day +active +2.*Z +2.*Z$'")?;
+        self.check("saltern schedule show nightly", 0, &["opened job", "next run", "hunter2"])?;
+        self.check("saltern schedule history nightly --limit 1", 0, &["opened", "add --before"])?;
+        self.has_metric("saltern_schedule_runs_total{schedule=\"nightly\"} 1")?;
+
+        self.check("saltern schedule run broken", 1, &["failed: "])?;
+        self.check("saltern cluster status", 0, &["the schedule had a failure at"])?;
+        self.has_metric("saltern_schedule_failing{schedule=\"broken\"} 1.0")?;
+
+        // The reactor's commands and alerts are not about schedules.
+        self.check("saltern reactor list", 0, &["There are no rules."])?;
+        self.check("saltern reactor history nightly", 64, &["is not a rule; see its kind with"])?;
+        self.run(&format!("! {} | grep 'rule=\"'", self.metrics_command())).map(drop)
+    }
+
+    fn a_schedule_can_be_paused_and_reset(&self) -> anyhow::Result<()> {
+        self.run("saltern schedule pause nightly | grep 'paused by .* none$'")?;
+        self.check("saltern cluster status", 0, &["it does not run until you run"])?;
+        self.has_metric("saltern_schedule_paused{schedule=\"nightly\",reason=\"operator\"} 1")?;
+
+        self.run("saltern schedule reset nightly")?;
+        self.check("saltern schedule resume nightly", 0, &["active"])?;
+        self.shell.retry("saltern schedule list | grep -E '^nightly .*Z +2.*Z$'")?;
+
+        self.check("saltern schedule pause pgjsonb", 64, &["\"pgjsonb\" is not a schedule"])?;
+        self.check("saltern schedule run typo", 1, &["no schedule is named \"typo\""])?;
+        self.check("saltern audit -o json", 0, &["schedule.run", "schedule.reset"]).map(drop)
+    }
+
+    fn a_returner_shows_why_it_cannot_write(&self) -> anyhow::Result<()> {
+        self.shell.retry("saltern returner list | grep '^pgjsonb .* waiting, .*failing'")?;
+        let expected = ["waiting for the destination", "last failure", "port: 1"];
+        self.check("saltern returner show pgjsonb", 0, &expected)?;
+        self.check("saltern cluster status", 0, &["the returner had a failure at"])?;
+        self.has_metric("saltern_returner_failing{returner=\"pgjsonb\"} 1.0")?;
+        self.has_metric("saltern_returner_written_total{returner=\"pgjsonb\"} 0")
+    }
+
+    fn peers_show_their_permissions(&self) -> anyhow::Result<()> {
+        self.run("saltern peer list | grep -E '^minion-1 +test.ping +minion-2$'")?;
+        self.check("saltern peer list", 0, &["manage.up", "(runner)"])?;
+
+        self.run("saltern automation pause peers")?;
+        self.check("saltern peer list", 0, &["every peer call is refused at the moment"])?;
+        self.check("saltern cluster status", 0, &["peer calls are refused until you run"])?;
+        self.has_metric("saltern_peer_calls_paused 1")
+    }
+
+    fn minions_list_their_schedules_and_beacons(&self) -> anyhow::Result<()> {
+        self.run("saltern run minion-1 schedule.add own function=test.ping hours=1")?;
+        self.shell.retry(
+            "saltern schedule list --minions 'minion-*' | \
+             grep -E '^minion-1 +own +test.ping +hours=1 .*active +2.*Z +2.*Z +0$'",
+        )?;
+        self.shell.retry("saltern job list --user schedule | grep own")?;
+
+        self.run("saltern run minion-1 beacons.add memusage '[{percent: 0%}, {interval: 3600}]'")?;
+        self.shell
+            .retry("saltern beacon list 'minion-*' | grep -E '^minion-1 +memusage +running .* 1$'")?;
+        self.shell.retry("saltern event list --tag 'salt/beacon/*' | grep memusage").map(drop)
+    }
+
+    fn tokens_need_permission(&self) -> anyhow::Result<()> {
+        let as_token = |name: &str, options: &str| {
+            self.run(&format!("umask 077; saltern token create {name} {options} > {name}"))?;
+            anyhow::Ok(format!("saltern --token-file {name}"))
+        };
+
+        let viewer = as_token("viewer", "--role viewer")?;
+        self.run(&format!("{viewer} schedule show nightly > shown && ! grep hunter2 shown"))?;
+        self.run(&format!("{viewer} returner show pgjsonb > shown && ! grep 127.0.0.1 shown"))?;
+        for verb in ["run", "pause", "resume", "reset"] {
+            let command = format!("{viewer} schedule {verb} nightly");
+            self.check(&command, 77, &["needs the role admin"])?;
+        }
+        self.check(&format!("{viewer} beacon list minion-1"), 77, &[])?;
+
+        let narrow = as_token("narrow", "--role viewer --target minion-2")?;
+        for noun in ["schedule", "returner", "peer"] {
+            self.check(&format!("{narrow} {noun} list"), 77, &["the cluster's automations"])?;
+        }
+        Ok(())
+    }
+
+    fn the_web_ui_shows_every_kind(&self) -> anyhow::Result<()> {
+        let fleet = &self.test_cluster.cluster.fleet;
+        let site = format!("https://{}:{}/ui", fleet.masters[0].address, fleet.ports().api);
+
+        let mut browser = Browser::start()?;
+        browser.open(&format!("{site}/"))?;
+        browser.tab_to("#token")?;
+        browser.type_in(&self.run("cat master-1/data/api.token")?)?;
+        browser.press("Enter")?;
+        browser.wait_for("Signed in as")?;
+
+        for (page, text) in [
+            ("returners", "pgjsonb"),
+            ("peers", "manage.up"),
+            ("minions/minion-1", "Runs of the minion's own schedules"),
+            ("minions/minion-1", "salt/beacon/minion-1/memusage/"),
+            ("schedules", "every day"),
+            ("automations/nightly", "Runs, newest first"),
+        ] {
+            browser.open(&format!("{site}/{page}"))?;
+            browser.wait_for(text)?;
+        }
+
+        for control in ["main details summary", "main details form button"] {
+            browser.tab_to(control)?;
+            browser.press("Enter")?;
+        }
+        let runs = "saltern schedule history nightly | grep -c 'opened job' | grep -x 2";
+        self.shell.retry(runs)?;
+
+        let jid = self.run("saltern schedule history nightly | grep -o -m1 '[0-9]\\{20\\}'")?;
+        browser.open(&format!("{site}/jobs/{jid}"))?;
+        browser.wait_for("schedule nightly, due at").map(drop)
+    }
+
+    fn has_metric(&self, line: &str) -> anyhow::Result<()> {
+        self.run(&format!("{} | grep -Fx '{line}'", self.metrics_command())).map(drop)
+    }
+
+    /// Returns the command that prints the master's metrics.
+    fn metrics_command(&self) -> String {
+        let socket = self.test_cluster.cluster.fleet.masters[0].socket();
+        format!("curl -sS --noproxy '*' --unix-socket {} http://master/metrics", socket.display())
+    }
+
+    fn run(&self, line: &str) -> anyhow::Result<String> {
+        self.check(line, 0, &[])
+    }
+
+    /// Runs `line` in the test's directory. Fails unless it exits with `code` and prints `parts`.
+    fn check(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
+        self.shell.check_output(&format!("cd $LAB; {line}"), code, parts)
+    }
+}
