@@ -240,7 +240,7 @@ impl fmt::Display for Restored {
             )?;
             writeln!(
                 f,
-                "Any reactor rules are paused. Resume them with `saltern automation resume --all`."
+                "Any automations are paused. Resume them with `saltern automation resume --all`."
             )?;
         }
 

@@ -314,7 +314,7 @@ impl fmt::Display for RecoveryPlan {
         )?;
         writeln!(
             f,
-            "paused      all reactor rules, until you run `saltern automation resume --all`"
+            "paused      all automations, until you run `saltern automation resume --all`"
         )?;
 
         writeln!(

@@ -128,8 +128,9 @@ impl Scenario {
         self.shell.retry("saltern job list --user schedule | grep own")?;
 
         self.run("saltern run minion-1 beacons.add memusage '[{percent: 0%}, {interval: 3600}]'")?;
-        self.shell
-            .retry("saltern beacon list 'minion-*' | grep -E '^minion-1 +memusage +running .* 1$'")?;
+        self.shell.retry(
+            "saltern beacon list 'minion-*' | grep -E '^minion-1 +memusage +running .* 1$'",
+        )?;
         self.shell.retry("saltern event list --tag 'salt/beacon/*' | grep memusage").map(drop)
     }
 

@@ -49,7 +49,7 @@ async fn a_restore_pauses_all_rules_and_repeats_no_reaction() -> anyhow::Result<
     let data = test_cluster.cluster.fleet.masters[0].data();
     std::fs::rename(&data, data.with_file_name("former"))?;
     let restored = restore_backup(&test_cluster, 0, &archive)?;
-    assert!(restored.contains("Any reactor rules are paused"), "{restored}");
+    assert!(restored.contains("Any automations are paused"), "{restored}");
     test_cluster.start_master(0)?;
     test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
     test_cluster.cluster.wait_for_connected(0, 1).await?;
