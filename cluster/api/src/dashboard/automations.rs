@@ -177,6 +177,8 @@ pub(super) fn runs_table(records: &[ReactionRecord], now: LogicalTime) -> Markup
 /// Renders `sentence`, which says that a list is empty, and how to add to the list.
 pub(super) fn none_defined(sentence: &str) -> Markup {
     html! {
-        p class="empty" { (sentence) " To change that, use " code { "saltern automation push" } "." }
+        p class="empty" {
+            (sentence) " To change that, use " code { "saltern automation push" } "."
+        }
     }
 }

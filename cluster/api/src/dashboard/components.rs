@@ -208,7 +208,9 @@ pub fn event_link(event: Cursor) -> Markup {
 /// the due time.
 pub fn cause_links(cause: &Cause) -> Markup {
     if let Some(due_ms) = cause.due_ms {
-        return html! { "schedule " (automation_link(&cause.rule)) ", due at " (millis_text(due_ms)) };
+        return html! {
+            "schedule " (automation_link(&cause.rule)) ", due at " (millis_text(due_ms))
+        };
     }
 
     html! {

@@ -140,7 +140,7 @@ fn register_returners(mut group: Group<'_>) {
     );
     group.counter(
         "stubs",
-        "The number of records that a returner's destination has refused, and got as a stub instead",
+        "The number of records that a returner has replaced by a stub since it was defined",
         |_, status| Some(status?.returner.as_ref()?.stubs),
     );
     group.counter(

@@ -33,10 +33,10 @@ use std::path::{Path, PathBuf};
 pub enum AutomationCommand {
     /// Replace the cluster's rules, schedules, returners and permissions of peers
     ///
-    /// The file has keys of a Salt master, such as `reactor`, `schedule`, `event_return` and `peer`.
-    /// The command shows the difference, and asks before it changes anything. Definitions that the
-    /// file does not contain are deleted. One that keeps its name continues where it is, and a new
-    /// one begins now.
+    /// The file has keys of a Salt master, such as `reactor`, `schedule`, `event_return` and
+    /// `peer`. The command shows the difference, and asks before it changes anything. Definitions
+    /// that the file does not contain are deleted. One that keeps its name continues where it is,
+    /// and a new one begins now.
     #[command(after_help = "Examples:\n  saltern automation push automation.yaml\n  saltern \
                             automation push automation.yaml --dry-run")]
     Push(PushArguments),
@@ -60,8 +60,9 @@ pub enum AutomationCommand {
     Pause(Selection),
     /// Let a paused automation act again
     ///
-    /// A rule or a returner first handles the events that have waited for it, and a schedule follows
-    /// its policy for missed runs. After a restore or a recovery, all continue from now instead.
+    /// A rule or a returner first handles the events that have waited for it, and a schedule
+    /// follows its policy for missed runs. After a restore or a recovery, they all continue from
+    /// now instead.
     #[command(after_help = "Examples:\n  saltern automation resume 'salt/minion/*/start'\n  \
                             saltern automation resume --all")]
     Resume(Selection),
@@ -288,7 +289,7 @@ fn wrong_kind(name: &str, kind: &str) -> CliError {
     ))
 }
 
-/// Fetches up to `limit` records of the automation `name` from before the id `before`, newest first.
+/// Fetches up to `limit` records of the automation `name` before the id `before`, newest first.
 async fn fetch_history(
     name: &str,
     before: Option<Cursor>,

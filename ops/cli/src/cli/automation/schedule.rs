@@ -126,7 +126,7 @@ pub async fn run(command: ScheduleCommand, session: &mut Session) -> Result<u8, 
     Ok(0)
 }
 
-/// Prints the schedules of the cluster. Fails if `target` has an option, which would have no effect.
+/// Prints the schedules of the cluster. Fails if `target` has an option, which has no effect here.
 async fn list(target: &TargetOptions, session: &mut Session) -> Result<(), CliError> {
     if *target != TargetOptions::default() {
         let message = "a target option needs a target; add --minions TARGET, or remove the option";
