@@ -132,6 +132,7 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
         tag: event.tag.clone(),
         earlier_rules: chain(event).cloned().collect(),
         due_ms: None,
+        metadata: None,
     }
 }
 

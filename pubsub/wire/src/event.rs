@@ -3,11 +3,11 @@
 //! An event is derived from an applied Raft log entry. Its cursor consists of the log index and the
 //! event's position among the events of that entry.
 
-use crate::Value;
 use crate::id::{AutomationId, LogIndex, MinionId};
 use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
 use crate::time::LogicalTime;
 use crate::value::{TooDeep, check_depth, is_hidden};
+use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -129,10 +129,10 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The reaction that caused a job, a runner call or an event.
+/// The reaction, or the run of a schedule, that caused a job, a runner call or an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cause {
-    /// The rule that reacted.
+    /// The rule that reacted, or the schedule that ran.
     pub rule: AutomationId,
     /// The id of the event to which the rule reacted.
     pub event: Cursor,
@@ -144,12 +144,29 @@ pub struct Cause {
     /// The due time in Unix milliseconds, if the cause is an occurrence of a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<u64>,
+    /// The `metadata` that the schedule had at the time, if it had any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<Box<Map>>,
 }
 
 impl Cause {
     /// Returns the word by which messages refer to the automation: `rule` or `schedule`.
     pub fn noun(&self) -> &'static str {
         if self.due_ms.is_some() { "schedule" } else { "rule" }
+    }
+
+    /// Returns the fields that the return events of a schedule's run get: `schedule`, `due_ms` and
+    /// any `metadata`. The map is empty if the cause is a rule.
+    pub fn schedule_fields(&self) -> Map {
+        let mut fields = Map::new();
+        if let Some(due_ms) = self.due_ms {
+            fields.insert("schedule".into(), self.rule.0.clone().into());
+            fields.insert("due_ms".into(), due_ms.into());
+        }
+        if let Some(metadata) = &self.metadata {
+            fields.insert("metadata".into(), Value::Object(Map::clone(metadata)));
+        }
+        fields
     }
 
     /// Returns the id of the event that was reacted to. It is the default id if there is no such

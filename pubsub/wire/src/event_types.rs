@@ -78,7 +78,15 @@ const RUNNER_RET_FIELDS: &[Field] = &[
          rules and the caller see the return value of a runner.",
     ),
     ("success", "Whether the function succeeded. False also if its result is unknown."),
+    SCHEDULE,
+    DUE_TIME,
+    SCHEDULE_METADATA,
 ];
+
+const SCHEDULE: Field = ("schedule", "The name of the schedule. Absent unless one caused the run.");
+const DUE_TIME: Field =
+    ("due_ms", "The time at which the scheduled run was due, in Unix milliseconds.");
+const SCHEDULE_METADATA: Field = ("metadata", "The schedule's `metadata`. Absent if it has none.");
 
 /// The fields of the events about a freeze.
 const FREEZE_FIELDS: &[(&str, &str)] = &[
@@ -127,14 +135,14 @@ pub const EVENT_TYPES: &[EventType] = &[
             ("master", "The numeric id of the master that received the return."),
             SUBMITTER,
             ("cmd", "Always `_return`, as in Salt."),
+            SCHEDULE,
+            DUE_TIME,
+            SCHEDULE_METADATA,
             (
-                "schedule",
-                "The name of the minion's schedule. Only the return of a scheduled run has this \
-                 field and the next five. Such a run has no `new` event.",
+                "arg",
+                "The same as `fun_args`, without `__kwarg__`. Only a run of a minion's own \
+                 schedule has this field and the next two. Such a run has no `new` event.",
             ),
-            ("due_ms", "The time at which the run was due by the minion's clock, in Unix ms."),
-            ("metadata", "The schedule's `metadata`. Absent if it has none."),
-            ("arg", "The same as `fun_args`, which has no `__kwarg__` for a scheduled run."),
             ("tgt", "The id of the minion."),
             ("tgt_type", "Always `glob`, as in Salt."),
             TRACE,

@@ -402,6 +402,9 @@ impl<'a> Reader<'a> {
         if let Some(job) = job {
             put_job_context(event, job);
             put_scheduled_run(event, job);
+            for (name, value) in job.cause.iter().flat_map(Cause::schedule_fields) {
+                event.data[name] = value;
+            }
         }
         event.origin = minion.map_or(Origin::Cluster, Origin::Minion);
 

@@ -42,6 +42,7 @@ fn cause(revision: u64) -> Cause {
         tag: "shop".into(),
         earlier_rules: Vec::new(),
         due_ms: None,
+        metadata: None,
     }
 }
 

@@ -212,6 +212,7 @@ fn job_summary(text: &str) -> JobSummary {
             tag: text.to_owned(),
             earlier_rules: Vec::new(),
             due_ms: None,
+            metadata: None,
         }),
     }
 }

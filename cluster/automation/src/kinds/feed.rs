@@ -78,6 +78,7 @@ pub(super) fn skip_gap(row: &Automation, gap: Cursor) -> Step {
         tag: "salt/gap".into(),
         earlier_rules: Vec::new(),
         due_ms: None,
+        metadata: None,
     };
     let decisions = vec![skip(cause, SkipReason::Gap)];
     Step { cursor: gap.max(row.cursor), decisions, ..step_from(row) }

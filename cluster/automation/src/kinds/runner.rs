@@ -265,6 +265,7 @@ fn final_step(
         rule: row.definition.id.clone(),
         earlier_rules: Vec::new(),
         due_ms: None,
+        metadata: None,
     };
     actions.push((ActionSource::default(), Action::FinishRunner(storable(result))));
     let decision = Decision { cause, skipped: None, actions, occurrences: None };

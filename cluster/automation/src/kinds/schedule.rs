@@ -240,6 +240,8 @@ pub(crate) async fn plan_run(
     let id = &definition.id;
     let tables = context.tables();
     let mut occurrence = Occurrences::one(due_ms);
+    let metadata = (!schedule.metadata.is_empty()).then(|| Box::new(schedule.metadata.clone()));
+    let cause = Cause { metadata, ..cause(id, due_ms) };
     let waiting = || {
         let reason = "waiting for the previous run before it catches up on a missed one; raise \
                       maxrunning to run several at once";
@@ -266,7 +268,6 @@ pub(crate) async fn plan_run(
                 return Err(waiting());
             }
 
-            let cause = cause(id, due_ms);
             let seed = RequestId::from_bytes(draw(&*context.io.entropy));
             let prepared =
                 context.jobs.prepare((**request).clone(), &definition.grant, &cause, seed).await;
@@ -286,13 +287,15 @@ pub(crate) async fn plan_run(
     let function = Some(reaction::function_name(&schedule.request));
     let source = ActionSource { function, ..ActionSource::default() };
     let action = action.map(|action| {
-        if reaction::size_of_action(&source, &action) <= reaction::STEP_BYTES_MAX {
+        // The step may also have to hold the record of missed occurrences, with a cause of its own.
+        let bytes = reaction::size_of_action(&source, &action) + 2 * reaction::encoded_size(&cause);
+        if bytes <= reaction::STEP_BYTES_MAX {
             return action;
         }
         fail("the run does not fit into a log entry; pass smaller arguments".into())
     });
     let action = action.map(|action| (source, action)).ok_or(SkipReason::MaxRunning);
-    Ok(decision(id, occurrence, action))
+    Ok(Decision { cause, ..decision(id, occurrence, action) })
 }
 
 fn cause(id: &AutomationId, due_ms: u64) -> Cause {
@@ -302,6 +305,7 @@ fn cause(id: &AutomationId, due_ms: u64) -> Cause {
         tag: String::new(),
         earlier_rules: Vec::new(),
         due_ms: Some(due_ms),
+        metadata: None,
     }
 }
 

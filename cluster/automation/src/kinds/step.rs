@@ -83,6 +83,7 @@ pub(super) fn without_event(row: &Automation, action: Action) -> Decision {
         tag: String::new(),
         earlier_rules: Vec::new(),
         due_ms: None,
+        metadata: None,
     };
     Decision {
         cause,

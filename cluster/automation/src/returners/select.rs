@@ -76,7 +76,7 @@ impl Selector {
 
         // A run of a minion's schedule has no event of its own, so its return stands for the job.
         let opens_job = (is_new_job(&event.tag) && !is_imitation(&event))
-            || (is_return && event.data["schedule"].is_string());
+            || (is_return && event.cause.is_none() && event.data["schedule"].is_string());
         let is_job = self.is_job_cache && opens_job;
         let is_selected = is_event || is_job || is_return;
         Ok(is_selected.then_some(Record { event, is_event, is_job, is_return, is_stub: false }))

@@ -126,7 +126,9 @@ async fn maxrunning_leaves_out_only_the_busy_minions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_runner_reports_its_result_and_does_not_overlap() {
-    let entry = json!({ "function": "test.sleep", "args": [15], "seconds": 10 });
+    let metadata = json!({ "team": "shop" });
+    let entry =
+        json!({ "function": "test.sleep", "args": [15], "seconds": 10, "metadata": metadata });
     let world = World::new(&json!({ "schedule": { "shop": entry } }));
     let _driver = world.start();
     pass(22).await;
@@ -136,6 +138,12 @@ async fn a_runner_reports_its_result_and_does_not_overlap() {
     assert_eq!(history[1].skipped, Some(SkipReason::MaxRunning));
     assert!(matches!(history[2].actions[0].outcome, ActionOutcome::Started(_)));
     assert!(world.replica.tables().reactions_to(history[0].event).unwrap().is_empty());
+
+    let is_return = |tag: &str| tag.ends_with("/ret");
+    let page = world.replica.tables().events_after(Cursor::default(), 100, &is_return).unwrap();
+    let event = &page.events[0];
+    assert_eq!((&event.data["schedule"], &event.data["metadata"]), (&json!("shop"), &metadata));
+    assert!(saltern_wire::event_types::is_documented(event), "{event:?}");
 }
 
 #[tokio::test(start_paused = true)]

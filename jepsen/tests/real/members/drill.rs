@@ -264,10 +264,14 @@ async fn schedules_check_for_drift_and_run_a_drill() -> anyhow::Result<()> {
 
     shell.retry(push(serde_json::json!({ "drift": {
         "function": "state.plan", "args": ["motd"], "tgt": "minion-1", "hours": 1,
+        "metadata": { "team": "night-shift" },
     }}))?)?;
     let socket = fleet.masters[0].socket();
     let drift = format!("curl -s --unix-socket {} http://m/v1/drift", socket.display());
     shell.retry(&format!("{drift} | grep file.managed"))?;
+    let returns = "saltern event list --tag 'salt/job/*/ret/*' -o json | tr -d ' \\n'";
+    let fields = r#"'"schedule":"drift","due_ms":[0-9]*,"metadata":{"team":"night-shift"}'"#;
+    shell.retry(&format!("{returns} | grep {fields}"))?;
 
     // The drill runs once, and its job returns to the new leader.
     let scenario = serde_json::to_string(&shortened_scenario("leader-crash")?)?;

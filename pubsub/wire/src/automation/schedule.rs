@@ -15,6 +15,7 @@ use crate::batch::{Batch, BatchSize};
 use crate::schedule::Timing;
 use crate::submission::SubmitJobRequest;
 use crate::target::{Budget, Target, TargetKind};
+use crate::value::check_depth;
 use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -30,6 +31,10 @@ const SHARED_KEYS: [&str; 3] = ["enabled", "splay", "skip_during_range"];
 /// The keys that apply only to a job.
 const JOB_KEYS: [&str; 6] = ["tgt_type", "delimiter", "batch", "subset", "timeout", "returner"];
 
+/// The maximum size of `metadata`, in bytes of JSON. Every return repeats it, and the event of a
+/// runner's return has little room beside the arguments and the return value.
+const METADATA_BYTES_MAX: usize = 2048;
+
 /// A schedule of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Schedule {
@@ -41,7 +46,7 @@ pub struct Schedule {
     pub enabled: bool,
     /// The maximum number of unfinished runs: on each minion for a job, and in total for a runner.
     pub max_running: u32,
-    /// Notes for operators, such as the team that owns the schedule.
+    /// Values that the return events of each run repeat, such as the team that owns the schedule.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub metadata: Map,
 }
@@ -100,13 +105,22 @@ impl Schedule {
 
     /// Parses one entry of `schedule`, without its keys `allow` and `name`.
     pub(super) fn parse(mut entry: Map) -> Result<Self, String> {
+        let values = ["args", "kwargs", "metadata"].into_iter().filter_map(|key| entry.get(key));
+        check_depth(values).map_err(|error| error.to_string())?;
+
         let timing = Timing::parse(&entry)?;
         entry.retain(|key, _| !Timing::KEYS.contains(&key.as_str()));
 
         let request = take_request(&mut entry)?;
         let enabled = take(&mut entry, "enabled", "true or false")?.unwrap_or(true);
         let max_running = take_count(&mut entry, "maxrunning")?.unwrap_or(1);
-        let metadata = take(&mut entry, "metadata", "a map")?.unwrap_or_default();
+        let metadata: Map = take(&mut entry, "metadata", "a map")?.unwrap_or_default();
+        if json!(metadata).to_string().len() > METADATA_BYTES_MAX {
+            return Err(format!(
+                "metadata has more than {METADATA_BYTES_MAX} bytes; shorten it, because every \
+                 return repeats it"
+            ));
+        }
 
         for key in ["jid_include", "return_job"] {
             if take(&mut entry, key, "true")? == Some(false) {
@@ -318,6 +332,8 @@ mod tests {
             ("tgt", json!(""), "tgt is empty"),
             ("args", json!("secret"), "the value of args is invalid; use a list"),
             ("maxrunning", json!(0), "a whole number above zero"),
+            ("metadata", json!({ "a": "x".repeat(2048) }), "shorten it, because every return"),
+            ("args", (0..120).fold(json!(1), |inner, _| json!([inner])), "levels of nested lists"),
             ("return_job", json!(false), "the cluster records every run"),
             ("window", json!("night"), "is not supported; see the reference of schedules"),
             ("run_explicit", json!([]), "run_explicit is not supported"),

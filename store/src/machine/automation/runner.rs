@@ -281,6 +281,7 @@ fn report(
     let mut data = event_data(started);
     data.insert("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX));
     data.insert("success".into(), result.is_ok().into());
+    data.extend(started.cause.iter().flat_map(Cause::schedule_fields));
     send(tx, started, tag_of(started, "ret"), data.into());
 
     let outcome = match result {
