@@ -70,6 +70,9 @@ pub(crate) struct AutomationRow {
     pub(crate) chained_since: LogicalTime,
     /// The number of events in that period that rules had caused, and on which this rule acted.
     pub(crate) chained: u64,
+    /// A copy of a schedule's newest record. The history may not last until its next run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_run: Option<Box<ReactionRecord>>,
 }
 
 impl Encoded for AutomationRow {

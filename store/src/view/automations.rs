@@ -68,6 +68,12 @@ impl Tables {
         shares::job_slots_max(&self.live().index)
     }
 
+    /// Returns the newest record of the schedule `id`, even if the history no longer has it.
+    pub fn last_run_of(&self, id: &AutomationId) -> Option<ReactionRecord> {
+        let live = self.live();
+        live.index.automations.rows.get(id)?.last_run.as_deref().cloned()
+    }
+
     /// Returns the number of runner calls in progress that the automation `id` has started.
     pub fn runner_calls_of(&self, id: &AutomationId) -> u64 {
         let live = self.live();

@@ -332,15 +332,15 @@ pub(crate) fn status(context: &Context, row: &Automation) -> Result<ScheduleStat
     let stored = Position::load(tables, id)?.filter(|stored| stored.began == row.began.revision);
     let position = stored.unwrap_or_default();
 
-    // A run and the occurrences that were missed before it are two records, and the run is newer.
-    let last = tables.reactions_of(id, None, 1)?.pop().filter(|last| last.occurrences.is_some());
+    // An edit stores the position again, but keeps what was handled while the clocks were ahead.
+    let reached_ms = position.stored_ms.max(position.handled_ms.unwrap_or(0));
     Ok(ScheduleStatus {
-        last,
+        last: tables.last_run_of(id),
         next_due_ms: position.next_due_ms,
         last_run_ms: position.last_run_ms,
         next_run_ms: position.next_run_ms,
         late_ms: position.next_run_ms.map_or(0, |run_ms| now_ms.saturating_sub(run_ms)),
         has_ended: position.timing.is_some() && position.next_due_ms.is_none(),
-        is_ahead: position.timing.is_some() && position.stored_ms > now_ms + AHEAD_MS,
+        is_ahead: position.timing.is_some() && reached_ms > now_ms + AHEAD_MS,
     })
 }

@@ -147,6 +147,23 @@ async fn a_runner_reports_its_result_and_does_not_overlap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_run_outlasts_the_history() {
+    let entry = json!({ "function": "test.sleep", "args": [1], "days": 7 });
+    let settings = Settings { keep_events_seconds: 60, ..Settings::default() };
+    let world = World::with_settings(&json!({ "schedule": { "shop": entry } }), settings);
+    let driver = world.start();
+    pass(5).await;
+    let record = world.history().remove(0);
+    assert!(matches!(record.actions[0].outcome, ActionOutcome::Returned { .. }), "{record:?}");
+
+    pass(120).await;
+    world.replica.apply(Command::Tick, None).applied.unwrap();
+
+    assert!(world.history().is_empty());
+    assert_eq!(world.schedule_status(&driver).await.last, Some(record));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_run_is_recorded_and_the_schedule_goes_on() {
     for (changes, expected) in [
         (json!({ "tgt": "db-*" }), "no accepted minion matches"),
@@ -206,8 +223,12 @@ async fn a_reset_brings_back_a_schedule_that_is_ahead_of_the_clock() {
     let mut step = step_from(&world.row("shop"));
     step.memory.insert("position".into(), Some(position));
     world.apply(AutomationCommand::Step(step));
-    pass(99).await;
+    pass(98).await;
     assert!(world.schedule_status(&driver).await.is_ahead);
+
+    world.push(&every_ten_seconds(&json!({ "missed": "skip" })));
+    pass(1).await;
+    assert!(world.schedule_status(&driver).await.is_ahead, "an edit does not hide it");
 
     world.apply(AutomationCommand::ResetSchedule(id("shop")));
     pass(11).await;

@@ -11,7 +11,7 @@ use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, access, audit, event, key};
 use crate::table::automation;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
-use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::runner::{
     Client, KeyChange, RunnerAction, RunnerWork, StartedRunner,
 };
@@ -167,12 +167,15 @@ pub(super) fn finish(
     let outcome = history::shorten(report(tx, started, result)?);
     let Some(cause) = &started.cause else { return Ok(()) };
 
-    if let Some(mut record) = automation::record(&tx.overlay, cause.event, &cause.rule)? {
+    let complete = |record: &mut ReactionRecord| {
         for action in &mut record.actions {
             if action.outcome == ActionOutcome::Started(started.jid) {
                 action.outcome = outcome.clone();
             }
         }
+    };
+    if let Some(mut record) = automation::record(&tx.overlay, cause.event, &cause.rule)? {
+        complete(&mut record);
         history::put_record(tx, &record)?;
     }
 
@@ -180,6 +183,9 @@ pub(super) fn finish(
     // the rule's steps.
     if let Some(mut row) = tx.index.automations.rows.get(&cause.rule).cloned() {
         history::count(&mut row.automation, tx.time, cause.triggering_event(), &outcome);
+        if let Some(record) = row.last_run.as_deref_mut() {
+            complete(record);
+        }
         automation::put(&mut tx.overlay, &mut tx.index.automations, row);
     }
     Ok(())

@@ -48,7 +48,9 @@ pub(super) fn decide(
         actions,
         occurrences: Some(occurrences),
     };
-    history::put_record(tx, &record)
+    history::put_record(tx, &record)?;
+    row.last_run = Some(Box::new(record));
+    Ok(())
 }
 
 /// Carries out an extra run on behalf of the operator `by`, also if the schedule is paused.
