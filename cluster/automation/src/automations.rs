@@ -6,8 +6,8 @@ use crate::{explain, retry, status, trial};
 use saltern_wire::access::Actor;
 use saltern_wire::api::ApiError;
 use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
-use saltern_wire::automation::reaction::{ReactionRecord, Request};
-use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
+use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::{Automation, AutomationId, Definition};
 use saltern_wire::event::Cursor;
 use saltern_wire::{LogIndex, RequestId};
 use std::sync::Arc;
@@ -99,24 +99,12 @@ impl Automations {
         retry::retry(&self.context, actor, id, event, request).await
     }
 
-    /// Checks that this master has the runner of each schedule in `definitions`.
+    /// Checks the job or the runner call of each schedule in `definitions`, so that a mistake shows
+    /// at the push and not at the first run.
     ///
-    /// Fails with `Invalid` for a runner that is not built in, unless Python runners are enabled.
+    /// Fails with `Invalid` for a malformed call, and for a runner that this master lacks.
     pub fn check_schedules(&self, definitions: &[Definition]) -> Result<(), ApiError> {
-        for definition in definitions {
-            if let DefinitionKind::Schedule(schedule) = &definition.kind
-                && let Request::Runner(call) = &schedule.request
-            {
-                self.context.runners.check_available(call).map_err(|error| {
-                    let message = format!(
-                        "schedule {} has no `tgt`, so it calls a runner: {}",
-                        definition.id, error.message
-                    );
-                    ApiError::new(error.code, message)
-                })?;
-            }
-        }
-        Ok(())
+        definitions.iter().try_for_each(|each| crate::schedules::check(&self.context, each))
     }
 
     /// Runs the schedule `id` now, also if it is paused or disabled, and returns the record of the

@@ -1,4 +1,4 @@
-//! Runs a schedule of the cluster at an operator's request, outside of its times.
+//! Checks a schedule of the cluster before it is pushed, and runs one at an operator's request.
 
 use crate::context::Context;
 use crate::kinds::schedule::{now_ms, plan_run};
@@ -7,9 +7,32 @@ use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::{AutomationId, DefinitionKind};
+use saltern_wire::automation::reaction::{ReactionRecord, Request};
+use saltern_wire::automation::schedule::SCHEDULE_USER;
+use saltern_wire::automation::{AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
+
+/// Checks the job or the runner call of `definition`, if it is a schedule.
+pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), ApiError> {
+    let DefinitionKind::Schedule(schedule) = &definition.kind else { return Ok(()) };
+    let (checked, hint) = match &schedule.request {
+        Request::Job(job) => (saltern_delivery::submit::check(job, SCHEDULE_USER), ""),
+        Request::Runner(call) => {
+            // A conflict comes from the current state of the keys, and may be gone at the run.
+            let planned = |()| match crate::runners::plan_call(context.tables(), call, None) {
+                Err(error) if error.code != ApiErrorCode::Conflict => Err(error),
+                Ok(_) | Err(_) => Ok(()),
+            };
+            let checked = context.runners.check_available(call).and_then(planned);
+            (checked, "it has no `tgt`, so it calls a runner: ")
+        }
+    };
+
+    checked.map_err(|error| {
+        let message = format!("cannot use schedule {:?}: {hint}{}", definition.id.0, error.message);
+        ApiError::new(error.code, message)
+    })
+}
 
 /// Runs the schedule `id` now, and returns the record of the run.
 pub(crate) async fn run_now(

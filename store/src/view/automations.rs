@@ -21,6 +21,8 @@ pub struct BusyMinions {
     pub newest_unaccepted: Option<LogicalTime>,
     /// The opening time of the newest job that one of the minions is running.
     pub newest_running: Option<LogicalTime>,
+    /// Whether too many batch jobs still have minions that wait for their turn.
+    pub has_unfinished_batches: bool,
 }
 
 impl Tables {
@@ -102,6 +104,9 @@ impl Tables {
         }
         let at_limit = counts.into_iter().filter(|(_, count)| *count >= jobs_max);
         busy.minions = at_limit.map(|(minion, _)| minion).collect();
+
+        let batches = jobs().filter(|job| job.batch.is_some() && !job.queued.is_empty());
+        busy.has_unfinished_batches = batches.count() as u64 >= u64::from(jobs_max);
 
         for job in jobs() {
             if !job.waiting.is_disjoint(&busy.minions) {

@@ -17,7 +17,7 @@ use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{Automation, AutomationId, Definition};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::io::draw;
-use saltern_wire::schedule::{Calendar, TimeZone, Timing};
+use saltern_wire::schedule::{Calendar, Missed, TimeZone, Timing};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, RequestId};
 use serde::{Deserialize, Serialize};
@@ -135,7 +135,7 @@ impl Kind for ScheduleKind {
                 builder.push(decision(id, missed, Err(SkipReason::Missed)))?;
             }
             if let Some(due_ms) = due.run {
-                let waits = position.is_catching_up();
+                let waits = schedule.timing.missed == Some(Missed::All) && position.is_catching_up();
                 let run = plan_run(context, &row.definition, schedule, due_ms, waits).await?;
                 if run.skipped.is_none() {
                     position.last_run_ms = Some(now_ms);
@@ -266,6 +266,11 @@ pub(crate) async fn plan_run(
                     || is_recent(busy.newest_running, FINISH_WAIT))
             {
                 return Err(waiting());
+            }
+
+            // A second batch beside the first would work on twice as many minions at a time.
+            if busy.has_unfinished_batches {
+                return Ok(decision(id, occurrence, Err(SkipReason::MaxRunning)));
             }
 
             let seed = RequestId::from_bytes(draw(&*context.io.entropy));

@@ -55,6 +55,7 @@ async fn each_occurrence_opens_one_job_even_under_two_leaders() {
     let job = world.opened().remove(2);
     let cause = job.cause.unwrap();
     assert_eq!(job.user, "Scheduler");
+    assert!(job.by_admin);
     assert!(cause.to_string().starts_with("schedule shop, due at 2026-11-23T00:06:"), "{cause}");
 
     let status = world.schedule_status(&drivers[0]).await;
@@ -122,6 +123,35 @@ async fn maxrunning_leaves_out_only_the_busy_minions() {
     let history = world.history();
     assert_eq!(history[1].occurrences.as_ref().unwrap().busy_minions, 1);
     assert_eq!(history[2].skipped, Some(SkipReason::MaxRunning));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_does_not_start_while_the_last_one_has_minions_left() {
+    let batch = json!({ "maxrunning": 1, "tgt": "web-*", "batch": 1 });
+    let world = World::new(&every_ten_seconds(&batch));
+    let _driver = world.start();
+    pass(1).await;
+
+    // This minion is not busy, like one that has already had its turn.
+    world.replica.enrol(&minion("web-3"), &Identity::from_seed([13; 32]));
+    pass(10).await;
+
+    assert_eq!((world.opened().len(), world.skipped(SkipReason::MaxRunning)), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_could_never_be_made_is_refused_at_the_push() {
+    let world = World::new(&json!({}));
+    let driver = world.start();
+    let runner = json!({ "function": "event.send", "tgt": null, "timeout": null });
+    for (changes, expected) in [
+        (json!({ "function": "test.ping now" }), "cannot use schedule \"shop\": "),
+        (runner, "has no `tgt`, so it calls a runner"),
+    ] {
+        let definitions = automation::parse(&every_ten_seconds(&changes)).unwrap();
+        let error = driver.automations.check_schedules(&definitions).unwrap_err();
+        assert!(error.message.contains(expected), "{error:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,6 +12,7 @@ use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Cause;
 use saltern_wire::job::Job;
+use saltern_wire::plan::APPLY_PLAN;
 
 /// A signed job that has not been proposed.
 #[derive(Debug, Clone)]
@@ -53,6 +54,9 @@ impl Jobs {
         };
         let (mut job, batch) = self.build(submitter, caller, submit, call, seed).await?;
 
+        // An admin has written a schedule's arguments, and no event can change them. The arguments
+        // of a job that applies a plan come from the plan.
+        job.by_admin |= cause.due_ms.is_some() && job.function != APPLY_PLAN;
         job.cause = Some(cause.clone());
         let signed = self.sign(&mut job, 0)?;
         Ok(PreparedJob { job, signed, batch })
