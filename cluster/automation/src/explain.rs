@@ -62,7 +62,7 @@ fn from_record(record: ReactionRecord, event: &Event) -> Explanation {
 }
 
 fn describe_skip(reason: SkipReason, event: &Event) -> String {
-    let sender = sender_name(&event.origin);
+    let sender = sender_name(event);
     match reason {
         SkipReason::Sender => format!("the sender, {sender}, does not match `from`"),
         SkipReason::OnceWithin => format!("it had reacted to {sender} within `once_within`"),

@@ -109,13 +109,11 @@ impl EventFilter {
 
 /// Returns the name under which `once_within` and the values of phases remember a sender. Only the
 /// names of senders other than minions contain a space, so a minion cannot pose as one of those.
-pub(crate) fn sender_name(origin: &Origin) -> String {
-    match origin {
+pub(crate) fn sender_name(event: &Event) -> String {
+    match &event.origin {
         Origin::Minion(minion) => minion.to_string(),
         Origin::Cluster => "the cluster".into(),
-        Origin::User(name) => format!("user {name}"),
-        Origin::Webhook(name) => format!("webhook {name}"),
-        Origin::Automation(name) => format!("rule {name}"),
+        Origin::User(_) | Origin::Webhook(_) | Origin::Automation(_) => event.sender(),
     }
 }
 

@@ -84,7 +84,7 @@ async fn try_plain(
     let mut last_reactions: BTreeMap<String, LogicalTime> = BTreeMap::new();
     let mut trials = Vec::new();
     for event in events {
-        let sender = sender_name(&event.origin);
+        let sender = sender_name(&event);
         let is_repeated =
             last_reactions.get(&sender).is_some_and(|last| is_within(rule, *last, event.time));
         let skipped = skip_reason(tables, &definition.id, rule, &filter, &event, event.time)?

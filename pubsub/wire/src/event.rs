@@ -91,6 +91,12 @@ impl Event {
     pub fn cursor(&self) -> Cursor {
         Cursor { revision: self.revision.0, position: self.position }
     }
+
+    /// Describes the event's sender, as in `minion web-1` or `schedule nightly`.
+    pub fn sender(&self) -> String {
+        let Origin::Automation(id) = &self.origin else { return self.origin.to_string() };
+        format!("{} {id}", self.cause.as_ref().map_or("rule", Cause::noun))
+    }
 }
 
 /// The sender of an event, who chose at least a part of its tag or data.

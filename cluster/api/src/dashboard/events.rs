@@ -74,7 +74,7 @@ fn past_events(tags: &str, history: &EventHistory) -> Markup {
                 td { (event_link(event.cursor())) }
                 td { (timestamp(event.time)) }
                 td { (event.tag) }
-                td { (event.origin.to_string()) }
+                td { (event.sender()) }
                 td { code { (truncate(&event.data.to_string(), DATA_CHARS_MAX)) } }
             }
         }

@@ -238,7 +238,7 @@ pub(super) fn event_body(
         p class="call" { (code(&event.tag)) }
         dl class="facts" {
             (fact("Time", timestamp_with_age(event.time, now)))
-            (fact("Sent by", event.origin.to_string()))
+            (fact("Sent by", event.sender()))
             @if let Some(cause) = &event.cause { (fact("Caused by", cause_links(cause))) }
         }
         h2 { "Rules" }

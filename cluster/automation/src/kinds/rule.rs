@@ -161,7 +161,7 @@ impl RuleKind {
             // A template that renders to nothing does not use up the sender's turn.
             if acts && self.rule.once_within_ms.is_some() {
                 let time = Value::from(now.unix_micros());
-                builder.step.memory.insert(sender_name(&event.origin), Some(time));
+                builder.step.memory.insert(sender_name(event), Some(time));
             }
         }
         Ok(())
@@ -200,7 +200,7 @@ impl RuleKind {
             return Ok(false);
         }
 
-        let sender = sender_name(&event.origin);
+        let sender = sender_name(event);
         if step.memory.contains_key(&sender) {
             return Ok(true);
         }

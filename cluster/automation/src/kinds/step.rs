@@ -8,9 +8,9 @@ use saltern_wire::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
 use saltern_wire::automation::{Automation, Step};
 use saltern_wire::event::{Cause, Cursor};
 
-/// The explanation for a rule that has used up its share of the open jobs.
-pub(crate) const WAITING_FOR_SLOTS: &str = "waiting for a free job slot, because the rule has \
-    used up its share of open jobs; end jobs that are stuck, or raise the setting open_jobs_max";
+/// The explanation for a rule or a schedule that has used up its share of the open jobs.
+pub(crate) const WAITING_FOR_SLOTS: &str = "waiting for a free job slot, because its share of \
+    open jobs is used up; end jobs that are stuck, or raise the setting open_jobs_max";
 
 /// A step that is being filled.
 pub(super) struct StepBuilder {

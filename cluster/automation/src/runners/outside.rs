@@ -191,7 +191,7 @@ impl Runners {
             let updated = files::update(self.0.followers()?, self.0.replica.tables()).await;
             return updated.map_err(invalid);
         }
-        self.read_value(call, "the rule", grant.clone()).await
+        self.read_value(call, "the automation", grant.clone()).await
     }
 }
 

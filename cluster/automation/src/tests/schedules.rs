@@ -173,6 +173,7 @@ async fn a_runner_reports_its_result_and_does_not_overlap() {
     let page = world.replica.tables().events_after(Cursor::default(), 100, &is_return).unwrap();
     let event = &page.events[0];
     assert_eq!((&event.data["schedule"], &event.data["metadata"]), (&json!("shop"), &metadata));
+    assert_eq!(event.sender(), "schedule shop");
     assert!(saltern_wire::event_types::is_documented(event), "{event:?}");
 }
 

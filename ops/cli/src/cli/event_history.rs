@@ -168,7 +168,7 @@ impl Printable for Events {
                 event.cursor().to_string(),
                 event.time.to_string(),
                 event.tag.clone(),
-                event.origin.to_string(),
+                event.sender(),
                 cause.unwrap_or_default(),
             ]);
         }

@@ -191,7 +191,7 @@ pub(super) fn check_resources(
 ) -> Result<(), ApplyError> {
     let runners = check_jobs_and_ids(tx, id, reactions)?;
     if runners > 0 && runners > shares::free_runner_slots(tx.index, id) {
-        return Err(runner::too_many_runners(&format!("rule {id}")).into());
+        return Err(runner::too_many_runners(&caller(tx.index, id)).into());
     }
     Ok(())
 }
@@ -251,13 +251,20 @@ fn check_jobs_and_ids(
 
     if jobs > shares::free_job_slots(tx.index, id) {
         return Err(CommandError::Limit(format!(
-            "rule {id} has used up its share of open jobs (open_jobs_max is {}); it continues \
-             when jobs finish, see `saltern job active`",
+            "{} has used up its share of open jobs (open_jobs_max is {}); it continues when jobs \
+             finish, see `saltern job active`",
+            caller(tx.index, id),
             tx.index.settings.open_jobs_max
         ))
         .into());
     }
     Ok(runners)
+}
+
+/// Names the automation `id` for a message, as in `rule restart` or `schedule nightly`.
+fn caller(index: &Index, id: &AutomationId) -> String {
+    let row = index.automations.rows.get(id);
+    format!("{} {id}", row.map_or("rule", |row| row.automation.definition.noun()))
 }
 
 /// Returns whether the leader would get the same `error` if it built `job` again. A job gets the

@@ -110,7 +110,7 @@ impl Values {
             {
                 let expires = event.time.plus(Duration::from_millis(source.fresh_ms));
                 let sample = Sample { number, expires };
-                samples.insert(sender_name(&event.origin), sample);
+                samples.insert(sender_name(event), sample);
             }
         }
         Ok(())

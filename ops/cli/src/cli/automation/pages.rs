@@ -407,7 +407,7 @@ impl Printable for EventReport {
     fn nested(&self) -> String {
         let event = &self.event;
         let mut out = line(0, KEY, &format!("{}  {}  {}", event.cursor(), event.time, event.tag));
-        out += &line(1, PLAIN, &format!("sent by    {}", event.origin));
+        out += &line(1, PLAIN, &format!("sent by    {}", event.sender()));
         if let Some(cause) = &event.cause {
             out += &line(1, PLAIN, &format!("caused by  {cause}"));
         }
