@@ -34,6 +34,9 @@ pub struct Calendar {
     zone: TimeZone,
     splay: Option<Splay>,
     runs_on_start: bool,
+    /// Whether an interval keeps counting through a period in which it may not run. As in Salt, it
+    /// does unless the schedule has a `range`.
+    keeps_rhythm: bool,
     missed: Missed,
     /// The age beyond which an occurrence no longer runs.
     catch_up_ms: u64,
@@ -129,6 +132,7 @@ impl Calendar {
             zone,
             splay: timing.splay,
             runs_on_start: timing.runs_on_start(),
+            keeps_rhythm: timing.interval_ms().is_some() && timing.range.is_none(),
             missed,
             catch_up_ms,
         })
@@ -231,8 +235,16 @@ impl Calendar {
                 return Some(candidate);
             }
 
-            // An interval that ends at an excluded time runs as soon as it may. Otherwise a daily
-            // interval could fall outside of its range for ever.
+            // Keeping the rhythm also keeps minions from all starting when the period ends.
+            if self.keeps_rhythm
+                && let Some(later) = self.pattern.first_from(&self.zone, anchor_ms, from_ms)
+                && self.permitted_from(later) == Some(later)
+            {
+                return Some(later);
+            }
+
+            // Otherwise the interval runs as soon as it may, because a daily interval could fall
+            // into an excluded period for ever.
             anchor_ms = from_ms;
         }
         None
@@ -517,9 +529,44 @@ mod tests {
         }
 
         let dates = json!({ "days": 1, "after": "2027-02-01 9:00", "until": "2027-02-03 9:00" });
-        assert_due_times(&dates, start, &["02-01T08:00", "02-02T08:00", ""]);
+        assert_due_times(&dates, start, &["02-01T12:00", "02-02T12:00", ""]);
         let daily = json!({ "cron": "0 * * * *", "after": "8:00", "until": "10:00" });
         assert_due_times(&daily, start, &["01-05T07:00", "01-05T08:00", "01-06T07:00"]);
+    }
+
+    /// The expected times were recorded from Salt 3008's scheduler, with a simulated clock.
+    #[test]
+    fn the_due_times_are_those_of_salt() {
+        let range = |start, end| json!({ "start": start, "end": end });
+        for (mut entry, expected) in [
+            (
+                json!({ "hours": 3, "range": range("4pm", "11pm") }),
+                ["01-04T16:00", "01-04T19:00", "01-04T22:00"],
+            ),
+            (
+                json!({ "hours": 3, "skip_during_range": range("2pm", "4pm") }),
+                ["01-04T18:00", "01-04T21:00", "01-05T00:00"],
+            ),
+            (
+                json!({ "days": 1, "after": "2027-01-05 9:00" }),
+                ["01-05T12:00", "01-06T12:00", "01-07T12:00"],
+            ),
+            (
+                json!({ "cron": "0 * * * *", "until": "15:00" }),
+                ["01-04T13:00", "01-04T14:00", "01-05T00:00"],
+            ),
+            (json!({ "cron": "0 0 5 * 3" }), ["01-05T00:00", "01-06T00:00", "01-13T00:00"]),
+        ] {
+            entry["timezone"] = "UTC".into();
+            entry["run_on_start"] = false.into();
+            assert_due_times(&entry, "01-04T12:00", &expected);
+        }
+    }
+
+    #[test]
+    fn an_interval_that_always_ends_in_a_skipped_range_moves_out_of_it() {
+        let entry = json!({ "days": 1, "skip_during_range": { "start": "8am", "end": "5pm" } });
+        assert_due_times(&entry, "01-04T12:00", &["01-04T16:00", "01-05T16:00"]);
     }
 
     #[test]
