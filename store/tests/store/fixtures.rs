@@ -181,7 +181,14 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
     let id = AutomationId("shop".into());
     let event = Cursor { revision: 30, position: 1 };
     let earlier_rules = vec![AutomationId("grow".into())];
-    let cause = Cause { rule: id.clone(), event, tag: "shop".into(), earlier_rules, due_ms: None, metadata: None };
+    let cause = Cause {
+        rule: id.clone(),
+        event,
+        tag: "shop".into(),
+        earlier_rules,
+        due_ms: None,
+        metadata: None,
+    };
     let call = |slot: u64, function: &str, work: RunnerWork| RunnerAction {
         jid: JobId::mint(opened, slot),
         call: RunnerCall { function: function.into(), ..RunnerCall::default() },

@@ -477,8 +477,14 @@ impl ScriptRunner {
         let revision = args.take_key("event").ok_or("event=N")?.parse()?;
         let rule = AutomationId(next_arg(args)?.into());
         let event = Cursor { revision, position: 0 };
-        let cause =
-            Cause { tag: rule.0.clone(), rule, event, earlier_rules: Vec::new(), due_ms: None, metadata: None };
+        let cause = Cause {
+            tag: rule.0.clone(),
+            rule,
+            event,
+            earlier_rules: Vec::new(),
+            due_ms: None,
+            metadata: None,
+        };
 
         let jid = self.named_jid(next_arg(args)?);
         let names = remaining_args(args);

@@ -60,9 +60,6 @@ struct Position {
     next_due_ms: Option<u64>,
     /// The time of the next run, which includes its splay.
     next_run_ms: Option<u64>,
-    /// The time of the last occurrence that ran. It outlasts the record of that run.
-    #[serde(default)]
-    last_run_ms: Option<u64>,
 }
 
 impl Position {
@@ -112,7 +109,6 @@ impl Kind for ScheduleKind {
         let started_ms = *self.started_ms.get_or_insert(now_ms);
         let stored = Position::load(context.tables(), id)?;
         let mut position = adapt(stored.clone(), row, schedule, calendar, now_ms);
-        position.last_run_ms = stored.as_ref().and_then(|stored| stored.last_run_ms);
 
         // Tests can switch on this deliberate bug to prove that they detect it.
         if planted::is(Planted::NewLeaderRestartsSchedule)
@@ -135,12 +131,9 @@ impl Kind for ScheduleKind {
                 builder.push(decision(id, missed, Err(SkipReason::Missed)))?;
             }
             if let Some(due_ms) = due.run {
-                let waits = schedule.timing.missed == Some(Missed::All) && position.is_catching_up();
-                let run = plan_run(context, &row.definition, schedule, due_ms, waits).await?;
-                if run.skipped.is_none() {
-                    position.last_run_ms = Some(now_ms);
-                }
-                builder.push(run)?;
+                let waits =
+                    schedule.timing.missed == Some(Missed::All) && position.is_catching_up();
+                builder.push(plan_run(context, &row.definition, schedule, due_ms, waits).await?)?;
             }
 
             position.handled_ms = Some(due.run.unwrap_or(until_ms));
@@ -342,7 +335,6 @@ pub(crate) fn status(context: &Context, row: &Automation) -> Result<ScheduleStat
     Ok(ScheduleStatus {
         last: tables.last_run_of(id),
         next_due_ms: position.next_due_ms,
-        last_run_ms: position.last_run_ms,
         next_run_ms: position.next_run_ms,
         late_ms: position.next_run_ms.map_or(0, |run_ms| now_ms.saturating_sub(run_ms)),
         has_ended: position.timing.is_some() && position.next_due_ms.is_none(),

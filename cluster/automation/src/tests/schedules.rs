@@ -60,7 +60,6 @@ async fn each_occurrence_opens_one_job_even_under_two_leaders() {
 
     let status = world.schedule_status(&drivers[0]).await;
     assert_eq!(status.next_run_ms, cause.due_ms.map(|due_ms| due_ms + 10_000));
-    assert!(status.last_run_ms >= cause.due_ms, "{status:?}");
     assert_eq!(status.last.unwrap().actions[0].outcome, ActionOutcome::Opened(job.jid));
 }
 

@@ -40,12 +40,9 @@ pub struct AutomationStatus {
 /// The last and the next run of a schedule of the cluster. All times are in Unix milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleStatus {
-    /// The newest record of a run or of skipped occurrences.
+    /// The newest record of a run or of skipped occurrences. It outlasts the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<ReactionRecord>,
-    /// The time of the last run that was due, which is still known after its record has expired.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_run_ms: Option<u64>,
     /// The due time of the next occurrence. Absent if the schedule is disabled or has ended, and
     /// until the leader has seen a new schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]

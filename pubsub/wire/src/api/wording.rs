@@ -80,11 +80,7 @@ impl AutomationView {
 
     /// Formats the time of a schedule's last run or skip, or returns `none`.
     pub fn last_run_text(&self) -> String {
-        let Some(last) = self.last_run() else {
-            // The record of a weekly run expires long before the next one.
-            let stored = self.status.schedule.as_ref().and_then(|status| status.last_run_ms);
-            return stored.map_or("none".to_owned(), millis_text);
-        };
+        let Some(last) = self.last_run() else { return "none".to_owned() };
         let time = millis_text(last.time.unix_micros() / 1000);
         if last.skipped.is_some() { format!("{time} (skipped)") } else { time }
     }

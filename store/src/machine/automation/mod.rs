@@ -257,7 +257,13 @@ fn new_row(tx: &Transaction<'_>, definition: Definition) -> AutomationRow {
         counts: Counts::default(),
         last_error: None,
     };
-    AutomationRow { automation, memory_len: 0, chained_since: LogicalTime::ZERO, chained: 0, last_run: None }
+    AutomationRow {
+        automation,
+        memory_len: 0,
+        chained_since: LogicalTime::ZERO,
+        chained: 0,
+        last_run: None,
+    }
 }
 
 /// Stores `row` under a new version, which voids every step that was computed from the old one.
