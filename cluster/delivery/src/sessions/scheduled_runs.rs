@@ -11,7 +11,6 @@ use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, CommandError, MinionCommand};
 use saltern_wire::automation::returner;
-use saltern_wire::automation::returner;
 use saltern_wire::run_report::RunReport;
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
