@@ -209,7 +209,8 @@ impl Invocation {
     /// Returns the call that this `schedule.add` or `schedule.modify` makes the minion run later.
     ///
     /// Returns `None` for other functions, and if the arguments do not describe the call in full.
-    /// For example, `schedule.modify` can pass new arguments to whatever function a schedule has.
+    /// For example, `schedule.modify` can pass new arguments to whatever function a schedule has,
+    /// and the permission for `saltutil.kill_job` depends on the job that it will kill.
     fn scheduled_call(&self) -> Option<Self> {
         if !self.sets_schedule() {
             return None;
@@ -219,7 +220,7 @@ impl Invocation {
         let arguments = keyword("job_args").map(|value| value.as_array().cloned());
         let keywords = keyword("job_kwargs").map(|value| value.as_object().cloned());
         Some(Self {
-            function: keyword("function")?.as_str()?.to_owned(),
+            function: keyword("function")?.as_str().filter(|name| *name != KILL_JOB)?.to_owned(),
             arguments: arguments.unwrap_or(Some(Vec::new()))?,
             keywords: keywords.unwrap_or(Some(Map::new()))?,
         })
@@ -617,6 +618,7 @@ mod tests {
         // The function of the existing schedule is not known here.
         assert_eq!(nested_functions("schedule.modify", &["a", "job_args=[id]"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=test.arg", "job_args=id"]), ["cmd.run"]);
+        assert_eq!(add(&["a", "function=saltutil.kill_job"]), ["cmd.run"]);
     }
 
     #[test]
