@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::kinds::schedule::{now_ms, plan_run};
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_delivery::submit;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
@@ -16,7 +17,11 @@ use saltern_wire::event::Cursor;
 pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), ApiError> {
     let DefinitionKind::Schedule(schedule) = &definition.kind else { return Ok(()) };
     let (checked, hint) = match &schedule.request {
-        Request::Job(job) => (saltern_delivery::submit::check(job, SCHEDULE_USER), ""),
+        Request::Job(job) if job.ttl_ms > Some(submit::TTL_MS_MAX) => {
+            let message = "timeout exceeds the limit of 7 days; give a smaller number of seconds";
+            (Err(ApiError::new(ApiErrorCode::Invalid, message)), "")
+        }
+        Request::Job(job) => (submit::check(job, SCHEDULE_USER), ""),
         Request::Runner(call) => {
             // A conflict comes from the current state of the keys, and may be gone at the run.
             let planned = |()| match crate::runners::plan_call(context.tables(), call, None) {

@@ -145,6 +145,7 @@ async fn a_call_that_could_never_be_made_is_refused_at_the_push() {
     let runner = json!({ "function": "event.send", "tgt": null, "timeout": null });
     for (changes, expected) in [
         (json!({ "function": "test.ping now" }), "cannot use schedule \"shop\": "),
+        (json!({ "timeout": 9_999_999 }), "timeout exceeds the limit of 7 days"),
         (runner, "has no `tgt`, so it calls a runner"),
     ] {
         let definitions = automation::parse(&every_ten_seconds(&changes)).unwrap();
