@@ -23,8 +23,18 @@ pub(crate) fn read_page(
     after: Cursor,
     wanted: &dyn Fn(&str) -> bool,
 ) -> Result<(EventPage, bool), Blocked> {
+    read_entries(tables, after, PAGE_ENTRIES, wanted)
+}
+
+/// Does the same as [`read_page`], with a page of at most `entries_max` log entries.
+pub(super) fn read_entries(
+    tables: &Tables,
+    after: Cursor,
+    entries_max: usize,
+    wanted: &dyn Fn(&str) -> bool,
+) -> Result<(EventPage, bool), Blocked> {
     let newest = Cursor::after_entry(tables.newest_event());
-    let page = tables.events_after(after, PAGE_ENTRIES, wanted)?;
+    let page = tables.events_after(after, entries_max, wanted)?;
     let is_last = page.next >= newest || page.next <= after;
     Ok((page, is_last))
 }

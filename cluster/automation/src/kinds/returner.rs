@@ -8,9 +8,9 @@
 //! **Invariant.** The cursor passes a selected event only after the destination has stored the
 //! event or its stub, or after retention has deleted the event.
 
-use super::feed::skip_gap;
+use super::feed::{read_entries, skip_gap};
 use super::step::without_event;
-use super::{Blocked, Kind, Next, read_page, step_from};
+use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
 use crate::returners::select::Selector;
 use crate::returners::{Batch, Destination, Record, WriteError};
@@ -32,8 +32,12 @@ const TOTALS: &str = "totals";
 /// The maximum number of records in one write.
 const BATCH_RECORDS_MAX: usize = 500;
 
-/// The maximum number of pages of events in one write. A page is bounded in bytes, so a batch is.
-const BATCH_PAGES_MAX: usize = 4;
+/// The maximum number of log entries in one page of events. A batch comes from a single page, so it
+/// shares the page's limit in bytes and has at most one large return.
+const BATCH_ENTRIES_MAX: usize = 512;
+
+/// The maximum number of pages that one round searches for a selected event.
+const SEARCH_PAGES_MAX: usize = 4;
 
 /// The pause of a returner that has caught up. Later events collect into one batch meanwhile, so a
 /// returner that keeps up adds at most ten entries a second to the log.
@@ -68,6 +72,9 @@ pub(crate) struct ReturnerKind {
     written_upto: Cursor,
     /// The totals, including the writes whose step is not applied yet.
     totals: Option<ReturnerStatus>,
+    /// The last step, if it records a gap or a stub. No later round would find those again, so the
+    /// step is proposed until the row has changed.
+    report: Option<Step>,
     /// The number of attempts in a row that have failed.
     failures: u32,
     /// The monotonic time before which no round begins.
@@ -108,6 +115,7 @@ impl ReturnerKind {
             connection: None,
             written_upto: row.cursor,
             totals: None,
+            report: None,
             failures: 0,
             not_before: Duration::ZERO,
         }
@@ -144,15 +152,12 @@ impl ReturnerKind {
         let mut reading =
             Reading { records: Vec::new(), end: self.written_upto, gap: None, is_last: false };
 
-        for _ in 0..BATCH_PAGES_MAX {
-            let (page, is_last) = read_page(tables, reading.end, &|tag| self.selector.wants(tag))?;
+        for _ in 0..SEARCH_PAGES_MAX {
+            let wanted = |tag: &str| self.selector.wants(tag);
+            let (page, is_last) = read_entries(tables, reading.end, BATCH_ENTRIES_MAX, &wanted)?;
             if let Some(gap) = page.gap {
-                if reading.records.is_empty() {
-                    reading.records.extend(self.gap_record(context, reading.end, gap));
-                    reading.end = gap;
-                    reading.gap = Some(gap);
-                }
-                break;
+                reading.records.extend(self.gap_record(context, reading.end, gap));
+                return Ok(Reading { end: gap, gap: Some(gap), ..reading });
             }
 
             for event in page.events {
@@ -165,7 +170,7 @@ impl ReturnerKind {
 
             reading.end = page.next;
             reading.is_last = is_last;
-            if is_last {
+            if is_last || !reading.records.is_empty() {
                 break;
             }
         }
@@ -195,6 +200,9 @@ impl ReturnerKind {
             Some(connection) => connection,
             None => self.connect(context, row, round.totals.last_written).await?,
         };
+
+        // A former leader may have written a batch without its step. This makes up for that step.
+        round.totals.last_written = round.totals.last_written.max(connection.position);
 
         let reading = self.read(context).map_err(|Blocked(reason)| reason)?;
         if planted::is(Planted::FailedBatchSkipped) {
@@ -313,6 +321,11 @@ fn no_answer() -> String {
 #[async_trait::async_trait]
 impl Kind for ReturnerKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
+        self.report.take_if(|step| step.version != row.version);
+        if let Some(step) = &self.report {
+            return Ok(Next::Step(step.clone()));
+        }
+
         let clock = &context.io.clock;
         let pause = self.not_before.saturating_sub(clock.monotonic());
         if !pause.is_zero() {
@@ -332,6 +345,7 @@ impl Kind for ReturnerKind {
         let outcome = self.write_next(context, row, &mut round).await;
 
         let is_caught_up = outcome == Ok(true);
+        let has_report = round.refusal.is_some() || !round.step.decisions.is_empty();
         let mut problem = round.refusal;
         match outcome {
             Ok(_) => {
@@ -368,6 +382,7 @@ impl Kind for ReturnerKind {
 
         step.cursor = self.written_upto;
         step.memory.insert(TOTALS.into(), Some(json!(round.totals)));
+        self.report = has_report.then(|| step.clone());
         Ok(Next::Step(step))
     }
 

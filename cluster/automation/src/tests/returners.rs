@@ -3,6 +3,7 @@
 use super::{Driver, World, pass};
 use crate::returners::{Batch, Destination, Record, Setup, WriteError};
 use parking_lot::Mutex;
+use saltern_consensus::handle::ProposeError;
 use saltern_store::command::Command;
 use saltern_wire::api::automation::ReturnerStatus;
 use saltern_wire::automation::reaction::SkipReason;
@@ -143,11 +144,27 @@ async fn a_batch_whose_step_was_lost_is_not_written_again() {
 
     drop(leader);
     memory.0.lock().hangs = false;
+    let next_leader = memory.start(&world);
+    pass(2).await;
+    assert_eq!(next_leader.status(&world.row("db")).await.lag_events, 0);
+
     let second = world.send("shop/sale");
-    let _next_leader = memory.start(&world);
+    pass(2).await;
+    assert_eq!(memory.ids(), [first, second]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_of_large_events_is_limited_in_bytes() {
+    let world = World::new(&config());
+    let send = |_| world.send_as("ann", "shop/sale", json!({ "text": "x".repeat(60_000) }));
+    let sent: Vec<Cursor> = (0..30).map(send).collect();
+
+    let memory = Memory::default();
+    let _driver = memory.start(&world);
     pass(2).await;
 
-    assert_eq!(memory.ids(), [first, second]);
+    assert_eq!(memory.ids(), sent);
+    assert_eq!(memory.0.lock().writes, [9, 9, 9, 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,9 +238,13 @@ async fn events_that_are_deleted_unwritten_leave_a_gap_in_the_destination() {
     world.replica.apply(Command::Tick, None).applied.unwrap();
     world.send("shop/kept");
 
+    // The gap is recorded even if the first proposals of its step fail.
+    world.replica.fail(Some(ProposeError::Busy));
     let memory = Memory::default();
     let _driver = memory.start(&world);
     pass(2).await;
+    world.replica.fail(None);
+    pass(3).await;
 
     let tags: Vec<String> =
         memory.0.lock().records.iter().map(|record| record.event.tag.clone()).collect();
