@@ -89,6 +89,7 @@ async fn options_are_obeyed_and_mistakes_are_reported() -> anyhow::Result<()> {
     scenario.only_a_job_that_names_the_returner_is_written().await?;
     scenario.salt_call_reports_its_result().await?;
     scenario.a_refused_row_becomes_a_stub().await?;
+    scenario.a_host_that_hangs_is_skipped().await?;
     scenario.tls_is_as_strict_as_sslmode_says().await
 }
 
@@ -227,6 +228,20 @@ impl Scenario {
                         9|";
         let query = "SELECT length(fun), return->>'_stub' FROM salt_returns ORDER BY jid";
         self.await_rows(query, expected).await
+    }
+
+    async fn a_host_that_hangs_is_skipped(&self) -> anyhow::Result<()> {
+        let _silent = std::net::TcpListener::bind(("127.0.0.2", self.postgres.port))?;
+        let options = |host: &str| self.options(&json!({ "host": host, "connect_timeout": 1 }));
+        self.push(&json!({ "returner": {
+            "pair": options("127.0.0.2, 127.0.0.1"),
+            "silent": options("127.0.0.2"),
+        }}))?;
+
+        self.run("salt '*' test.echo second --return pair")?;
+        self.await_rows("SELECT count(*) FROM salt_returns WHERE return = '\"second\"'", "1")
+            .await?;
+        self.expect_error("silent", "the login did not finish within 2 s; check the server").await
     }
 
     async fn tls_is_as_strict_as_sslmode_says(&mut self) -> anyhow::Result<()> {

@@ -16,6 +16,7 @@ use saltern_wire::io::Io;
 use saltern_wire::testing::planted::{self, Planted};
 use statement::Statement;
 use std::error::Error as _;
+use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_postgres::config::{self, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
@@ -45,6 +46,14 @@ const END_ABANDONED: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activ
 /// constraint, and an exceeded limit such as the size of an index entry.
 const REFUSAL_CLASSES: [&str; 3] = ["22", "23", "54"];
 
+/// The maximum number of JSON values in a record for `jsonb`. The server parses a record in memory,
+/// so a minion could otherwise send a return that exhausts the server at every attempt.
+const JSONB_VALUES_MAX: usize = 2_000_000;
+
+/// The idle time after which TCP probes the server. It keeps firewalls from dropping the connection
+/// silently, which would delay the next batch until its timeout.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+
 /// A connection to the database of one returner.
 pub(super) struct Postgres {
     client: Client,
@@ -57,33 +66,36 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
-    /// Connects to the database that the options in `setup` name.
+    /// Connects to the first host in the options of `setup` that accepts writes.
     ///
-    /// Fails if an option or a TLS file is invalid, or if the server does not accept the login.
+    /// Fails if an option or a TLS file is invalid, or if no host accepts the login.
     pub(super) async fn connect(io: &Io, setup: &Setup, columns: Columns) -> Result<Self, String> {
         let options = Options::parse(columns, &setup.options)?;
         let tls = tls::connector(&*io.disk, &options)?;
 
-        let config = client_config(setup, &options);
-        let (client, connection) = config.connect(tls).await.map_err(|error| {
-            format!(
-                "cannot connect to PostgreSQL at {}, port {}: {}; check the server and the \
-                 returner's options",
-                options.hosts.join(", "),
-                options.port,
-                describe(&error)
-            )
-        })?;
-        let mut task = JoinSet::new();
-        task.spawn(connection);
+        // The library limits only the time to open a socket. A host that hangs after that would
+        // keep the further hosts from being tried.
+        let limit = options.connect_timeout * 2;
+        let mut failures = Vec::new();
+        for host in &options.hosts {
+            let config = client_config(setup, &options, host);
+            let reason = match tokio::time::timeout(limit, config.connect(tls.clone())).await {
+                Ok(Ok((client, connection))) => {
+                    let mut task = JoinSet::new();
+                    task.spawn(connection);
+                    let (key, master) = (row_key(setup), setup.master.clone());
+                    return Ok(Self { client, columns, key, master, _connection: task });
+                }
+                Ok(Err(error)) => describe(&error),
+                Err(_) => format!("the login did not finish within {} s", limit.as_secs()),
+            };
+            failures.push(format!("{host}, port {}: {reason}", options.port));
+        }
 
-        let key = [
-            setup.cluster.to_string(),
-            setup.generation.to_string(),
-            setup.name.clone(),
-            setup.began.to_string(),
-        ];
-        Ok(Self { client, columns, key, master: setup.master.clone(), _connection: task })
+        Err(format!(
+            "cannot connect to PostgreSQL at {}; check the server and the returner's options",
+            failures.join(", nor at ")
+        ))
     }
 
     /// Runs `sql` in one round trip. Its parameters are the key of the returner's row, then the
@@ -161,8 +173,10 @@ impl Destination for Postgres {
     }
 
     fn objection(&self, record: &Record) -> Option<String> {
-        let is_refused = self.columns == Columns::Jsonb && has_nul(&record.event.data);
-        is_refused.then(|| "the data has a NUL character, which jsonb cannot store".into())
+        match self.columns {
+            Columns::Jsonb => jsonb_objection(&record.event.data),
+            Columns::Text => None,
+        }
     }
 
     async fn write(&mut self, batch: &Batch<'_>) -> Result<(), WriteError> {
@@ -176,7 +190,17 @@ impl Destination for Postgres {
     }
 }
 
-fn client_config(setup: &Setup, options: &Options) -> tokio_postgres::Config {
+/// Returns the values of the primary key of the returner's row in `saltern_cursor`.
+fn row_key(setup: &Setup) -> [String; 4] {
+    [
+        setup.cluster.to_string(),
+        setup.generation.to_string(),
+        setup.name.clone(),
+        setup.began.to_string(),
+    ]
+}
+
+fn client_config(setup: &Setup, options: &Options, host: &str) -> tokio_postgres::Config {
     let ssl_mode = match options.ssl_mode {
         SslMode::Disable => config::SslMode::Disable,
         SslMode::Prefer => config::SslMode::Prefer,
@@ -184,30 +208,43 @@ fn client_config(setup: &Setup, options: &Options) -> tokio_postgres::Config {
     };
 
     let mut config = tokio_postgres::Config::new();
-    for host in &options.hosts {
-        config.host(host);
-    }
     config
+        .host(host)
         .port(options.port)
         .dbname(&options.database)
         .user(&options.user)
         .password(&options.password)
         .connect_timeout(options.connect_timeout)
+        .keepalives_idle(KEEPALIVE_IDLE)
         .ssl_mode(ssl_mode)
         .target_session_attrs(TargetSessionAttrs::ReadWrite)
         .application_name(format!("saltern {} {}", setup.cluster, setup.name));
     config
 }
 
-fn has_nul(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text.contains('\0'),
-        Value::Array(items) => items.iter().any(has_nul),
-        Value::Object(fields) => {
-            fields.iter().any(|(key, item)| key.contains('\0') || has_nul(item))
+/// Returns the reason if `data` must not be sent to a `jsonb` column.
+fn jsonb_objection(data: &Value) -> Option<String> {
+    let mut unvisited = vec![data];
+    let mut count = 1;
+    while let Some(value) = unvisited.pop() {
+        let (has_nul, children) = match value {
+            Value::String(text) => (text.contains('\0'), 0),
+            Value::Array(items) => (false, items.len()),
+            Value::Object(fields) => (fields.keys().any(|key| key.contains('\0')), fields.len()),
+            Value::Null | Value::Bool(_) | Value::Number(_) => (false, 0),
+        };
+        if has_nul {
+            return Some("the data has a NUL character, which jsonb cannot store".into());
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+
+        count += children;
+        if count > JSONB_VALUES_MAX {
+            return Some(format!("the data has more than {JSONB_VALUES_MAX} JSON values"));
+        }
+        unvisited.extend(value.as_array().into_iter().flatten());
+        unvisited.extend(value.as_object().into_iter().flat_map(|fields| fields.values()));
     }
+    None
 }
 
 fn is_refusal(error: &Error) -> bool {
@@ -239,4 +276,24 @@ fn explain(error: &Error) -> String {
         Some(_) | None => "check the server and its log",
     };
     format!("cannot write to PostgreSQL: {}; {remedy}", describe(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn jsonb_gets_neither_a_nul_nor_millions_of_values() {
+        assert_eq!(jsonb_objection(&json!({ "a": [1, { "b": "\\u0000" }] })), None);
+
+        for (data, expected) in [
+            (json!({ "a": [1, { "b": "\0" }] }), "a NUL character"),
+            (json!([{ "\0": 1 }]), "a NUL character"),
+            (vec![Value::Null; JSONB_VALUES_MAX].into(), "has more than 2000000 JSON values"),
+        ] {
+            let reason = jsonb_objection(&data).expect(expected);
+            assert!(reason.contains(expected), "{reason}");
+        }
+    }
 }
