@@ -73,6 +73,8 @@ pub struct RealClusterOptions {
     /// The masters' addresses, at which they use the default ports. Without any, the masters listen
     /// on loopback.
     pub addresses: Vec<std::net::Ipv4Addr>,
+    /// The name of the deliberate bug that is switched on in all processes, if any.
+    pub planted_bug: Option<String>,
 }
 
 impl RealCluster {
@@ -228,6 +230,11 @@ impl RealCluster {
 /// Converts a test's options into the description from which `saltern_lab` starts a cluster in
 /// `dir`, with fault injection enabled.
 fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
+    let mut environment = faults::environment();
+    if let Some(bug) = &options.planted_bug {
+        environment.insert(testbed::PLANTED_BUG_VARIABLE.into(), bug.clone());
+    }
+
     FleetPlan {
         masters: options.masters,
         minions: options.minions,
@@ -238,7 +245,7 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
         master_data_bytes_max: options.master_data_bytes_max,
         minion_extra: options.minion_extra.clone(),
         addresses: options.addresses.clone(),
-        environment: faults::environment(),
+        environment,
         ..FleetPlan::default()
     }
 }

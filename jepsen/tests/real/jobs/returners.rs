@@ -3,7 +3,7 @@
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{RealCluster, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::postgres::Postgres;
 use saltern_wire::api::reactor::AutomationView;
 use saltern_wire::event::Event;
@@ -35,6 +35,9 @@ const CERTIFICATES: &str = "
     new other -addext basicConstraints=critical,CA:TRUE &&
     new localhost -CA ca.crt -CAkey ca.key -addext subjectAltName=DNS:localhost";
 
+/// One line for each row of the tables `salt_events`, `jids` and `salt_returns`.
+type Rows = [Vec<String>; 3];
+
 /// A cluster and a database.
 struct Scenario {
     test_cluster: RealCluster,
@@ -45,7 +48,25 @@ struct Scenario {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_row_is_written_once_through_a_killed_database_and_lost_leaders() -> anyhow::Result<()>
 {
-    let mut scenario = Scenario::start(3, 2).await?;
+    let (written, logged) = write_through_faults(None).await?;
+
+    assert_eq!(written, logged);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_same_faults_double_rows_if_the_position_is_outside_the_transaction()
+-> anyhow::Result<()> {
+    let (written, logged) = write_through_faults(Some("position-outside-transaction")).await?;
+
+    assert!(written[0].len() > logged[0].len(), "{written:#?}\nlogged: {logged:#?}");
+    Ok(())
+}
+
+/// Kills the database, freezes a leader and kills a leader, each within a transaction. Returns the
+/// rows that were written, and the rows that the cluster's events call for.
+async fn write_through_faults(planted_bug: Option<&str>) -> anyhow::Result<(Rows, Rows)> {
+    let mut scenario = Scenario::start(3, 2, planted_bug).await?;
     scenario.postgres.create_tables()?;
     scenario.postgres.sql(GATE)?;
     let options = scenario.options(&json!({}));
@@ -60,7 +81,8 @@ async fn every_row_is_written_once_through_a_killed_database_and_lost_leaders() 
     scenario.postgres.restart().await?;
     scenario.open_gate()?;
 
-    // The leader freezes within a transaction, which commits after the next leader has begun.
+    // The leader freezes within a transaction, which commits after the next leader has begun. It
+    // wakes up when that leader has written further rows.
     scenario.hold_a_transaction().await?;
     let leader = scenario.test_cluster.leader(0).await?;
     let masters = &scenario.test_cluster.cluster.fleet.masters;
@@ -68,6 +90,8 @@ async fn every_row_is_written_once_through_a_killed_database_and_lost_leaders() 
     frozen.freeze();
     scenario.await_session("wait_event_type = 'Lock'").await?;
     scenario.open_gate()?;
+    let has_continued = "SELECT count(*) >= 2 FROM salt_events WHERE tag = 'shop/held'";
+    scenario.await_rows(has_continued, "t").await?;
     frozen.thaw();
 
     // The leader dies within a transaction, so it never learns of the commit.
@@ -78,12 +102,12 @@ async fn every_row_is_written_once_through_a_killed_database_and_lost_leaders() 
     scenario.open_gate()?;
 
     scenario.wait_for("salt '*' test.echo last")?;
-    scenario.tables_equal_the_log().await
+    scenario.written_and_logged_rows().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn options_are_obeyed_and_mistakes_are_reported() -> anyhow::Result<()> {
-    let mut scenario = Scenario::start(1, 1).await?;
+    let mut scenario = Scenario::start(1, 1, None).await?;
 
     scenario.missing_tables_and_privileges_are_named().await?;
     scenario.only_a_job_that_names_the_returner_is_written().await?;
@@ -94,20 +118,22 @@ async fn options_are_obeyed_and_mistakes_are_reported() -> anyhow::Result<()> {
 }
 
 impl Scenario {
-    async fn start(masters: usize, minions: usize) -> anyhow::Result<Self> {
+    async fn start(masters: usize, minions: usize, bug: Option<&str>) -> anyhow::Result<Self> {
         let postgres = Postgres::start(std::path::Path::new("/tmp")).await?;
-        let test_cluster = RealCluster::start(masters, minions).await?;
+        let test_cluster = RealCluster::start_with(RealClusterOptions {
+            masters,
+            minions,
+            planted_bug: bug.map(str::to_owned),
+            ..RealClusterOptions::default()
+        })
+        .await?;
         Ok(Self { shell: Shell::of(&test_cluster)?, test_cluster, postgres })
     }
 
     /// Causes events and returns, and waits until a transaction with some of them is at the gate.
     async fn hold_a_transaction(&self) -> anyhow::Result<()> {
         self.wait_for("salt '*' test.echo before && saltern event send shop/open")?;
-        eventually(async || {
-            ensure!(self.view("db")?.status.lag_events == 0, "the returner is behind");
-            Ok(())
-        })
-        .await?;
+        eventually(async || self.check_caught_up()).await?;
 
         self.postgres.sql("INSERT INTO gate VALUES (true)")?;
         self.wait_for("salt '*' test.echo held && saltern event send shop/held")?;
@@ -118,39 +144,50 @@ impl Scenario {
         self.postgres.sql("DELETE FROM gate").map(drop)
     }
 
-    async fn tables_equal_the_log(&self) -> anyhow::Result<()> {
+    fn check_caught_up(&self) -> anyhow::Result<()> {
+        let status = self.view("db")?.status;
+        ensure!(status.lag_events == 0 && !status.is_lag_partial, "the returner is behind");
+        Ok(())
+    }
+
+    /// Returns the rows in the database and those that the log calls for, at a moment when the
+    /// returner has caught up.
+    async fn written_and_logged_rows(&self) -> anyhow::Result<(Rows, Rows)> {
         let began = self.view("db")?.automation.began;
         let list =
             format!("saltern --consistent event list --after {began} --limit 1000 -o ndjson");
+        let queries = [
+            "SELECT tag, data->>'_stamp' FROM salt_events ORDER BY id",
+            "SELECT jid FROM jids ORDER BY jid",
+            "SELECT jid, id FROM salt_returns ORDER BY jid, id",
+        ];
 
-        // Both sides only grow, so they never become equal if a row is missing or doubled.
-        eventually(async || {
-            let mut expected = [Vec::new(), Vec::new(), Vec::new()];
-            for line in self.run(&list)?.lines() {
-                let Event { tag, time, .. } = serde_json::from_str(line)?;
-                expected[0].push(format!("{tag}|{}", time.salt_stamp()));
-                match tag.split('/').collect::<Vec<_>>()[..] {
-                    ["salt", "job", jid, "new"] => expected[1].push(jid.to_owned()),
-                    ["salt", "job", jid, "ret", id] => expected[2].push(format!("{jid}|{id}")),
-                    _ => {}
-                }
+        let (written, events) = eventually(async || {
+            let events = self.run(&list)?;
+            self.check_caught_up()?;
+            let mut written = Rows::default();
+            for (rows, query) in written.iter_mut().zip(queries) {
+                rows.extend(self.postgres.sql(query)?.lines().map(str::to_owned));
             }
-            expected[1].sort();
-            expected[2].sort();
-            ensure!(expected[2].len() >= 16, "returns are missing from the log");
-
-            let queries = [
-                "SELECT tag, data->>'_stamp' FROM salt_events ORDER BY id",
-                "SELECT jid FROM jids ORDER BY jid",
-                "SELECT jid, id FROM salt_returns ORDER BY jid, id",
-            ];
-            for (query, expected) in queries.into_iter().zip(expected) {
-                let rows = self.postgres.sql(query)?;
-                ensure!(rows == expected.join("\n"), "{query}:\n{rows}\nexpected {expected:#?}");
-            }
-            Ok(())
+            ensure!(self.run(&list)? == events, "the log is still growing");
+            Ok((written, events))
         })
-        .await
+        .await?;
+
+        let mut logged = Rows::default();
+        for line in events.lines() {
+            let Event { tag, time, .. } = serde_json::from_str(line)?;
+            logged[0].push(format!("{tag}|{}", time.salt_stamp()));
+            match tag.split('/').collect::<Vec<_>>()[..] {
+                ["salt", "job", jid, "new"] => logged[1].push(jid.to_owned()),
+                ["salt", "job", jid, "ret", id] => logged[2].push(format!("{jid}|{id}")),
+                _ => {}
+            }
+        }
+        logged[1].sort();
+        logged[2].sort();
+        ensure!(logged[2].len() >= 16, "returns are missing from the log: {logged:#?}");
+        Ok((written, logged))
     }
 
     async fn missing_tables_and_privileges_are_named(&self) -> anyhow::Result<()> {

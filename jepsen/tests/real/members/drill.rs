@@ -12,9 +12,7 @@ use saltern_drill::clients::MasterClients;
 use saltern_drill::probe::execution_log_path;
 use saltern_drill::scenario::{SHIPPED, Scenario, parse};
 use saltern_drill::undo;
-use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output, faults};
-use saltern_lab::fleet::FleetPlan;
-use saltern_lab::fleet::bring_up::Cluster;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
@@ -393,18 +391,13 @@ async fn the_audit_log_names_each_drill_once(test_cluster: &RealCluster) -> anyh
 /// Starts three masters that have the deliberate test bug named `bug` switched on, and `minions`
 /// minions.
 async fn cluster_with_planted_bug(bug: &str, minions: usize) -> anyhow::Result<RealCluster> {
-    let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-    let mut environment = faults::environment();
-    environment.insert("SALTERN_PLANTED".into(), bug.into());
-    let plan = FleetPlan {
+    RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions,
-        dir: dir.path().into(),
-        environment,
-        ..FleetPlan::default()
-    };
-    let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
-    Ok(RealCluster { cluster, dir })
+        planted_bug: Some(bug.into()),
+        ..RealClusterOptions::default()
+    })
+    .await
 }
 
 /// Transfers leadership to the master that `minion-1` is attached to, and returns that master's
