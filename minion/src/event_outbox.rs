@@ -12,7 +12,8 @@
 //! Beacons are the exception, because they cannot wait and a newer report is worth more. Their
 //! events may fill half of the outbox. Beyond that the oldest are dropped, and one event counts
 //! them. A beacon's event gets its number only when it is about to be sent. Until then it may be
-//! dropped, and other events go ahead of it (ADR 80).
+//! dropped, and other events go ahead of it (ADR 80). Beacons take turns and have equal shares, so
+//! one that floods the outbox neither delays nor displaces the events of the others.
 //!
 //! Committed events stay in the file until it is rewritten. After a restart, the master's first
 //! response removes them again.
@@ -79,6 +80,8 @@ struct WaitingEvent {
     id: u64,
     number: Option<u64>,
     origin: Origin,
+    /// The name of the beacon that has sent the event, if one has.
+    beacon: Option<Box<str>>,
     /// The event's encoded [`Record::Event`], which takes far less memory than the decoded data.
     body: Vec<u8>,
     /// The monotonic time at which this process queued or loaded the event.
@@ -113,7 +116,7 @@ pub enum QueueError {
 }
 
 /// The events that wait for the masters. Those that have a number come first, and those of beacons
-/// last. Each group has its oldest event first.
+/// last. The events of each beacon, and those of all other senders, have the oldest first.
 pub struct EventOutbox {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
@@ -122,6 +125,8 @@ pub struct EventOutbox {
     waiting_bytes: usize,
     /// The part of `waiting_bytes` that belongs to beacons.
     beacon_bytes: usize,
+    /// Whether the beacon events without a number are in the order in which beacons take turns.
+    are_beacons_interleaved: bool,
     /// The size of the committed events that are still in the file.
     committed_bytes: usize,
     next_id: u64,
@@ -153,6 +158,7 @@ impl EventOutbox {
                     id,
                     number: None,
                     origin: Origin::of(event),
+                    beacon: beacon_of(event),
                     body: encode(&record),
                     since: clock.monotonic(),
                     earlier_age: Duration::from_micros(age_us),
@@ -183,6 +189,7 @@ impl EventOutbox {
             path,
             waiting_bytes: waiting.iter().map(|event| event.body.len()).sum(),
             beacon_bytes: waiting.iter().map(WaitingEvent::beacon_bytes).sum(),
+            are_beacons_interleaved: false,
             waiting: waiting.into(),
             committed_bytes: 0,
             next_id,
@@ -243,6 +250,7 @@ impl EventOutbox {
             self.beacon_bytes += event.body.len();
             self.waiting.push_back(event);
         }
+        self.are_beacons_interleaved = false;
 
         // Beacons keep a small share even if other events have filled the outbox.
         let unused = WAITING_BYTES_MAX.saturating_sub(self.waiting_bytes - self.beacon_bytes);
@@ -271,6 +279,9 @@ impl EventOutbox {
             else {
                 break;
             };
+            if self.waiting[index].is_droppable() && !self.are_beacons_interleaved {
+                self.interleave_beacons();
+            }
 
             let waiting = &mut self.waiting[index];
             let Ok(Record::Event { event, .. }) = decode::<Record>(&waiting.body) else {
@@ -344,13 +355,41 @@ impl EventOutbox {
         self.waiting.partition_point(|event| !event.is_droppable())
     }
 
+    /// Sorts the beacon events that have no number so that the beacons take turns: first the oldest
+    /// event of each beacon, then the second oldest of each, and so on.
+    fn interleave_beacons(&mut self) {
+        let first = self.first_droppable();
+        let mut counts: BTreeMap<Option<Box<str>>, usize> = BTreeMap::new();
+        let mut by_turn = Vec::new();
+        for event in self.waiting.drain(first..) {
+            let count = counts.entry(event.beacon.clone()).or_default();
+            *count += 1;
+            by_turn.push((*count, event));
+        }
+
+        by_turn.sort_by_key(|(turn, _)| *turn);
+        self.waiting.extend(by_turn.into_iter().map(|(_, event)| event));
+        self.are_beacons_interleaved = true;
+    }
+
     /// Drops the oldest beacon events that have no number, until `bytes` are free or none is left.
+    /// A beacon loses events only while it has more than an equal share of those that are kept.
     /// Queues one event that counts them. The next write makes both changes at once.
     fn drop_beacon_events(&mut self, minion: &MinionId, bytes: usize) {
+        let mut sizes: BTreeMap<Option<Box<str>>, usize> = BTreeMap::new();
+        for event in self.waiting.iter().filter(|event| event.is_droppable()) {
+            *sizes.entry(event.beacon.clone()).or_default() += event.body.len();
+        }
+        let share = sizes.values().sum::<usize>().saturating_sub(bytes) / sizes.len().max(1);
+
         let mut count = 0;
         let mut freed = 0;
         self.waiting.retain(|event| match event.origin {
             Origin::Beacon if event.number.is_none() && freed < bytes => {
+                let Some(size) = sizes.get_mut(&event.beacon).filter(|size| **size > share) else {
+                    return true;
+                };
+                *size -= event.body.len();
                 count += 1;
                 freed += event.body.len();
                 self.waiting_bytes -= event.body.len();
@@ -384,6 +423,7 @@ impl EventOutbox {
             id,
             number: None,
             origin: Origin::of(&event),
+            beacon: beacon_of(&event),
             body: encode(&Record::Event { id, queued_unix_us, event: Box::new(event) }),
             since: self.clock.monotonic(),
             earlier_age: Duration::ZERO,
@@ -462,6 +502,11 @@ impl WaitingEvent {
             record_file::append(out, &encode(&Record::Number { id: self.id, number }));
         }
     }
+}
+
+/// Returns `NAME` for a beacon's event with the tag `salt/beacon/ID/NAME/…`.
+fn beacon_of(event: &MinionEvent) -> Option<Box<str>> {
+    event.tag.split('/').nth(3).filter(|_| event.is_beacon).map(Into::into)
 }
 
 #[cfg(test)]
@@ -636,6 +681,24 @@ mod tests {
         expected.extend((dropped + 1..200).map(|number| format!("salt/beacon/m/b/{number}-")));
         assert_eq!(sent.into_iter().map(|event| event.tag).collect::<Vec<_>>(), expected);
         assert_eq!(outbox.beacon_bytes, 0);
+    }
+
+    #[test]
+    fn a_flood_of_one_beacon_neither_displaces_nor_delays_the_events_of_another() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut outbox = open(&disk);
+        let minion = MinionId::new("m").expect("an id");
+        let quiet = |tag: &str| vec![MinionEvent::of_beacon(&minion, "q", json!({"tag": tag}))];
+        outbox.push_beacon_events(&minion, quiet("old-")).expect("written");
+        push_beacon_events(&mut outbox, 0..200);
+        outbox.push_beacon_events(&minion, quiet("new-")).expect("written");
+
+        for mut outbox in [open(&disk), outbox] {
+            outbox.handle_committed(0);
+            let sent = next_call(&mut outbox);
+            assert_eq!(sent[..2], ["salt/beacon/m/_dropped1", "salt/beacon/m/q/old-2"]);
+            assert_eq!(sent[4], "salt/beacon/m/q/new-5");
+        }
     }
 
     #[test]
