@@ -76,6 +76,8 @@ pub struct CustomModules {
     /// The state functions defined in `_states`, by `module.function`. They are found by scanning
     /// the source text, so the list may be incomplete.
     pub states: BTreeMap<String, SourceLocation>,
+    /// The functions defined in `_beacons`, by `module.function`. They are found in the same way.
+    pub beacons: BTreeMap<String, SourceLocation>,
 }
 
 impl CustomModules {
@@ -103,7 +105,7 @@ impl CustomModules {
         let Some(bytes) = tree.read(environment, path)? else { return Ok(()) };
         self.files.push((environment.into(), path.into()));
 
-        // Only top-level modules and packages in `_modules` and `_states` define functions.
+        // Only top-level modules and packages define functions.
         let stem = name
             .strip_suffix("/__init__.py")
             .or(name.strip_suffix(".py"))
@@ -111,6 +113,7 @@ impl CustomModules {
         let (table, stem) = match (dir, stem) {
             ("_modules", Some(stem)) => (&mut self.functions, stem),
             ("_states", Some(stem)) => (&mut self.states, stem),
+            ("_beacons", Some(stem)) => (&mut self.beacons, stem),
             _ => return Ok(()),
         };
 

@@ -4,6 +4,7 @@
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::scan::{self, JinjaTag};
 use super::{AssessmentInput, grains, template};
+use crate::definitions::obstacles;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::grains::DifferingGrain;
 use saltern_sls::top::TOP_FILE;
@@ -102,6 +103,10 @@ pub(super) fn scan_trees(
                 report_function_test(tree_prefix, &location, &function, findings);
             }
         }
+    }
+
+    for error in obstacles::of_modules(input.custom_python) {
+        findings.add_error(Refused, STATE_TREE, &error);
     }
 
     // Report custom functions that have the name of a built-in function.

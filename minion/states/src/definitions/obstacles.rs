@@ -1,8 +1,9 @@
-//! Finds the schedules and beacons of a tree that would not run, for `saltern assess`.
+//! Finds the schedules and beacons of a tree that would not run, mainly for `saltern assess`.
 
 use super::resolve;
 use super::schedule_functions::build;
 use super::sources::{Kind, Sources};
+use saltern_bridge::CustomModules;
 use saltern_modules::Args;
 use saltern_sls::{Error, SourceLocation};
 use saltern_wire::pillar::PillarDefinitions;
@@ -31,6 +32,19 @@ pub(crate) fn of_state(function: &str, args: &Args, location: &SourceLocation) -
         }
         _ => Vec::new(),
     }
+}
+
+/// Returns an error for each module in the tree's `_beacons` that has the name of a built-in
+/// beacon. A built-in beacon runs without a master, so it cannot wait for the tree's version.
+pub(crate) fn of_modules(modules: &CustomModules) -> Vec<Error> {
+    let error = |name: &str| {
+        let location = modules.beacons.get(&format!("{name}.beacon"))?;
+        Some(location.error(format!(
+            "this module cannot replace the built-in beacon {name}; rename the module, and select \
+             it with the option beacon_module"
+        )))
+    };
+    saltern_modules::beacons::available().into_iter().filter_map(error).collect()
 }
 
 fn of_entries(kind: Kind, entries: Value, location: &SourceLocation) -> Vec<Error> {

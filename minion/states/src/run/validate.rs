@@ -3,9 +3,10 @@
 //! Anything that is not built in is passed to stock Salt through the bridge. If the bridge is off
 //! or cannot help, the run is rejected with an error that names each such feature and its location.
 
-use super::engine::Engine;
+use super::engine::{Engine, RunWarnings};
 use super::limits;
 use crate::assess::{FileTemplate, OfflineHost};
+use crate::definitions::obstacles;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
 use saltern_sls::compile::{Low, State, is_requisite};
@@ -77,6 +78,11 @@ impl Engine {
         let custom_python = self.run_context.custom_python().map_err(without_location)?;
         let renderer = self.renderer().map_err(without_location)?;
         let has_bridge = self.run_context.settings.salt.bridge;
+
+        // In Salt, a state run also installs the tree's beacons. The states do not depend on them.
+        for error in obstacles::of_modules(&custom_python) {
+            self.host.run_data::<RunWarnings>().0.borrow_mut().insert(error.to_string());
+        }
 
         let mut errors = Vec::new();
         let mut bridged = Vec::new();

@@ -240,6 +240,19 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 }
 
 #[test]
+fn a_module_with_the_name_of_a_built_in_beacon_fails_a_sync_and_is_named_by_a_run() {
+    let module = "__virtualname__ = 'load'\ndef beacon(config):\n    return []\n";
+    let sandbox =
+        StateSandbox::new(&[("salt/a.sls", "a: test.nop"), ("salt/_beacons/own.py", module)]);
+    let reason = "_beacons/own.py:2: this module cannot replace the built-in beacon load; rename \
+                  the module, and select it with the option beacon_module";
+
+    sandbox.assert_fails("saltutil.sync_beacons", 1, &[reason]);
+    let run = sandbox.call("state.apply a");
+    assert!(column(&run, "warnings").to_string().contains(reason), "{run}");
+}
+
+#[test]
 fn a_broken_top_file_of_a_branch_stops_only_the_hosts_that_use_the_branch() {
     let sandbox = StateSandbox::new(&[
         ("salt/top.sls", "base: {'*': [a]}"),

@@ -3,6 +3,7 @@
 //! Custom modules need no syncing, because every call loads them from its own revision of the
 //! files. Custom grains do, because the masters need them for targeting and for pillar.
 
+use crate::definitions::obstacles;
 use crate::run::engine::{Engine, RunContext, RunLocation, failed};
 use crate::settings::StateSettings;
 use saltern_bridge::{CustomModules, Request};
@@ -66,7 +67,8 @@ impl RunContext {
     /// since the last sync. For the kind `all`, returns a map from each kind to its names.
     ///
     /// Fails if an environment does not exist, if there are custom modules but the bridge to stock
-    /// Salt is disabled, or if a file cannot be read or written.
+    /// Salt is disabled, if a module would replace a built-in beacon, or if a file cannot be read
+    /// or written.
     pub(in crate::run) fn sync(&self, kind: &str) -> FunctionResult {
         let requested = self.environment();
         let known = self.files().environments();
@@ -79,6 +81,12 @@ impl RunContext {
         }
 
         let custom_python = self.custom_python()?;
+        if matches!(kind, "all" | "beacons")
+            && let Some(error) = obstacles::of_modules(&custom_python).pop()
+        {
+            return Err(failed(error));
+        }
+
         let mut synced = self.data_directory().load_map(SYNCED_DIGESTS_FILE).unwrap_or_default();
         let mut changed = Map::new();
 
