@@ -42,6 +42,9 @@ const PYTHON_FILES: [(&str, &str); 3] = [
 def validate(config):
     return "file" in config[0], "file is missing"
 
+def close(config):
+    open(config[0]["file"] + ".closed", "w").close()
+
 def beacon(config):
     path = config[0]["file"]
     if not os.path.exists(path):
@@ -109,6 +112,12 @@ async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> an
         scenario.shell.check_output(&line, 0, &[expected])?;
     }
 
+    let push_pillar = "saltern files push pillar --pillar";
+    scenario.run(&format!("echo '  absent: []' >> pillar/beacons.sls; {push_pillar}"))?;
+    let refresh = "! salt '*' saltutil.refresh_pillar";
+    scenario.shell.check_output(refresh, 0, &["Salt cannot load the beacon module 'absent'"])?;
+    scenario.run(&format!("sed -i /absent/d pillar/beacons.sls; {push_pillar}"))?;
+
     // The process stays alive between checks.
     scenario.run("salt '*' saltutil.refresh_pillar")?;
     scenario.order("first")?;
@@ -140,7 +149,10 @@ async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> an
 
     scenario.test_cluster.start_master(0)?;
     scenario.wait_for_event("orders/cut-off", "red v2")?;
-    scenario.wait_for_event("orders/restarted", "1 None v2")
+    scenario.wait_for_event("orders/restarted", "1 None v2")?;
+
+    scenario.run("test ! -e order.closed && salt '*' beacons.disable")?;
+    scenario.wait_for("test -e order.closed").map(drop)
 }
 
 impl Scenario {

@@ -155,8 +155,10 @@ impl RunContext {
     ///
     /// Fails if no master responds.
     pub(super) fn refresh_pillar(&self) -> FunctionResult {
-        let (controls, problems) = self.update_controls()?;
-        if controls.is_none() {
+        let (controls, mut problems) = self.update_controls()?;
+        if let Some(controls) = &controls {
+            problems.extend(self.validate_python_beacons(&controls.definitions.beacons));
+        } else {
             tracing::warn!(
                 "the pillar does not render, so its previous blackout setting, schedules and \
                  beacons stay in effect; call pillar.ls to see the error"

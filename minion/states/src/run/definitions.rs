@@ -143,6 +143,26 @@ impl RunContext {
         Ok(returned)
     }
 
+    /// Has the module of each enabled Python beacon in `beacons`, the pillar's key of that name,
+    /// check its configuration. Returns a message for each one that cannot run.
+    pub(super) fn validate_python_beacons(&self, beacons: &Value) -> Vec<String> {
+        let salt = &self.settings.salt;
+        if !salt.bridge || salt.shadow || beacons["enabled"] == false {
+            return Vec::new();
+        }
+
+        let mut problems = Vec::new();
+        for (name, config) in beacons.as_object().into_iter().flatten() {
+            let parsed = modules::beacons::parse(name, config);
+            if parsed.is_ok_and(|beacon| beacon.enabled && !beacon.is_built_in())
+                && let Err(error) = self.validate_beacon(name, config)
+            {
+                problems.push(error.to_string());
+            }
+        }
+        problems
+    }
+
     /// Makes the agent's Python beacons use the current state tree and pillar.
     ///
     /// Fails if the agent does not respond.
