@@ -23,12 +23,16 @@ use crate::{Args, FunctionError, HostMut};
 use options::Options;
 use saltern_wire::event::check_tag;
 use saltern_wire::{Map, Value, catalog};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 /// The time between two checks of a beacon that has no `interval`, as in Salt.
 pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
+
+/// The time between two checks of a beacon `pkg` that has no `interval`. A check runs the package
+/// manager, which would take a quarter of a core at Salt's default.
+const PKG_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 
 /// The shortest time between two checks of a beacon. A minion may send ten events a second.
 pub const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -216,7 +220,8 @@ pub fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
     let enabled = common.flag("enabled", true)?;
     let run_once = common.flag("run_once", false)?;
     let disable_during_state_run = common.flag("disable_during_state_run", false)?;
-    let interval = parse_interval(&mut common)?;
+    let default_interval = if module == "pkg" { PKG_INTERVAL_DEFAULT } else { INTERVAL_DEFAULT };
+    let interval = parse_interval(&mut common, default_interval)?;
 
     // A Python beacon gets the remaining options in the form in which they were written.
     let options: Vec<Value> = items
@@ -239,10 +244,10 @@ pub fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
     })
 }
 
-/// Takes the option `interval`. As in Salt, zero means the default.
-fn parse_interval(options: &mut Options) -> Result<Duration, String> {
+/// Takes the option `interval`. As in Salt, zero means `default`.
+fn parse_interval(options: &mut Options, default: Duration) -> Result<Duration, String> {
     let interval = options.seconds("interval")?.filter(|interval| !interval.is_zero());
-    let interval = interval.unwrap_or(INTERVAL_DEFAULT);
+    let interval = interval.unwrap_or(default);
     if (INTERVAL_MIN..=INTERVAL_MAX).contains(&interval) {
         return Ok(interval);
     }
@@ -257,6 +262,14 @@ fn create_monitor(module: &str, list: &[Value]) -> ParseResult {
 
     let mut options = Options::from_list(list);
     let Some(monitor) = parse_options(&mut options)? else { return Ok(None) };
+
+    // Only the last value of a repeated option would count.
+    let mut seen = BTreeMap::new();
+    for (key, value) in list.iter().filter_map(Value::as_object).flatten() {
+        if seen.insert(key, value).is_some_and(|earlier| earlier != value) {
+            return Err(format!("{key} is set twice; merge its values, or define a second beacon"));
+        }
+    }
 
     // Beacons with a rule of their own for this option have already taken it.
     let is_on_change_only = options.flag(ON_CHANGE_ONLY, false)?;

@@ -44,7 +44,7 @@ pub(super) fn parse(options: &mut Options) -> ParseResult {
     let mut functions = Vec::new();
     for (function, keys) in options.take_items() {
         let is_built_in = DEFAULT_FUNCTIONS.contains(&function.as_str())
-            || catalog::find(&format!("status.{function}")).is_some();
+            || catalog::runner_of(&format!("status.{function}")) == Some(catalog::Runner::Module);
         if !is_built_in && BRIDGED_FUNCTIONS.contains(&function.as_str()) {
             return Ok(None);
         }

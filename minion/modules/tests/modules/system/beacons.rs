@@ -77,6 +77,8 @@ fn an_invalid_beacon_is_refused_with_the_reason() {
         ("own", json!([{"enabled": "no"}]), "enabled is \"no\"; use True or False"),
         ("status", json!([{"lodavg": "all"}]), "there is no function status.lodavg"),
         ("status", json!([{"onchangeonly": true}]), "reports counters that always change"),
+        ("status", json!([{"refusals": "all"}]), "there is no function status.refusals"),
+        ("pkg", json!([{"pkgs": ["a"]}, {"pkgs": ["b"]}]), "pkgs is set twice; merge its values"),
         ("memusage", json!([]), "percent is missing; set it to a percentage, such as 90%"),
         ("memusage", json!([{"percent": "120%"}]), "use a percentage between 0% and 100%"),
         (
@@ -193,6 +195,9 @@ fn the_pkg_beacon_reports_each_new_status_of_a_package() {
            done
            chmod +x usr/bin/*"#,
     );
+
+    let config = parse("pkg", &json!([{"pkgs": ["zsh"]}])).expect("a valid beacon");
+    assert_eq!(config.interval.as_secs(), 60);
 
     // A handle caches the list of packages, so each check gets a new one, as in the agent.
     let new_handle = || host_handle(&sandbox, "Debian", &sandbox.real_path(""));
