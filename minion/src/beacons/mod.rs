@@ -35,9 +35,6 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use worker::Worker;
 
-/// The maximum number of beacons of one minion. Each built-in beacon has a thread.
-const BEACONS_MAX: usize = 256;
-
 /// The error of a request that the agent no longer answers.
 const STOPPING: &str = "the minion is stopping; try again after it has restarted";
 
@@ -155,13 +152,6 @@ impl BeaconHandle {
 
                 let status: Arc<Mutex<BeaconStatus>> = Arc::default();
                 self.0.statuses.lock().insert(name.clone(), status.clone());
-                if started.len() >= BEACONS_MAX {
-                    let error = format!("a minion runs at most {BEACONS_MAX} beacons; remove some");
-                    tracing::error!(beacon = name, "{error}");
-                    status.lock().state = BeaconState::Failing;
-                    status.lock().error = Some(error);
-                    continue;
-                }
 
                 let token = CancellationToken::new();
                 let runner =

@@ -179,16 +179,13 @@ async fn a_beacon_pauses_during_a_state_run_if_it_asks_for_that() {
 }
 
 #[tokio::test]
-async fn a_minion_in_shadow_mode_runs_no_beacon_and_none_runs_too_many() {
+async fn a_minion_in_shadow_mode_runs_no_beacon() {
     let mut settings = StateSettings::default();
     settings.salt.shadow = true;
     let minion = Minion::start(settings);
 
-    let beacons = (0..=BEACONS_MAX).map(|number| (format!("b{number:03}"), tick(json!({}))));
-    minion.configure(beacons.collect());
+    minion.configure(json!({"tick": tick(json!({}))}));
 
-    minion.wait_for_state("b000", BeaconState::Disabled).await;
-    let error = minion.handle.status()["b256"].error.clone();
-    assert_eq!(error.as_deref(), Some("a minion runs at most 256 beacons; remove some"));
+    minion.wait_for_state("tick", BeaconState::Disabled).await;
     assert!(minion.events("").is_empty());
 }
