@@ -159,7 +159,15 @@ async fn a_beacon_that_blocks_holds_up_no_other_one() {
     minion.wait_until(|| minion.dir.path().join("began").exists()).await;
     minion.wait_for_ticks().await;
 
-    assert_eq!(minion.handle.status()["service"].state, BeaconState::Starting);
+    // The check is reported once it has taken too long.
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(121)).await;
+    tokio::time::resume();
+    minion.wait_for_state("service", BeaconState::Failing).await;
+    let error = minion.events("_error/service")[0]["error"].to_string();
+    let expected = "the check has been running for more than 120 s; look for a file system or a \
+                    program that does not respond";
+    assert!(error.contains(expected), "{error}");
 }
 
 #[tokio::test]

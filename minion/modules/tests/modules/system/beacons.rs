@@ -364,6 +364,26 @@ fn the_inotify_beacon_leaves_out_exactly_the_changes_of_a_state_run() {
 }
 
 #[test]
+fn the_inotify_beacon_reports_an_overflow_of_the_queue_and_keeps_watching() {
+    let sandbox = host("Debian", "touch etc/a etc/b");
+    let mut beacon = Beacon::watching(&sandbox, json!({"/etc": {}}));
+
+    // The kernel merges equal events that follow each other, so the script changes two files.
+    sandbox.sh("exec 3>> etc/a 4>> etc/b
+        limit=$(cat /proc/sys/fs/inotify/max_queued_events)
+        for i in $(seq $limit); do echo >&3; echo >&4; done");
+    let mut report = beacon.check(&sandbox.host);
+    while report.has_more && report.error.is_none() {
+        report = beacon.check(&sandbox.host);
+    }
+
+    let error = report.error.expect("an error");
+    let expected = "the kernel has dropped changes, because there were too many between two checks";
+    assert!(error.contains(expected), "{error}");
+    assert_eq!(beacon.after(&sandbox, "echo >> etc/a", "path"), json!(["/etc/a"]));
+}
+
+#[test]
 fn the_inotify_beacon_coalesces_events_and_refuses_to_watch_a_file_twice() {
     let sandbox = host("Debian", "touch etc/a etc/b; ln -s etc link");
     let mut beacon = Beacon::new("inotify", json!([{"files": {"/etc": {}}, "coalesce": true}]));
