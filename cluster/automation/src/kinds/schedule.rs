@@ -144,8 +144,7 @@ impl Kind for ScheduleKind {
             && !planted::is(Planted::NewLeaderRestartsSchedule)
         {
             // Disabling, a reset or a restore has dropped occurrences that were already due.
-            let due = calendar.due(due_ms, now_ms);
-            let count = due.missed + u64::from(due.run.is_some());
+            let count = calendar.count(due_ms, now_ms);
             let dropped = Occurrences { until_ms: now_ms, count, ..Occurrences::one(due_ms) };
             builder.push(decision(id, dropped, Err(SkipReason::Missed)))?;
         }

@@ -273,7 +273,7 @@ async fn a_reset_brings_back_a_schedule_that_is_ahead_of_the_clock() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reset_records_the_occurrences_that_it_drops() {
-    let world = World::new(&every_ten_seconds(&json!({})));
+    let world = World::new(&every_ten_seconds(&json!({ "missed": "all" })));
     let driver = world.start();
     pass(1).await;
     drop(driver);

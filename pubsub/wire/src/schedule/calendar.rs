@@ -198,6 +198,12 @@ impl Calendar {
         Due { run: Some(run), missed, next: self.next_after(run) }
     }
 
+    /// Returns the number of occurrences from the due time `first_ms` up to `limit_ms`. Above 2,000
+    /// it is a lower bound, like [`Due::missed`].
+    pub fn count(&self, first_ms: u64, limit_ms: u64) -> u64 {
+        if first_ms > limit_ms { 0 } else { self.last_until(first_ms, limit_ms).1 }
+    }
+
     /// Returns the last due time from `first_ms` up to `limit_ms`, and the number of occurrences in
     /// that span. `first_ms` is a due time, and not after `limit_ms`.
     fn last_until(&self, first_ms: u64, limit_ms: u64) -> (u64, u64) {
