@@ -17,7 +17,8 @@ const LABELS: [(&str, &str); 13] = [
     ("queue", "The queue in which a request was waiting when its deadline passed."),
     (
         "reason",
-        "Why a request was rejected, a minion moved, or an automation paused or skipped work.",
+        "Why a request was rejected, a minion moved or has a problem, or an automation paused or \
+         skipped work.",
     ),
     ("result", "What came of a request to a webhook."),
     ("returner", "The name of a returner. A cluster has at most 32."),
@@ -40,7 +41,7 @@ the master starts. The backup metrics exist only on masters that have `backup_di
 
 The metrics with the label `rule`, `schedule` or `returner` are the exception. They come from the
 cluster state, so every master reports the same values: combine them with `max`, and not with `sum`.
-A rule has 13 series, a schedule has 11, and a returner has 8.
+A rule has 13 series, a schedule has up to 13, and a returner has 8.
 
 [Monitor a cluster](../how-to/monitoring.md) explains how to set up Prometheus, and
 [Alerts](alerts.md) lists the alerting rules.

@@ -698,6 +698,7 @@ impl AgentCore {
         if now >= self.next_dir_check {
             self.next_dir_check = now + CHECK_DIR_EVERY;
             self.check_dir();
+            self.report_problems();
             let is_running = |jid: JobId| self.running.contains_key(&jid);
             self.executor.prune_output(&is_running, self.io.clock.as_ref());
         }

@@ -6,11 +6,13 @@
 
 use super::core::AgentCore;
 use super::loop_handle::{LoopHandle, LoopRequest};
+use crate::beacons::BeaconState;
 use crate::modules::{Args, ArgumentError, FunctionError, FunctionResult};
 use saltern_states::definitions::{self, Reply, TIME_FORMAT, format_time, parse_time};
+use saltern_wire::agent::MinionProblems;
 use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::schedule::TimeZone;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, cast};
 use serde_json::json;
 use std::time::Duration;
 
@@ -24,6 +26,18 @@ const REASON_CHARS_MAX: usize = 500;
 const BEACONS_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl AgentCore {
+    /// Puts the numbers of the schedules and beacons that do not work into the status report for
+    /// the masters.
+    pub(super) fn report_problems(&mut self) {
+        let beacons = self.loop_handle.beacons.status();
+        let failing = beacons.values().filter(|status| status.state == BeaconState::Failing);
+        self.report.problems = MinionProblems {
+            invalid_entries: cast::saturating::<u32>(self.definitions.problems().len()),
+            failing_beacons: cast::saturating::<u32>(failing.count()),
+            missed_schedules: cast::saturating::<u32>(self.scheduled.count_missed()),
+        };
+    }
+
     /// Logs the schedules and beacons that have become invalid, and sends one event about them.
     pub(super) fn report_invalid_definitions(&mut self) {
         let mut entries = Vec::new();

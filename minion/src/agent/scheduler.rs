@@ -162,6 +162,11 @@ impl ScheduledRuns {
         timers.chain(self.waiting.values().map(|run| run.deadline)).min()
     }
 
+    /// Returns the number of schedules that have missed an occurrence, and have not run since.
+    pub(super) fn count_missed(&self) -> usize {
+        self.scheduler.count_missed()
+    }
+
     /// Sends no report before the monotonic time `until`.
     pub(super) fn pause_reports(&mut self, until: Duration) {
         self.paused_until = Some(until);

@@ -34,6 +34,9 @@ pub(super) struct Cursor {
     pub(super) missed: u64,
     /// The reason why the last of those occurrences did not run.
     pub(super) last_miss: Option<String>,
+    /// Whether an occurrence was missed, and no run has started since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_last_missed: bool,
 }
 
 impl Cursor {

@@ -303,8 +303,20 @@ impl Scheduler {
         self.update(name, |cursor| {
             cursor.missed = cursor.missed.saturating_add(count);
             cursor.last_miss = Some(reason.to_owned());
+            cursor.is_last_missed = true;
         });
         self.misses.push((name.to_owned(), reason.to_owned()));
+    }
+
+    /// Returns the number of enabled schedules that have missed an occurrence, and have not run
+    /// since.
+    pub fn count_missed(&self) -> usize {
+        let cursors = &self.log.contents().cursors;
+        let enabled = self.entries.iter().filter(|(_, entry)| entry.calendar.is_some());
+        enabled
+            .filter_map(|(name, _)| cursors.get(name))
+            .filter(|cursor| cursor.is_last_missed)
+            .count()
     }
 
     /// Returns the schedules that have missed an occurrence since the last call, each with the
@@ -347,7 +359,10 @@ impl Scheduler {
 
     /// Records that a run of the schedule `name` has started at `now_ms`.
     pub fn handle_started(&mut self, name: &str, now_ms: u64) {
-        self.update(name, |cursor| cursor.last_run_ms = Some(now_ms));
+        self.update(name, |cursor| {
+            cursor.last_run_ms = Some(now_ms);
+            cursor.is_last_missed = false;
+        });
     }
 
     /// Forgets the run with the local jid `id`. `jid` is the job that the masters opened for it.

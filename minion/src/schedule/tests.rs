@@ -129,6 +129,9 @@ fn maxrunning_drops_an_occurrence_unless_the_policy_is_all() {
     assert_eq!(scheduler.take_due(START_MS, &busy), None);
     assert!(runs_at(&mut scheduler, 0).is_empty());
     assert_eq!(scheduler.take_misses(), [("a".to_owned(), STILL_RUNNING.to_owned())]);
+    assert_eq!(scheduler.count_missed(), 1);
+    scheduler.handle_started("a", START_MS);
+    assert_eq!(scheduler.count_missed(), 0, "a later run makes up for the missed one");
 
     let mut scheduler = start(&Arc::default(), &json!({"minutes": 1, "missed": "all"}), START_MS);
     assert_eq!(scheduler.take_due(START_MS, &busy), None);

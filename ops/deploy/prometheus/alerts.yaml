@@ -508,3 +508,62 @@ groups:
             An operator, a restore or a recovery has paused peer calls. Run `saltern automation
             resume peers` to allow them again.
           runbook: ops/docs/runbook/reactor.md
+
+      - alert: SalternScheduledJobFailed
+        expr: >-
+          max by (job, schedule)
+          (max_over_time(saltern_schedule_failed_minions[15m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the job of the schedule {{ $labels.schedule }} has failed on minions
+          description: >-
+            Run `saltern schedule show` to find the job, and `saltern job show` to see why it
+            failed.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternDrift
+        expr: >-
+          max by (job, schedule) (saltern_schedule_drifted_minions
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the schedule {{ $labels.schedule }} has found drift
+          description: >-
+            Some hosts were changed after their states were applied. The page Drift of the web UI
+            shows the changes.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternMinionProblems
+        expr: >-
+          max by (job, reason) (saltern_minions_with_problems) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: schedules or beacons of minions do not work ({{ $labels.reason }})
+          description: >-
+            A definition is invalid, a beacon is failing, or a schedule has missed its last run. Run
+            `saltern doctor` to find the minions.
+          runbook: ops/docs/runbook/schedule.md
+
+      - alert: SalternReturnerUnknown
+        expr: >-
+          sum by (job)
+          (increase(saltern_rejections_total{reason="unknown_returner"}[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: a minion has named a returner that is not defined
+          description: >-
+            No destination gets the results of these runs. Run `saltern doctor` to find the
+            returner.
+          runbook: ops/docs/runbook/returner.md

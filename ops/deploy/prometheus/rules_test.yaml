@@ -775,3 +775,81 @@ tests:
                 An operator, a restore or a recovery has paused peer calls. Run `saltern automation
                 resume peers` to allow them again.
               runbook: ops/docs/runbook/reactor.md
+
+  - name: the job of the schedule nightly has failed on minions
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_failed_minions{job="saltern", instance="m1", schedule="nightly"}
+        values: 0x5 1x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternScheduledJobFailed
+      - eval_time: 11m
+        alertname: SalternScheduledJobFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: nightly }
+            exp_annotations:
+              summary: "saltern: the job of the schedule nightly has failed on minions"
+              description: >-
+                Run `saltern schedule show` to find the job, and `saltern job show` to see why it
+                failed.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: the schedule nightly has found drift
+    interval: 1m
+    input_series:
+      - series: saltern_schedule_drifted_minions{job="saltern", instance="m1", schedule="nightly"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternDrift
+      - eval_time: 15m
+        alertname: SalternDrift
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, schedule: nightly }
+            exp_annotations:
+              summary: "saltern: the schedule nightly has found drift"
+              description: >-
+                Some hosts were changed after their states were applied. The page Drift of the web
+                UI shows the changes.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: schedules or beacons of minions do not work (failing_beacon)
+    interval: 1m
+    input_series:
+      - series: saltern_minions_with_problems{job="saltern", instance="m1", reason="failing_beacon"}
+        values: 0x5 1x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternMinionProblems
+      - eval_time: 25m
+        alertname: SalternMinionProblems
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, reason: failing_beacon }
+            exp_annotations:
+              summary: "saltern: schedules or beacons of minions do not work (failing_beacon)"
+              description: >-
+                A definition is invalid, a beacon is failing, or a schedule has missed its last run.
+                Run `saltern doctor` to find the minions.
+              runbook: ops/docs/runbook/schedule.md
+
+  - name: a minion has named a returner that is not defined
+    interval: 1m
+    input_series:
+      - series: saltern_rejections_total{job="saltern", instance="m1", reason="unknown_returner"}
+        values: 0x5 1x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternReturnerUnknown
+      - eval_time: 11m
+        alertname: SalternReturnerUnknown
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: a minion has named a returner that is not defined"
+              description: >-
+                No destination gets the results of these runs. Run `saltern doctor` to find the
+                returner.
+              runbook: ops/docs/runbook/returner.md

@@ -11,7 +11,9 @@
 //! no clock.
 
 use crate::JobId;
+use crate::text::plural;
 use crate::value::is_hidden;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of other agents (minion processes with the same minion key) that an agent
@@ -51,6 +53,42 @@ pub struct AgentReport {
     /// session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
+    /// The numbers of the minion's own schedules and beacons that do not work.
+    #[serde(default, skip_serializing_if = "MinionProblems::is_empty")]
+    pub problems: MinionProblems,
+}
+
+/// The numbers of a minion's own schedules and beacons that do not work, as the minion reports
+/// them. The functions `schedule.job_status` and `beacons.status` give the names and the reasons.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MinionProblems {
+    /// The number of schedules and beacons whose definitions are invalid.
+    pub invalid_entries: u32,
+    /// The number of beacons whose last check failed, or that could not start.
+    pub failing_beacons: u32,
+    /// The number of schedules that have missed an occurrence, and have not run since.
+    pub missed_schedules: u32,
+}
+
+impl MinionProblems {
+    /// Returns whether all schedules and beacons work.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Describes the problems, such as `2 failing beacons`. Returns `None` if there are none.
+    pub fn text(&self) -> Option<String> {
+        let counts = [
+            (self.invalid_entries, "invalid definition"),
+            (self.failing_beacons, "failing beacon"),
+            (self.missed_schedules, "missed schedule"),
+        ];
+        let present = counts.into_iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<String> =
+            present.map(|(count, noun)| plural(u64::from(count), noun)).collect();
+        (!parts.is_empty()).then(|| parts.join(", "))
+    }
 }
 
 impl AgentReport {
@@ -101,6 +139,7 @@ impl AgentReport {
             progress: self.progress.as_ref().map(|(jid, text)| (*jid, sanitize(text))),
             reboot: self.reboot,
             fanout_error: self.fanout_error.as_deref().map(sanitize),
+            problems: self.problems,
         }
     }
 }

@@ -196,6 +196,7 @@ pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
         (badge(tone, view.state_text()))
         @if view.is_behind() { " " (badge(Tone::Warn, "behind")) }
         @if is_failing(&view.automation, now) { " " (badge(Tone::Bad, "failing")) }
+        @if let Some(failure) = view.job_failure_text() { " " (badge(Tone::Bad, failure)) }
     }
 }
 

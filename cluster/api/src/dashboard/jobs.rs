@@ -307,6 +307,7 @@ pub(super) fn show_body(
                 (fact("Schedule of the minion", &run.name))
                 (fact("Due", millis_text(run.due_ms)))
             }
+            @if !job.returners.is_empty() { (fact("Returners", job.returners.join(", "))) }
             @if let Some(batch) = &job.batch {
                 (fact("Batch", html! {
                     (batch.slots) " at a time: " (batch.held) " queued, "

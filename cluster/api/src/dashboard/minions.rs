@@ -226,6 +226,7 @@ fn status(minion: &MinionView) -> Markup {
         @if let Some(problem) = problem {
             p class="alert warn" { (problem) }
         }
+        @if let Some(problems) = minion.problems.text() { " " (badge(Tone::Warn, problems)) }
         @for freeze in &minion.freezes {
             p class="alert warn" { (freeze.to_string()) }
         }

@@ -179,6 +179,7 @@ fn minion_view(text: &str) -> MinionView {
         freezes: Vec::new(),
         storage_error: None,
         fanout_error: None,
+        problems: saltern_wire::agent::MinionProblems::default(),
         events_throttled: None,
         congestion_refusal: None,
     }
@@ -206,6 +207,7 @@ fn job_summary(text: &str) -> JobSummary {
         failed: 1,
         batch: None,
         scheduled: None,
+        returners: vec![text.to_owned()],
         cause: Some(saltern_wire::event::Cause {
             rule: saltern_wire::automation::AutomationId(text.to_owned()),
             event: "7.0".parse().expect("an id"),

@@ -423,5 +423,6 @@ fn summary(stored: Held) -> JobSummary {
         batch: stored.batch,
         cause: stored.job.cause,
         scheduled: stored.job.scheduled,
+        returners: stored.job.returners,
     }
 }

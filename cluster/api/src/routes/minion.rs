@@ -114,6 +114,7 @@ fn minion_view(
         events_throttled: api.consensus.tables().events_throttled(ordinal).unwrap_or_default(),
         storage_error: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
+        problems: whereabouts.problems,
         congestion_refusal: whereabouts.congestion_refusal,
         id,
         ordinal,

@@ -331,12 +331,18 @@ pub(crate) fn status(context: &Context, row: &Automation) -> Result<ScheduleStat
 
     // An edit stores the position again, but keeps what was handled while the clocks were ahead.
     let reached_ms = position.stored_ms.max(position.handled_ms.unwrap_or(0));
-    Ok(ScheduleStatus {
+    let mut status = ScheduleStatus {
         last: tables.last_run_of(id),
+        failed_minions: 0,
         next_due_ms: position.next_due_ms,
         next_run_ms: position.next_run_ms,
         late_ms: position.next_run_ms.map_or(0, |run_ms| now_ms.saturating_sub(run_ms)),
         has_ended: position.timing.is_some() && position.next_due_ms.is_none(),
         is_ahead: position.timing.is_some() && reached_ms > now_ms + AHEAD_MS,
-    })
+    };
+
+    if let Some(jid) = status.last_job() {
+        status.failed_minions = tables.failed_minions(&jid)?.len();
+    }
+    Ok(status)
 }

@@ -234,6 +234,56 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
     Ok(drifts)
 }
 
+/// The minions on which the plans of one schedule have found drift. Each return is read only once,
+/// and a minion keeps its result until it returns for a newer plan.
+#[derive(Debug, Default)]
+pub struct DriftTally {
+    /// The newest plan that has been seen.
+    jid: Option<JobId>,
+    /// The minions whose returns for that plan have been read.
+    read: RoaringBitmap,
+    drifted: RoaringBitmap,
+}
+
+impl DriftTally {
+    /// The maximum number of returns that one update reads.
+    const RETURNS_MAX: usize = 500;
+
+    /// Reads further returns of the plan `jid`. Does nothing if that job has expired, or if it is a
+    /// plan for an earlier revision.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn update(&mut self, tables: &Tables, jid: JobId) -> Result<(), StoreError> {
+        let stored = tables.job(&jid)?;
+        let stored = stored.filter(|stored| !stored.job.keywords.contains_key(AT_KEYWORD));
+        let Some(stored) = stored else { return Ok(()) };
+        if self.jid.replace(jid) != Some(jid) {
+            self.read.clear();
+            self.drifted &= &stored.expected;
+        }
+
+        let unread = &stored.answered - &self.read;
+        for number in unread.iter().take(Self::RETURNS_MAX) {
+            let drift = drift_of(tables, &stored.job, Ordinal(number), &[])?;
+            self.read.insert(number);
+
+            // A plan that has failed says nothing about drift.
+            let Some(drift) = drift else { continue };
+            if drift.states.is_empty() {
+                self.drifted.remove(number);
+            } else {
+                self.drifted.insert(number);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of minions that have drifted, or `None` if no plan has been seen.
+    pub fn count(&self) -> Option<u64> {
+        self.jid.map(|_| self.drifted.len())
+    }
+}
+
 /// Returns whether `call` passes a value other than `False` or `None` for the parameter `mock`.
 fn is_mock_run(call: &Invocation) -> bool {
     let parameters = catalog::parameters_of(&call.function).unwrap_or_default();

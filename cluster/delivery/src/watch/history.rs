@@ -471,6 +471,7 @@ mod tests {
                 round_trip_us: None,
                 trouble: None,
                 fanout_error: None,
+                problems: saltern_wire::agent::MinionProblems::default(),
                 congestion_refusal: None,
                 progress: None,
                 reboot: None,

@@ -203,6 +203,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         batch: *batch,
         cause: job.cause.clone(),
         scheduled: job.scheduled.clone(),
+        returners: job.returners.clone(),
     };
     (summary, job.master)
 }
@@ -402,6 +403,7 @@ mod tests {
                 round_trip_us: None,
                 trouble: None,
                 fanout_error: None,
+                problems: saltern_wire::agent::MinionProblems::default(),
                 congestion_refusal: None,
                 progress: None,
                 reboot: None,

@@ -16,12 +16,24 @@ schedule:
     run_on_start: false
     maxrunning: 9
   broken: {function: test.ping, tgt: absent, days: 1, enabled: false}
+  fails: {function: test.exception, tgt: minion-1, days: 1, enabled: false}
+  drift: {function: state.plan, args: [a], tgt: minion-1, days: 1, enabled: false}
 event_return: pgjsonb
 returner.pgjsonb: {host: 127.0.0.1, port: 1}
 peer:
   minion-1: [minion-2: [test.ping]]
 peer_run:
   minion-1: [manage.up]
+";
+
+/// A pillar with one problem of each kind.
+const PILLAR: &str = "\
+schedule:
+  invalid: {function: test.ping, cron: never}
+  slow: {function: test.sleep, args: [60], seconds: 1}
+  lost: {function: test.ping, days: 1, returner: typo}
+beacons:
+  log: [file: /nonexistent, tags: {a: {regex: a}}]
 ";
 
 /// A cluster of one master and two minions. Its methods are the steps of one test, and build on
@@ -45,6 +57,8 @@ async fn an_operator_can_inspect_schedules_beacons_returners_and_peers() -> anyh
     scenario.a_returner_shows_why_it_cannot_write()?;
     scenario.peers_show_their_permissions()?;
     scenario.minions_list_their_schedules_and_beacons()?;
+    scenario.failed_jobs_and_drift_are_reported()?;
+    scenario.the_problems_of_minions_are_reported()?;
     scenario.tokens_need_permission()?;
     scenario.the_web_ui_shows_every_kind()
 }
@@ -134,6 +148,57 @@ impl Scenario {
         self.shell.retry("saltern event list --tag 'salt/beacon/*' | grep memusage").map(drop)
     }
 
+    fn failed_jobs_and_drift_are_reported(&self) -> anyhow::Result<()> {
+        self.run("saltern schedule run fails")?;
+        self.has_metric("saltern_schedule_failed_minions{schedule=\"fails\"} 1.0")?;
+        self.check("saltern schedule list", 0, &["disabled, job failed on 1 minion"])?;
+        self.doctor_says(&["the schedule's last job failed on 1 minion", "saltern job show"])?;
+
+        self.run("mkdir tree; echo \"$LAB/a: {file.managed: [contents: a]}\" > tree/a.sls")?;
+        self.run("saltern files push tree && saltern run minion-1 state.apply a")?;
+        self.run("echo b > a; saltern schedule run drift")?;
+        self.has_metric("saltern_schedule_drifted_minions{schedule=\"drift\"} 1")?;
+        self.run("echo a > a")?;
+        self.shell.retry("saltern schedule run drift | grep 'opened job'")?;
+        self.has_metric("saltern_schedule_drifted_minions{schedule=\"drift\"} 0")
+    }
+
+    fn the_problems_of_minions_are_reported(&self) -> anyhow::Result<()> {
+        let pillar = self.test_cluster.dir.path().join("pillar");
+        std::fs::create_dir(&pillar)?;
+        std::fs::write(pillar.join("top.sls"), "base: {minion-2: [a]}")?;
+        std::fs::write(pillar.join("a.sls"), PILLAR)?;
+        self.run("saltern files push pillar --pillar")?;
+        self.check("saltern run minion-2 saltutil.refresh_pillar", 1, &[])?;
+
+        let has_counts = |count: u8| {
+            ["invalid_entry", "failing_beacon", "missed_schedule"].iter().try_for_each(|reason| {
+                let series = format!("saltern_minions_with_problems{{reason=\"{reason}\"}}");
+                self.has_metric(&format!("{series} {count}"))
+            })
+        };
+        has_counts(1)?;
+        let problems = "1 invalid definition, 1 failing beacon, 1 missed schedule";
+        self.check("saltern minion list", 0, &[problems])?;
+        self.shell.retry("saltern job list --user schedule | grep -A1 Returners: | grep typo")?;
+        self.doctor_says(&[
+            "minion-2: minions: a schedule or beacon is invalid, so it does not run",
+            "minion-2: beacons: a beacon is failing, so its events are missing",
+            "minion-2: schedules: a schedule of the minion has missed a run, and has not run since",
+            "typo: returners: the returner is not defined, so it has not got job",
+            "correct the name on the minion, or define the returner with",
+        ])?;
+
+        self.run("echo 'a: b' > pillar/a.sls; saltern files push pillar --pillar")?;
+        self.run("saltern run minion-2 saltutil.refresh_pillar")?;
+        has_counts(0)
+    }
+
+    /// Fails unless `saltern doctor` prints `parts`. A cluster of one master has other findings.
+    fn doctor_says(&self, parts: &[&str]) -> anyhow::Result<()> {
+        self.check("saltern doctor --no-local; true", 0, parts).map(drop)
+    }
+
     fn tokens_need_permission(&self) -> anyhow::Result<()> {
         let as_token = |name: &str, options: &str| {
             self.run(&format!("umask 077; saltern token create {name} {options} > {name}"))?;
@@ -191,8 +256,9 @@ impl Scenario {
         browser.wait_for("schedule nightly, due at").map(drop)
     }
 
+    /// Waits until the master's metrics have `line`.
     fn has_metric(&self, line: &str) -> anyhow::Result<()> {
-        self.run(&format!("{} | grep -Fx '{line}'", self.metrics_command())).map(drop)
+        self.shell.retry(&format!("{} | grep -Fx '{line}'", self.metrics_command())).map(drop)
     }
 
     /// Returns the command that prints the master's metrics.

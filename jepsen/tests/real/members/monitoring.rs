@@ -78,7 +78,7 @@ async fn metrics_are_named_by_the_conventions(
     // The metrics of rules, schedules and returners need one of each.
     let config = serde_json::json!({
         "reactor": [{"shop/*": ["salt://absent.sls"]}],
-        "schedule": {"daily": {"function": "test.arg", "days": 1}},
+        "schedule": {"daily": {"function": "state.plan", "tgt": "*", "days": 1}},
         "returner.pgjsonb": {"host": "127.0.0.1", "port": 1},
     });
     let push = serde_json::json!({"config": config, "force": true});
@@ -171,6 +171,7 @@ async fn wait_for_all_metrics(test_cluster: &RealCluster) -> anyhow::Result<Stri
                 "saltern_peer_round_trip_p99_seconds{",
                 "saltern_backup_age_seconds ",
                 "saltern_schedule_next_run_timestamp_seconds{",
+                "saltern_schedule_drifted_minions{",
             ];
             if awaited.iter().all(|name| text.contains(name)) {
                 return anyhow::Ok(text);

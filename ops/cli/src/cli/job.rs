@@ -212,6 +212,9 @@ fn summary_fields(job: &JobSummary) -> Map {
         fields.insert("Schedule".into(), run.name.clone().into());
         fields.insert("DueTime".into(), due.to_salt_start_time().into());
     }
+    if !job.returners.is_empty() {
+        fields.insert("Returners".into(), json!(job.returners));
+    }
 
     fields
 }
@@ -507,6 +510,7 @@ mod tests {
             batch: None,
             cause: None,
             scheduled: None,
+            returners: Vec::new(),
         }
     }
 

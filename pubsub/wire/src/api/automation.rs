@@ -2,9 +2,11 @@
 //! results of dry runs.
 
 use crate::automation::AutomationId;
-use crate::automation::reaction::{ActionSource, ReactionRecord, Request, SkipReason};
+use crate::automation::reaction::{
+    ActionOutcome, ActionSource, ReactionRecord, Request, SkipReason,
+};
 use crate::event::Event;
-use crate::{LogicalTime, MinionId};
+use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -43,6 +45,10 @@ pub struct ScheduleStatus {
     /// The newest record of a run or of skipped occurrences. It outlasts the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<ReactionRecord>,
+    /// The number of minions on which the job in `last` has failed so far. It is 0 once that job
+    /// has expired.
+    #[serde(default)]
+    pub failed_minions: u64,
     /// The due time of the next occurrence. Absent if the schedule is disabled or has ended, and
     /// until the leader has seen a new schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,6 +63,14 @@ pub struct ScheduleStatus {
     /// Whether the masters' clocks have been set back since the schedule last moved on. It then
     /// does not run until they have caught up, or until `saltern schedule reset`.
     pub is_ahead: bool,
+}
+
+impl ScheduleStatus {
+    /// Returns the job that the newest record has opened, if it has opened one.
+    pub fn last_job(&self) -> Option<JobId> {
+        let outcome = &self.last.as_ref()?.actions.first()?.outcome;
+        if let ActionOutcome::Opened(jid) = outcome { Some(*jid) } else { None }
+    }
 }
 
 /// The totals and the health of a returner. The totals can lack a batch for each change of leader.

@@ -240,6 +240,9 @@ pub struct JobSummary {
     /// The schedule and the due time, if the job records a run of a minion's own schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<crate::job::ScheduledRun>,
+    /// The names of the returners that were chosen for this job, for example with `--return`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub returners: Vec<String>,
 }
 
 /// One minion's return for a job.
@@ -465,6 +468,10 @@ pub struct MinionView {
     /// reported by the minion. The minion receives every job through its session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
+    /// The numbers of the minion's own schedules and beacons that do not work. Absent if they all
+    /// work, or if the minion is disconnected.
+    #[serde(default, skip_serializing_if = "crate::agent::MinionProblems::is_empty")]
+    pub problems: crate::agent::MinionProblems,
     /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,

@@ -78,6 +78,13 @@ impl AutomationView {
         self.status.schedule.as_ref()?.last.as_ref()
     }
 
+    /// Says on how many minions a schedule's last job has failed. Returns `None` if it has failed
+    /// on none.
+    pub fn job_failure_text(&self) -> Option<String> {
+        let count = self.status.schedule.as_ref()?.failed_minions;
+        (count > 0).then(|| format!("job failed on {}", plural(count, "minion")))
+    }
+
     /// Formats the time of a schedule's last run or skip, or returns `none`.
     pub fn last_run_text(&self) -> String {
         let Some(last) = self.last_run() else { return "none".to_owned() };
@@ -86,10 +93,13 @@ impl AutomationView {
     }
 
     /// Formats the time of a schedule's next run. Returns `none` if the schedule is paused or
-    /// disabled, or has ended.
+    /// disabled, or has ended, and `pending` until the leader has computed the time.
     pub fn next_run_text(&self) -> String {
-        let next = self.status.schedule.as_ref().and_then(|status| status.next_run_ms);
-        next.filter(|_| self.automation.paused.is_none()).map_or("none".to_owned(), millis_text)
+        let is_active = self.automation.paused.is_none()
+            && self.schedule().is_some_and(|schedule| schedule.enabled);
+        let status = self.status.schedule.as_ref().filter(|status| is_active && !status.has_ended);
+        let Some(status) = status else { return "none".to_owned() };
+        status.next_run_ms.map_or("pending".to_owned(), millis_text)
     }
 
     /// Returns the names and values that describe the automation's task and its totals. Its state

@@ -1,19 +1,21 @@
-//! Metrics of the cluster's schedules, of its returners and of the permissions of peers.
+//! Metrics of schedules, beacons, returners and the permissions of peers.
 //!
-//! The values come from the replicated state, so all masters that have caught up report the same.
-//! The counters begin when an automation is defined, and continue when a master restarts.
+//! The values come from the replicated state or from the minions' reports, so all masters that have
+//! caught up report the same. The counters begin when an automation is defined, and continue when a
+//! master restarts.
 
 use super::reactor::{PAUSE_LABELS, pause_label};
 use super::register_gauge;
+use crate::routes::Api;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saltern_wire::LogicalTime;
 use saltern_wire::api::automation::AutomationStatus;
 use saltern_wire::api::reactor::is_failing;
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
+use saltern_wire::{LogicalTime, cast};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -55,6 +57,30 @@ pub(super) fn register(
     register_returners(Group { registry, kind: "returner", rows, statuses });
 }
 
+/// Registers the number of connected minions whose own schedules or beacons do not work.
+pub(super) fn register_minion_problems(registry: &mut Registry, api: &Api) {
+    let mut totals: [(&str, i64); 3] =
+        [("invalid_entry", 0), ("failing_beacon", 0), ("missed_schedule", 0)];
+    for minion in api.presence.all() {
+        let found = api.presence.where_is(&minion).problems;
+        let counts = [found.invalid_entries, found.failing_beacons, found.missed_schedules];
+        for ((_, total), count) in totals.iter_mut().zip(counts) {
+            *total += i64::from(count > 0);
+        }
+    }
+
+    let family = Family::<Labels, Gauge>::default();
+    for (reason, total) in totals {
+        family.get_or_create(&vec![("reason", reason.to_owned())]).set(total);
+    }
+    registry.register(
+        "minions_with_problems",
+        "The number of connected minions whose own schedules or beacons do not work. The label \
+         `reason` is `invalid_entry`, `failing_beacon` or `missed_schedule`",
+        family,
+    );
+}
+
 fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     group.paused();
     group.gauge(
@@ -62,6 +88,13 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
         "Whether a run of a schedule has failed to start, or its runner has failed, in the last \
          15 minutes (1) or not (0). A job that fails on a minion does not count",
         |row, _| Some(f64::from(u8::from(is_failing(row, now)))),
+    );
+    group.gauge(
+        "failed_minions",
+        "The number of minions on which the job of a schedule's last run has failed",
+        |_, status| {
+            Some(f64::from(cast::saturating::<u32>(status?.schedule.as_ref()?.failed_minions)))
+        },
     );
     group.gauge(
         "late_seconds",

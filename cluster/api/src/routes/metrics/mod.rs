@@ -1,7 +1,8 @@
 //! The Prometheus metrics of a master.
 //!
 //! A metric's name includes its unit, and a counter's name ends in `_total`. Most values are read
-//! from the modules that own them at each scrape. Only the API's request metrics are stored here.
+//! from the modules that own them at each scrape. Only the API's request metrics and the counts of
+//! drift are stored here.
 //!
 //! No label may have an unbounded set of values chosen by operators or minions. There are therefore
 //! no labels for minion ids, jids, users or paths. Automations have one, because only admins name
@@ -9,6 +10,7 @@
 
 mod automations;
 mod backup;
+mod drift;
 mod events;
 mod files;
 mod freezes;
@@ -60,6 +62,7 @@ struct PeerLabel {
 pub struct Metrics {
     requests: Family<StatusClassLabel, Counter>,
     request_seconds: Histogram,
+    drift: drift::ScheduledDrift,
 }
 
 impl Default for Metrics {
@@ -71,7 +74,11 @@ impl Default for Metrics {
 impl Metrics {
     /// Creates the request metrics, with all counts at zero.
     pub fn new() -> Self {
-        Self { requests: Family::default(), request_seconds: Histogram::new(REQUEST_SECONDS) }
+        Self {
+            requests: Family::default(),
+            request_seconds: Histogram::new(REQUEST_SECONDS),
+            drift: drift::ScheduledDrift::default(),
+        }
     }
 
     /// Records the status and duration of a finished API request. For a stream, `duration` is the
@@ -126,6 +133,8 @@ impl Metrics {
         let rows = api.consensus.tables().automations();
         reactor::register(&mut registry, &rows, statuses, api.consensus.now());
         automations::register(&mut registry, &rows, statuses, api.consensus.now());
+        automations::register_minion_problems(&mut registry, api);
+        self.drift.register(&mut registry);
 
         register_counter(
             &mut registry,

@@ -50,8 +50,8 @@ const SKIP_REASONS: [(SkipReason, &str); 6] = [
 /// The label of every reason for a pause.
 pub(super) const PAUSE_LABELS: [&str; 3] = ["operator", "loop", "restored"];
 
-/// Returns the progress of each active rule, and of each schedule and returner. The map is empty if
-/// the events cannot be read within [`LAGS_TIMEOUT`].
+/// Returns the progress of each active rule, and of each schedule and returner, and updates the
+/// counts of drift. The map is empty if the events cannot be read within [`LAGS_TIMEOUT`].
 pub(crate) async fn automation_statuses(
     api: &Arc<Api>,
 ) -> BTreeMap<AutomationId, AutomationStatus> {
@@ -62,11 +62,13 @@ pub(crate) async fn automation_statuses(
         DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
     });
     if rows.is_empty() {
+        api.metrics.drift.clear();
         return BTreeMap::new();
     }
 
-    let reading = api.read_unpinned(move |api, _| {
+    let reading = api.read_unpinned(move |api, tables| {
         let statuses = api.automations.progress(&rows);
+        api.metrics.drift.update(tables, &rows, &statuses)?;
         let ids = rows.into_iter().map(|row| row.definition.id);
         Ok(ids.zip(statuses).collect::<BTreeMap<_, _>>())
     });

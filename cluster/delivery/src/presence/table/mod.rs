@@ -11,7 +11,7 @@
 use saltern_consensus::mesh::presence::{
     AttachCapacity, AttachedMinion, Departure, PresenceAck, PresenceUpdate,
 };
-use saltern_wire::agent::AgentReport;
+use saltern_wire::agent::{AgentReport, MinionProblems};
 use saltern_wire::api::Presence as Presentness;
 use saltern_wire::cast;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
@@ -50,6 +50,8 @@ pub struct MinionPresence {
     /// The reason why the minion cannot reach its master's broadcast (fan-out) socket, if it
     /// reports one.
     pub fanout_error: Option<String>,
+    /// The numbers of the minion's own schedules and beacons that do not work.
+    pub problems: MinionProblems,
     /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     pub congestion_refusal: Option<String>,
     /// The job that is running states on the minion, with a description of its progress.
@@ -488,6 +490,7 @@ impl PresenceTable {
             round_trip_us: session.round_trip_us,
             trouble: session.agent.trouble.clone(),
             fanout_error: session.agent.fanout_error.clone(),
+            problems: session.agent.problems,
             congestion_refusal: session.agent.congestion_refusal.clone(),
             progress: session.agent.progress.clone(),
             reboot: session.agent.reboot,
@@ -530,6 +533,7 @@ impl PresenceTable {
             round_trip_us: None,
             trouble: None,
             fanout_error: None,
+            problems: MinionProblems::default(),
             congestion_refusal: None,
             progress: None,
             reboot: departure.and_then(|(_, _, reboot)| *reboot),

@@ -149,6 +149,8 @@ fn schedules_table(entries: &[MinionEntry]) -> Table {
             "running"
         } else if status["enabled"] == false {
             "disabled"
+        } else if status["_next_fire_time_ms"].is_null() {
+            "inactive"
         } else {
             "active"
         };

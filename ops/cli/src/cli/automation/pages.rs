@@ -150,6 +150,9 @@ pub(super) fn state_text(view: &AutomationView, now: LogicalTime) -> String {
     if is_failing(&view.automation, now) {
         text += ", failing";
     }
+    if let Some(failure) = view.job_failure_text() {
+        text += &format!(", {failure}");
+    }
     text
 }
 

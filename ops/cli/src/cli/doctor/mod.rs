@@ -190,7 +190,15 @@ pub(super) async fn examine(
     // An error is ignored, because a token that is limited to some minions may not read the rules.
     let rules = client.get::<saltern_wire::api::reactor::AutomationList>("/v1/automations", "");
     if let Ok(rules) = rules.await {
-        findings.extend(rules.value.automations.iter().filter_map(reactor::judge_lag));
+        let views = rules.value.automations;
+        findings.extend(views.iter().filter_map(reactor::judge_lag));
+        findings.extend(views.iter().filter_map(reactor::judge_last_job));
+
+        // Only the runs of minions' own schedules can name a returner that is not defined.
+        let query = format!("user={}", saltern_wire::run_report::USER);
+        if let Ok(runs) = client.get::<saltern_wire::api::JobPage>("/v1/jobs", &query).await {
+            findings.extend(reactor::judge_returners(&runs.value.jobs, &views));
+        }
     }
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.

@@ -1,8 +1,14 @@
-//! Reports rules, schedules and returners that do not keep up, without any I/O. The masters
-//! themselves report paused and failing automations, as warnings in the cluster's status.
+//! Reports automations that do not keep up, scheduled jobs that have failed, and returners that are
+//! not defined, without any I/O. The masters themselves report paused and failing automations, as
+//! warnings in the cluster's status.
 
 use super::Finding;
+use saltern_wire::api::JobSummary;
 use saltern_wire::api::reactor::AutomationView;
+use std::collections::BTreeMap;
+
+/// The maximum number of undefined returners that get a warning. Minions choose their names.
+const UNDEFINED_MAX: usize = 5;
 
 /// Returns a finding if the automation has left an event or an occurrence unhandled for too long,
 /// or if it is a schedule that waits for the clock to catch up.
@@ -33,6 +39,38 @@ pub fn judge_lag(view: &AutomationView) -> Option<Finding> {
     let reason = view.status.waiting_for.as_deref().unwrap_or("this master knows no reason");
     let text = format!("the {noun} is behind by {}: {reason}", view.lag_text());
     view.is_behind().then(|| Finding::warning(check, name, text, remedy))
+}
+
+/// Returns a warning if the last job of a schedule has failed on some minions.
+pub fn judge_last_job(view: &AutomationView) -> Option<Finding> {
+    let jid = view.status.schedule.as_ref()?.last_job()?;
+    let text = format!("the schedule's last {}", view.job_failure_text()?);
+    let remedy = format!("see the reason with `saltern job show {jid}`");
+    Some(Finding::warning("schedules", &view.id().0, text, remedy))
+}
+
+/// Returns a warning for each returner that one of `jobs` names, and that is not among `views`.
+pub fn judge_returners(jobs: &[JobSummary], views: &[AutomationView]) -> Vec<Finding> {
+    let is_defined =
+        |name: &str| views.iter().any(|view| view.returner().is_some() && view.id().0 == name);
+
+    let mut undefined = BTreeMap::new();
+    for job in jobs {
+        for name in job.returners.iter().filter(|name| !is_defined(name)) {
+            undefined.entry(name.as_str()).or_insert(job);
+        }
+    }
+
+    let warn = |(name, job): (&str, &JobSummary)| {
+        let text = format!(
+            "the returner is not defined, so it has not got job {} of {}",
+            job.jid, job.target.expression
+        );
+        let remedy = "correct the name on the minion, or define the returner with `saltern \
+                      automation push`";
+        Finding::warning("returners", name, text, remedy)
+    };
+    undefined.into_iter().take(UNDEFINED_MAX).map(warn).collect()
 }
 
 #[cfg(test)]

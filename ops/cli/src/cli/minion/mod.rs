@@ -165,6 +165,7 @@ fn describe_minion(minion: &MinionView) -> String {
             .fanout_error
             .as_deref()
             .map(|error| format!("publish port unreachable ({})", style::sanitize(error))),
+        minion.problems.text().map(|problems| style::paint(WARN, &problems)),
         master,
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(round_trip),
@@ -332,6 +333,7 @@ mod tests {
             freezes: Vec::new(),
             storage_error: None,
             fanout_error: None,
+            problems: saltern_wire::agent::MinionProblems::default(),
             events_throttled: None,
             congestion_refusal: None,
         }

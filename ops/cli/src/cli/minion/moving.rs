@@ -260,6 +260,7 @@ mod tests {
             freezes: Vec::new(),
             storage_error: None,
             fanout_error: None,
+            problems: saltern_wire::agent::MinionProblems::default(),
             events_throttled: None,
             congestion_refusal: None,
         }
