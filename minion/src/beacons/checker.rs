@@ -161,7 +161,9 @@ fn create_monitor(config: &BeaconConfig, run_lock: &Path) -> Option<Box<dyn Moni
     if config.disable_during_state_run {
         // The file is missing before the first state run. If it cannot be created, the monitor
         // reports that it cannot watch it.
-        let _ = SystemDisk.append(run_lock, &[]);
+        if !run_lock.exists() {
+            let _ = SystemDisk.append(run_lock, &[]);
+        }
         monitor.ignore_state_runs(run_lock);
     }
     Some(monitor)

@@ -83,6 +83,15 @@ async fn a_rule_repairs_a_watched_file_and_the_repair_causes_no_event() -> anyho
         scenario.wait_for_two_checks()?;
     }
 
+    // A run that is refused does not count as the end of the one that is in progress.
+    let command = "cd $LAB; touch began; until test -e go; do sleep 0.1; done; echo >> motd";
+    scenario.run(&format!("salt --async '*' state.single cmd.run \"{command}\""))?;
+    scenario.wait_for("test -e began")?;
+    scenario.shell.check_output("salt '*' state.apply motd", 1, &["pass queue=True"])?;
+    scenario.run("touch go")?;
+    scenario.wait_for("test $(wc -l < motd) = 2")?;
+    scenario.wait_for_two_checks()?;
+
     let changes = scenario.run("saltern event list --tag 'salt/beacon/minion-1/motd/*'")?;
     ensure!(changes.lines().count() == 2, "{changes}");
     ensure!(changes.lines().all(|line| line.contains("IN_MODIFY")), "{changes}");

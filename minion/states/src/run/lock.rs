@@ -55,13 +55,17 @@ impl RunLock {
         };
 
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(lock_error)?;
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&path)
-            .map_err(lock_error)?;
+
+        // The beacon `inotify` takes the closing of a writable handle for the end of a run, so the
+        // file is not opened for writing while another run holds it.
+        let try_lock = || -> io::Result<Option<File>> {
+            if Self::holder(data_dir)?.is_some() {
+                return Ok(None);
+            }
+            let file =
+                File::options().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
+            Ok(is_granted(file.try_lock())?.then_some(file))
+        };
 
         // A waiting job holds its position in the queue with a ticket file, and tries the lock only
         // when it is first. If the ticket cannot be written, the job continues without one.
@@ -73,10 +77,14 @@ impl RunLock {
         };
         let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
         let mut reported = String::new();
-        while !ticket.as_ref().is_none_or(Ticket::is_first)
-            || PendingReboot::obstacle(data_dir, &host.context).is_some()
-            || !is_granted(file.try_lock()).map_err(lock_error)?
-        {
+        let file = loop {
+            if ticket.as_ref().is_none_or(Ticket::is_first)
+                && PendingReboot::obstacle(data_dir, &host.context).is_none()
+                && let Some(file) = try_lock().map_err(lock_error)?
+            {
+                break file;
+            }
+
             let holder = Self::holder(data_dir).map_err(lock_error)?;
             match holder.or_else(|| PendingReboot::obstacle(data_dir, &host.context)) {
                 Some(holder) if !queue => {
@@ -95,7 +103,7 @@ impl RunLock {
             }
 
             host.sleep(RETRY_DELAY)?;
-        }
+        };
 
         let lock = Self {
             file,
