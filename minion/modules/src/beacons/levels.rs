@@ -77,6 +77,9 @@ pub(super) fn parse_swapusage(options: &mut Options) -> ParseResult {
 pub(super) fn parse_diskusage(options: &mut Options) -> ParseResult {
     let mut mounts = Vec::new();
     for (pattern, value) in options.take_items() {
+        if pattern.starts_with(char::is_alphanumeric) {
+            return Err(format!("unknown option {pattern}; a mount point begins with a slash"));
+        }
         let threshold = percentage(&pattern, &value)?;
         mounts.push(MountThreshold { regex: regex(&format!("{pattern}$"))?, pattern, threshold });
     }

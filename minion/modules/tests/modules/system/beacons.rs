@@ -87,6 +87,7 @@ fn an_invalid_beacon_is_refused_with_the_reason() {
             "invalid beacon \"ram\": unknown option intervall; use onchangeonly, percent",
         ),
         ("diskusage", json!([{"interval": 5}]), "no mount point is listed"),
+        ("diskusage", json!([{"intervall": 5}]), "intervall; a mount point begins with a slash"),
         ("load", json!([{"averages": {"1m": [2, 1]}}]), "put the lower value first"),
         ("load", json!([{"averages": {"2m": [1, 2]}}]), "averages has the unknown period 2m"),
         ("load", json!([{"averages": {}}]), "averages is empty"),
