@@ -9,6 +9,7 @@
 //!
 //! - `sources` merges the entries in Salt's form, and `resolve` parses them (no I/O).
 //! - `store` keeps them in the data directory and publishes every change.
+//! - `sealed` encrypts those that may contain secrets.
 //! - `schedule_functions` and `beacon_functions` read and change them, through [`call`].
 //!
 //! **Invariants.** As in Salt, an entry of the minion's own hides the pillar's entry of the same
@@ -17,10 +18,10 @@
 
 mod beacon_functions;
 pub(crate) mod obstacles;
-pub(crate) mod pillar_file;
 mod reply;
 mod resolve;
 mod schedule_functions;
+pub(crate) mod sealed;
 mod sources;
 mod store;
 #[cfg(test)]

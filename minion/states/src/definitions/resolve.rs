@@ -1,5 +1,6 @@
 //! Parses the merged entries into schedules and beacons, and collects the invalid ones.
 
+use super::sealed::SEALED_KEY;
 use super::sources::{ENABLED, Kind, Sources};
 use super::{Beacons, Schedules};
 use saltern_wire::minion_schedule::MinionSchedule;
@@ -125,6 +126,12 @@ fn parse_all<T>(
     let mut entries = BTreeMap::new();
     for (name, value) in merged.iter().filter(|(name, _)| !is_setting(kind, name)) {
         match parse(name, value) {
+            _ if value.get(SEALED_KEY).is_some() => refuse(
+                name,
+                "it contains a secret, and was encrypted with a key that the minion no longer has; \
+                 apply its state again, or delete it"
+                    .into(),
+            ),
             Ok(_) if entries.len() >= ENTRIES_MAX => refuse(
                 name,
                 format!("the minion already has {ENTRIES_MAX} of them, which is the limit"),

@@ -275,6 +275,15 @@ impl Editor<'_> {
     fn valid_entry(&self, name: &str, keywords: &Map) -> Result<Value, String> {
         let entry = build(name, keywords)?;
         self.store.check(KIND, name, &entry).map_err(|reason| invalid(name, &reason))?;
+
+        let function = entry["function"].as_str().unwrap_or_default();
+        if !self.store.may_have_function(function) {
+            let reason = format!(
+                "the function {function} is not built in; check its spelling, or set \
+                 `salt_bridge: true` to run it with Salt"
+            );
+            return Err(invalid(name, &reason));
+        }
         Ok(entry)
     }
 

@@ -3,12 +3,13 @@
 
 use super::resolve::{self, Problem};
 use super::sources::{Kind, Sources, put};
-use super::{Beacons, Schedules, pillar_file};
+use super::{Beacons, Schedules, sealed};
+use crate::secrets::KnownSecrets;
 use saltern_modules::FunctionError;
 use saltern_modules::dir::{DataDirError, MinionDataDir};
 use saltern_wire::io::Entropy;
 use saltern_wire::pillar::PillarDefinitions;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,8 +50,12 @@ impl DefinitionStore {
         has_bridge: bool,
     ) -> Result<Self, DataDirError> {
         let changes = dir.load_map(FILE)?;
-        let changes_of = |kind: Kind| changes.get(kind.key()).cloned().unwrap_or_default();
-        let pillar = pillar_file::load(&dir);
+        let changes_of = |kind: Kind| {
+            let mut changes = changes.get(kind.key()).cloned().unwrap_or_default();
+            sealed::open_changes(&dir, &mut changes);
+            changes
+        };
+        let pillar = sealed::load_pillar(&dir);
 
         let mut store = Self {
             schedule_sources: Sources::new(
@@ -103,8 +108,8 @@ impl DefinitionStore {
         pillar: PillarDefinitions,
         entropy: &dyn Entropy,
     ) -> Result<(), String> {
-        if pillar != pillar_file::load(&self.dir) {
-            pillar_file::store(&self.dir, &pillar, entropy)?;
+        if pillar != sealed::load_pillar(&self.dir) {
+            sealed::store_pillar(&self.dir, &pillar, entropy)?;
         }
         self.schedule_sources.pillar = pillar.schedule;
         self.beacon_sources.pillar = pillar.beacons;
@@ -117,6 +122,12 @@ impl DefinitionStore {
             Kind::Schedule => &self.schedule_sources,
             Kind::Beacon => &self.beacon_sources,
         }
+    }
+
+    /// Returns whether the minion may be able to run `function`. With the Salt bridge, that is
+    /// known only when it is called.
+    pub(super) fn may_have_function(&self, function: &str) -> bool {
+        self.has_bridge || catalog::find(function).is_some()
     }
 
     /// Returns the path of the file that holds the saved changes.
@@ -185,12 +196,18 @@ impl DefinitionStore {
     /// Saves `sources` if their saved entries have changed, and then makes them take effect.
     fn replace(&mut self, kind: Kind, sources: Sources) -> Result<(), FunctionError> {
         if sources.saved != self.sources(kind).saved {
-            let changes = [Kind::Schedule, Kind::Beacon].map(|each| {
+            // A run saves its secrets before a state or a function can get them.
+            let secrets = KnownSecrets::load(self.dir.root());
+            let mut file = Map::new();
+            for each in [Kind::Schedule, Kind::Beacon] {
                 let sources = if each == kind { &sources } else { self.sources(each) };
-                (each.key().to_owned(), sources.saved_changes())
-            });
+                let mut changes = sources.saved_changes();
+                sealed::seal_changes(&self.dir, &mut changes, &secrets)
+                    .map_err(FunctionError::Failed)?;
+                file.insert(each.key().into(), changes);
+            }
             self.dir
-                .store_map(FILE, &Map::from_iter(changes))
+                .store_map(FILE, &file)
                 .map_err(|error| FunctionError::Failed(error.to_string()))?;
         }
 

@@ -1,6 +1,7 @@
 //! Tests of the sources of schedules and beacons, and of the functions that change them.
 
 use super::*;
+use crate::secrets::KnownSecrets;
 use jiff::tz::TimeZone;
 use saltern_modules::Invocation;
 use saltern_modules::dir::MinionDataDir;
@@ -153,6 +154,35 @@ fn the_pillars_entries_outlast_a_restart_and_are_not_readable_on_disk() {
 }
 
 #[test]
+fn a_saved_entry_with_a_secret_is_encrypted_and_only_it_needs_the_minions_key() {
+    let mut minion = Minion::start(json!({}));
+    let secrets = KnownSecrets::load(minion.root.path());
+    secrets.hide(vec!["correct-horse".to_owned()]);
+    secrets.save().expect("saved");
+    let add_secret = "a function=test.arg job_args=[correct-horse] hours=1";
+    minion.call(&format!("schedule.add {add_secret}"));
+    minion.call("schedule.add b function=test.ping hours=1");
+    minion.call("beacons.add ps '[{processes: {correct-horse: running}}]'");
+    minion.call("beacons.save");
+
+    let file = std::fs::read_to_string(minion.store.path()).expect("a file");
+    assert!(file.contains("test.ping") && !file.contains("correct-horse"), "{file}");
+    minion.restart(json!({}));
+    assert_eq!(minion.call("schedule.is_enabled a")["args"], json!(["correct-horse"]));
+    assert_eq!(minion.beacons(), ["ps"]);
+
+    std::fs::remove_file(minion.root.path().join("minion.key")).expect("removed");
+    minion.restart(json!({}));
+    assert_eq!(minion.schedules(), ["b=test.ping"]);
+    let problems = minion.problems();
+    let expected = "a secret, and was encrypted with a key that the minion no longer has; apply";
+    assert_eq!(problems.matches(expected).count(), 2, "{problems}");
+
+    minion.call(&format!("schedule.modify {add_secret}"));
+    assert_eq!(minion.schedules(), ["a=test.arg", "b=test.ping"]);
+}
+
+#[test]
 fn an_unchanged_pillar_disturbs_nothing() {
     let mut minion = Minion::start(json!({}));
     let pillar = json!({"schedule": {"a": hourly("test.ping"), "b": 1}, "beacons": {"status": []}});
@@ -234,10 +264,10 @@ fn a_saved_change_applies_until_the_configuration_of_its_entry_is_edited() {
     let config = json!({"schedule": {"a": hourly("old.a"), "b": hourly("old.b")}});
     let mut minion = Minion::start(config.clone());
     minion.call("schedule.delete a");
-    minion.call("schedule.modify b function=changed.b hours=1");
+    minion.call("schedule.modify b function=test.true hours=1");
 
     minion.restart(config);
-    assert_eq!(minion.schedules(), ["b=changed.b"]);
+    assert_eq!(minion.schedules(), ["b=test.true"]);
 
     minion.restart(json!({"schedule": {"a": hourly("new.a"), "b": hourly("new.b")}}));
     assert_eq!(minion.schedules(), ["a=new.a", "b=new.b"]);
@@ -323,6 +353,7 @@ fn a_mistake_is_refused_with_its_reason() {
         ("schedule.add a function=a.b cron='* * * * *' seconds=5", "Error: Unable to use"),
         ("schedule.add a function=a.b hours=1 timezone=Mars/Olympus", "unknown time zone"),
         ("schedule.add a function=a.b hours=1 args=[1]", "pass `job_args` instead of `args`"),
+        ("schedule.add a function=a.b hours=1", "a.b is not built in; check its spelling, or set"),
         ("schedule.add a fun=a.b hours=1", "pass `function` instead of `fun`"),
         ("schedule.add splay function=a.b hours=1", "belongs to a setting for all entries"),
         ("schedule.build_schedule_item a hours=1", "Job a is invalid: `function` is missing"),

@@ -5,7 +5,7 @@
 //! agent, a call locks the data directory and changes the file that the next agent will read.
 
 use super::engine::{HOST, RunContext, failed};
-use crate::definitions::{self, DefinitionStore, Kind, RENAMED_KEYS, pillar_file};
+use crate::definitions::{self, DefinitionStore, Kind, RENAMED_KEYS, sealed};
 use crate::masters::{Masters, SocketMasters};
 use saltern_modules::dir::{self, DataDirError};
 use saltern_modules::{self as modules, Args, FunctionError, FunctionResult, HostMut, Invocation};
@@ -30,7 +30,8 @@ const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(100);
 impl RunContext {
     /// Returns whether `definitions`, from the pillar of a run, differ from those of the agent.
     pub(super) fn differs_from_agent(&self, definitions: &PillarDefinitions) -> bool {
-        self.location.masters.is_some() && *definitions != pillar_file::load(&self.data_directory())
+        self.location.masters.is_some()
+            && *definitions != sealed::load_pillar(&self.data_directory())
     }
 
     /// Passes the schedules and beacons of the minion's current pillar to the agent. Returns a
