@@ -73,6 +73,8 @@ const STATES: &[(&str, &str, &str)] = &[
         "the strptime_format '%j' is not built in",
     ),
     ("{file.managed: [{beacon: true}]}", "{}", "add an inotify beacon with beacon.present"),
+    ("{service.running: [{beacon: true}]}", "{}", "remove it, and add a service beacon with"),
+    ("{pkg.installed: [{beacon: true}]}", "{}", "remove it, and add a pkg beacon with"),
     ("{file.cached: [{name: 'swift://a/b'}]}", "{}", "a source in swift:// is not built in"),
     ("{archive.extracted: [{source: /a.rar}]}", "{}", "the archive format 'rar' is not built in"),
     (
