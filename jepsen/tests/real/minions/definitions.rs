@@ -10,6 +10,7 @@ const SALT_CALL: &str = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-ca
 const RUN: &str = "saltern run -t 120 minion-1";
 
 const PILLAR: &str = "
+password: {{ secret(\"password\") }}
 schedule:
   login:
     function: cmd.run
@@ -22,7 +23,16 @@ beacons:
 
 const STATES: &str = "
 nightly:
-  schedule.present: [{function: test.ping}, {cron: '30 2 * * *'}, {timezone: UTC}]
+  schedule.present:
+    - function: test.arg
+    - job_args: [{{ pillar.password }}]
+    - cron: '30 2 1 1 *'
+    - timezone: UTC
+seen:
+  test.show_notification:
+    - text: >
+        The template sees {{ salt['schedule.is_enabled']('login').function }}
+        and {{ salt['beacons.list'](return_yaml=False).status[0].interval }}
 pause:
   schedule.disabled: [{name: paused}]
 memusage:
@@ -58,7 +68,8 @@ async fn schedules_and_beacons_come_from_pillar_states_and_functions() -> anyhow
     // Only the running minion reports the next run.
     shell.retry(&format!("{SALT_CALL} schedule.job_status offline | grep _next_fire_time"))?;
     let listed = shell.check_output(&format!("{SALT_CALL} schedule.list"), 0, &["login:"])?;
-    assert!(listed.contains("nightly:") && !listed.contains("paused:"), "{listed}");
+    assert!(listed.contains("function: test.arg") && !listed.contains("paused:"), "{listed}");
+    assert!(!listed.contains("correct-horse"), "{listed}");
     shell.check_output(&format!("{SALT_CALL} beacons.status"), 0, &["memusage", "status"]).map(drop)
 }
 
@@ -81,6 +92,16 @@ fn the_pillar_applies_and_its_secrets_are_masked(shell: &Shell) -> anyhow::Resul
     let watch = "timeout 100 saltern event watch --from 0.0 --count 1 -o ndjson";
     shell.check_output(&format!("{watch} --tag salt/minion/minion-1/invalid"), 0, &["broken"])?;
 
+    // Definitions that are too large leave the previous ones in effect.
+    shell.run("cp -r $LAB/pillar $LAB/large && printf '  a: x%0300000d' 0 >> $LAB/large/a.sls")?;
+    shell.retry("saltern files push $LAB/large --pillar")?;
+    shell.check_output(
+        &refresh,
+        1,
+        &["were not updated: they exceed the limit of 262144 bytes"],
+    )?;
+    shell.check_output(&format!("{RUN} schedule.list"), 0, &["login:"])?;
+
     // A state run brings the next version of the pillar.
     shell.retry("sed -i /broken/d $LAB/pillar/a.sls && saltern files push $LAB/pillar --pillar")?;
     shell.retry("saltern files push $LAB/tree")?;
@@ -97,7 +118,8 @@ fn states_converge(shell: &Shell) -> anyhow::Result<()> {
     let first = ["Adding new job nightly", "Disabled job", "memusage saved", "Disabled beacon"];
     shell.check_output(&apply, 0, &first)?;
     let second = ["nightly in correct state", "memusage in correct state", "is already disabled"];
-    shell.check_output(&apply, 0, &second)?;
+    let output = shell.check_output(&apply, 0, &second)?;
+    assert!(output.contains("The template sees cmd.run and 3600"), "{output}");
 
     let single = format!("{SALT_CALL} state.single");
     shell.check_output(&format!("{single} beacon.enabled other"), 0, &["Enabled other"])?;
@@ -108,7 +130,12 @@ fn single_runs_can_be_moved(shell: &Shell) -> anyhow::Result<()> {
     let next = format!("{SALT_CALL} schedule.show_next_fire_time nightly | grep -o '2.*T02:30:00'");
     let skipped = shell.run(&next)?;
     shell.run(&format!("{RUN} schedule.skip_job nightly {}", skipped.trim()))?;
-    assert_ne!(shell.run(&next)?, skipped);
+    let due = shell.run(&next)?;
+    assert_ne!(due, skipped);
+
+    let later = due.replace("T02:30", "T05:00");
+    shell.run(&format!("{RUN} schedule.postpone_job nightly {due} {later}"))?;
+    shell.check_output(&format!("{RUN} schedule.show_next_fire_time nightly"), 0, &[&later])?;
 
     shell.check_output(
         &format!("{RUN} schedule.run_job paused"),
@@ -125,6 +152,12 @@ fn a_schedule_moves_to_a_peer(shell: &Shell) -> anyhow::Result<()> {
          saltern automation push $LAB/automation.yaml --yes",
     )?;
     shell.run(&format!("{RUN} schedule.add moving function=test.arg job_args=[kept] days=1"))?;
+
+    // The original stays both after a copy and after a move that the other minion refuses.
+    shell.check_output(&format!("{RUN} schedule.copy moving minion-2"), 0, &["Copied Job"])?;
+    let refused = ["was not added to all minions that match minion-2; call schedule.list"];
+    shell.check_output(&format!("{RUN} schedule.move moving minion-2"), 1, &refused)?;
+    shell.run("saltern run -t 120 minion-2 schedule.delete moving")?;
 
     shell.check_output(
         &format!("{RUN} schedule.move moving minion-2"),

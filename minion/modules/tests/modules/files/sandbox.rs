@@ -52,6 +52,40 @@ impl DirectoryTree {
         dir.store_grains(&grains).map_err(failed)?;
         Ok(edit.returned.into())
     }
+
+    /// Stands in for the functions `schedule.*` and `beacons.*`, which belong to the state engine.
+    /// Like them, it writes the file `definitions`, but it checks no entry.
+    fn call_definitions(&self, call: &Invocation) -> FunctionResult {
+        let failed = |error: DataDirError| FunctionError::Failed(error.to_string());
+        let dir = MinionDataDir::at(std::sync::Arc::new(SystemDisk), &self.0);
+        let mut entries = dir.load_map("definitions").map_err(failed)?;
+        let name = call.arguments.first().and_then(Value::as_str).unwrap_or_default();
+        let old = entries.get(name).cloned();
+        let mut keywords = call.keywords.clone();
+        let is_test = keywords.shift_remove("test") == Some(json!(true));
+
+        let enables = call.function.contains(".enable");
+        let new = match call.function.as_str() {
+            "beacons.list" => return Ok(Value::Object(entries).into()),
+            "schedule.is_enabled" => return Ok(old.unwrap_or_else(|| json!({})).into()),
+            "schedule.add" | "schedule.modify" => Some(Value::Object(keywords)),
+            "beacons.add" | "beacons.modify" => Some(call.arguments[1].clone()),
+            "schedule.enable_job" | "schedule.disable_job" => Some(json!({"enabled": enables})),
+            "beacons.enable_beacon" | "beacons.disable_beacon" => {
+                Some(json!([{"enabled": enables}]))
+            }
+            "schedule.delete" | "beacons.delete" => None,
+            other => return Err(FunctionError::Failed(format!("{other} has no stand-in"))),
+        };
+
+        let changes = if new == old { json!({}) } else { json!({name: "changed"}) };
+        if !is_test {
+            entries.shift_remove(name);
+            entries.extend(new.map(|entry| (name.to_owned(), entry)));
+            dir.store_map("definitions", &entries).map_err(failed)?;
+        }
+        Ok(json!({"result": true, "comment": "", "changes": changes}).into())
+    }
 }
 
 impl Tree for DirectoryTree {
@@ -95,6 +129,9 @@ impl Tree for DirectoryTree {
             }
             name if name.starts_with("grains.") && self.0.join("grains").exists() => {
                 return Some(self.call_grains(call));
+            }
+            name if name.starts_with("schedule.") || name.starts_with("beacons.") => {
+                return Some(self.call_definitions(call));
             }
             "slsutil.serialize" => call.arguments[1].to_string().into(),
             "slsutil.deserialize" => call.arguments[1].as_str()?.parse().ok()?,
