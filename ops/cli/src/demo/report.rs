@@ -53,6 +53,7 @@ impl FailoverReport {
             && self.identical
             && self.reactions.lost == 0
             && self.reactions.duplicates == 0
+            && self.schedule.occurrences > 0
             && self.schedule.lost == 0
             && self.schedule.duplicates == 0
     }
@@ -127,7 +128,7 @@ mod tests {
             minion_gap_ms_p99: 1.0,
             minions_moved: 3,
             reactions: ReactorReport::default(),
-            schedule: ScheduleReport::default(),
+            schedule: ScheduleReport { occurrences: 5, lost: 0, duplicates: 0 },
             load: 1.0,
         };
 
@@ -138,6 +139,7 @@ mod tests {
             let schedule = ScheduleReport { occurrences: 5, lost, duplicates };
             assert!(!FailoverReport { schedule, ..good.clone() }.passed());
         }
+        assert!(!FailoverReport { schedule: ScheduleReport::default(), ..good.clone() }.passed());
         assert!(!FailoverReport { returned: 127, lost: 1, ..good.clone() }.passed());
         assert!(!FailoverReport { duplicates: 1, ..good.clone() }.passed());
         assert!(!FailoverReport { identical: false, ..good.clone() }.passed());
