@@ -92,7 +92,7 @@ async fn a_state_waits_for_another_minion_and_no_secret_is_published() -> anyhow
     write(&test_cluster, "pillar/top.sls", "base: {minion-1: [own]}")?;
     write(&test_cluster, "pillar/own.sls", "password: {{ secret('password') }}")?;
     shell.run("printf hunter2hunter2 | saltern secret set password --minion minion-1")?;
-    shell.run("saltern pillar push $LAB/pillar && saltern run minion-1 pillar.items")?;
+    shell.run("saltern files push --pillar $LAB/pillar && saltern run minion-1 pillar.items")?;
     let leak = "saltern run minion-1 publish.publish minion-2 test.echo hunter2hunter2";
     shell.check_output(leak, 1, &["because an argument contains a secret"]).map(drop)
 }
@@ -109,14 +109,16 @@ async fn salts_x509_module_gets_a_certificate_from_another_minion() -> anyhow::R
     write(&test_cluster, "tree/certificate.sls", CERTIFICATE)?;
     write(&test_cluster, "pillar/top.sls", "base: {minion-2: [authority]}")?;
     write(&test_cluster, "pillar/authority.sls", AUTHORITY)?;
-    shell.run("saltern files push $LAB/tree && saltern pillar push $LAB/pillar")?;
+    shell.run("saltern files push $LAB/tree && saltern files push --pillar $LAB/pillar")?;
     shell.run(
         "cd $LAB && openssl genrsa -out web.key 2048 && openssl req -x509 -newkey rsa:2048 -nodes \
          -subj /CN=authority -keyout ca.key -out ca.crt",
     )?;
 
-    shell.run("saltern run minion-1 state.apply certificate")?;
+    let apply = "saltern run minion-1 state.apply certificate";
+    shell.check_output(apply, 0, &["The certificate has been created"])?;
     shell.run("openssl verify -CAfile $LAB/ca.crt $LAB/web.crt")?;
+    shell.check_output(apply, 0, &["The certificate is in the correct state"])?;
 
     // The authority learns from the signed job who asks, and applies its policy.
     let foreign = "saltern run minion-1 x509.get_signing_policy foreign ca_server=minion-2";
