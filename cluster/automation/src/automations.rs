@@ -4,10 +4,10 @@ use crate::context::Context;
 use crate::driver::{Supervisor, Waiting};
 use crate::{explain, retry, status, trial};
 use saltern_wire::access::Actor;
-use saltern_wire::api::ApiError;
 use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::ReactionRecord;
-use saltern_wire::automation::{Automation, AutomationId, Definition};
+use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
 use saltern_wire::{LogIndex, RequestId};
 use std::sync::Arc;
@@ -105,6 +105,21 @@ impl Automations {
     /// Fails with `Invalid` for a malformed call, and for a runner that this master lacks.
     pub fn check_schedules(&self, definitions: &[Definition]) -> Result<(), ApiError> {
         definitions.iter().try_for_each(|each| crate::schedules::check(&self.context, each))
+    }
+
+    /// Checks that this master's configuration allows each returner in `definitions`.
+    ///
+    /// Fails with `Invalid` for a returner that needs Python or a path that this master denies it.
+    pub fn check_returners(&self, definitions: &[Definition]) -> Result<(), ApiError> {
+        let Context { returners, runners, .. } = &*self.context;
+        for definition in definitions {
+            let DefinitionKind::Returner(returner) = &definition.kind else { continue };
+            returners.check_allowed(runners, &returner.module, &returner.options).map_err(|problem| {
+                let message = format!("cannot use returner {:?}: {problem}", definition.id.0);
+                ApiError::new(ApiErrorCode::Invalid, message)
+            })?;
+        }
+        Ok(())
     }
 
     /// Runs the schedule `id` now, also if it is paused or disabled, and returns the record of the

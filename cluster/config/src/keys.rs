@@ -538,7 +538,8 @@ saltern_config_loader::keys! {
 
             /// Whether pillar templates, reaction files and Python runners may run commands and
             /// read files on the master. If so, every operator who may push pillar, a rule's
-            /// `salt://` file or the Python modules of `base` can read the master's keys.
+            /// `salt://` file or the Python modules of `base` can read the master's keys. It also
+            /// allows Python returners, and lets an admin choose any path for a returner.
             #[key(Boolean, default = "false")]
             pillar_host_access: bool,
 

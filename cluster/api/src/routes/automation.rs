@@ -89,6 +89,7 @@ pub async fn push(
     let request_id = request_id.bind(&api, &operator, "automation.push", &request)?;
     let definitions = parse(&request.config)?;
     api.automations.check_schedules(&definitions)?;
+    api.automations.check_returners(&definitions)?;
 
     // The check and the difference must take the files and definitions that were just pushed at
     // another master into account.

@@ -53,7 +53,7 @@ fn append(path: &Path, lines: &str) -> io::Result<()> {
         file.read_exact_at(&mut byte, offset).map(|()| byte[0])
     };
 
-    // An admin of the API chooses the name, and must not be able to change the master's own files.
+    // A mistake in the name must not damage a file of another kind.
     if !metadata.is_file() || (metadata.len() > 0 && byte_at(&file, 0)? != b'{') {
         return Err(io::Error::other("it exists and does not hold lines of JSON"));
     }

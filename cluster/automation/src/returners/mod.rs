@@ -29,7 +29,7 @@ use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::Tables;
 use saltern_wire::automation::Automation;
 use saltern_wire::automation::returner::postgres::Columns;
-use saltern_wire::automation::returner::{Returner, plain};
+use saltern_wire::automation::returner::{BUILT_IN, Returner, plain};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::Io;
 use saltern_wire::{ClusterId, Map};
@@ -158,6 +158,28 @@ impl Returners {
         value.map(|value| value.as_str().to_owned()).map_err(|error| error.to_string())
     }
 
+    /// Checks that this master's configuration allows a returner with `module` and `options`.
+    ///
+    /// Fails with a message for the operator if the returner needs Python or a path on the master,
+    /// and `pillar_host_access` or the bridge is off.
+    pub(crate) fn check_allowed(
+        &self,
+        runners: &Runners,
+        module: &str,
+        options: &Map,
+    ) -> Result<(), String> {
+        if self.replacement.get().is_some() {
+            return Ok(());
+        }
+        if !BUILT_IN.contains(&module) && !runners.runs_python() {
+            return Err(format!(
+                "the returner module {module} is not built in; correct its name, or set \
+                 `salt_bridge` and `pillar_host_access` on all masters to run Python returners"
+            ));
+        }
+        if runners.has_host_access() { Ok(()) } else { plain::check_paths(module, options) }
+    }
+
     /// Opens the destination that `setup` describes.
     ///
     /// Fails with a message for the operator if the options are invalid or the destination is away.
@@ -170,6 +192,9 @@ impl Returners {
         if let Some(open) = self.replacement.get() {
             return Ok(open(setup));
         }
+
+        // The push was checked by one master, whose configuration may differ from this one's.
+        self.check_allowed(runners, &setup.module, &setup.options)?;
         if let Some(columns) = Columns::of_module(&setup.module) {
             return Ok(Box::new(postgres::Postgres::connect(io, setup, columns).await?));
         }

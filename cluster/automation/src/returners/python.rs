@@ -57,18 +57,11 @@ struct Report {
 }
 
 impl Python {
-    /// Prepares a process for the module of `setup`. Python starts with the first batch.
+    /// Prepares a process for the module of `setup`. Python starts with the first batch. The
+    /// caller must have checked that this master runs Python.
     ///
-    /// Fails if this master runs no Python, or cannot read the state tree.
+    /// Fails if the state tree cannot be read.
     pub(super) async fn open(runners: &Runners, setup: &Setup) -> Result<Self, String> {
-        if !runners.runs_python() {
-            return Err(format!(
-                "the returner module {} is not built in; correct its name, or set `salt_bridge` \
-                 and `pillar_host_access` on all masters to run Python returners",
-                setup.module
-            ));
-        }
-
         // Salt's modules look for their options under either of two names.
         let mut options = Map::new();
         for (name, value) in &setup.options {

@@ -235,6 +235,11 @@ impl Runners {
         self.0.services.get().is_some_and(|services| python::is_enabled(&services.config))
     }
 
+    /// Returns whether this master's configuration has `pillar_host_access`.
+    pub(crate) fn has_host_access(&self) -> bool {
+        self.0.services.get().is_some_and(|services| services.config.host_access)
+    }
+
     /// Fails if `call` is left to Python and this master runs no Python runners. This gives a
     /// mistyped name an immediate error.
     pub fn check_available(&self, call: &RunnerCall) -> Result<(), ApiError> {

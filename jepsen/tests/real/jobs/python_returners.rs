@@ -77,16 +77,23 @@ async fn a_returner_of_the_tree_gets_everything_after_an_outage() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_bridge_a_python_returner_names_the_settings_that_it_needs()
--> anyhow::Result<()> {
+async fn a_returner_reaches_the_host_of_a_master_only_with_its_consent() -> anyhow::Result<()> {
     let test_cluster = RealCluster::start(1, 0).await?;
     let shell = Shell::of(&test_cluster)?;
 
-    shell.run("echo 'event_return: mysql' > $LAB/automation.yaml")?;
-    shell.run("saltern automation push $LAB/automation.yaml --yes --force")?;
-    shell.run("saltern event send shop/open")?;
-
-    let error = shell.retry("saltern automation show mysql -o json | grep pillar_host_access")?;
-    ensure!(error.contains("the returner module mysql is not built in; correct its name"));
+    for (config, expected) in [
+        ("event_return: mysql", "the returner module mysql is not built in; correct its name"),
+        (
+            "returner.rawfile_json.filename: /var/log/saltern/audit.log",
+            "a returner is not allowed to write to /var/log/saltern/audit.log on the masters; use \
+             a filename that begins with /var/log/saltern/events, or set `pillar_host_access: \
+             true` on all masters",
+        ),
+        ("returner.syslog.socket: /run/other", "use the socket /dev/log"),
+    ] {
+        shell.run(&format!("echo '{config}' > $LAB/automation.yaml"))?;
+        let push = "! saltern automation push $LAB/automation.yaml --yes --force";
+        shell.check_output(push, 0, &["cannot use returner", expected])?;
+    }
     Ok(())
 }

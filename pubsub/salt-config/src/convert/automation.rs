@@ -7,7 +7,7 @@
 use super::{Class, Converter, Secret, SecretValue, refers_to_database, to_mapping, to_text};
 use crate::read::items;
 use saltern_config_loader::salt::is_true;
-use saltern_wire::automation::returner::{is_password_option, parse_names};
+use saltern_wire::automation::returner::{BUILT_IN, is_password_option, parse_names, plain};
 use saltern_wire::{Map, Value, automation};
 use serde_json::json;
 
@@ -38,9 +38,6 @@ const EVENT_FILTER_KEYS: [&str; 2] = ["event_return_whitelist", "event_return_bl
 
 /// The returners that store jobs on a Salt master's own disk.
 const LOCAL_RETURNERS: [&str; 2] = ["local_cache", "salt_cache"];
-
-/// The returners that work without stock Salt.
-const BUILT_IN_RETURNERS: [&str; 5] = ["pgjsonb", "postgres", "http", "rawfile_json", "syslog"];
 
 impl Converter<'_> {
     /// Adds the master's schedules to the definitions in `config`. `zone` is the time zone of
@@ -175,6 +172,11 @@ impl Converter<'_> {
             return self.report(&key, Class::Unsupported, consequence);
         }
 
+        // The master's user cannot write where Salt did, and another path needs more privileges.
+        if name == plain::FILE {
+            options.shift_remove("filename");
+        }
+
         let mut secrets = Vec::new();
         extract_passwords(&format!("returner-{name}"), &mut options, &mut secrets);
         extended.insert(key.clone(), options.into());
@@ -183,13 +185,16 @@ impl Converter<'_> {
         }
 
         let mut consequence = "it moves to automation.yaml with its options".to_owned();
+        if name == plain::FILE {
+            consequence += &format!("; its file is now {}", plain::FILE_DEFAULT);
+        }
         for secret in &secrets {
             consequence += &format!("; a password becomes the secret {}", secret.name);
         }
         self.report(&key, Class::Converted, consequence);
         self.secrets.extend(secrets);
 
-        if !BUILT_IN_RETURNERS.contains(&name) {
+        if !BUILT_IN.contains(&name) {
             self.enable_python(&format!("the returner {name} is not built in"));
         }
     }
@@ -381,6 +386,15 @@ mod tests {
         assert_eq!(conversion.keys["salt_options"], json!({"postgres.host": "other"}));
         assert_eq!(conversion.keys["salt_bridge"], true);
         assert!(conversion.unsupported().all(|finding| !finding.key.contains("return")));
+    }
+
+    #[test]
+    fn the_file_of_a_returner_moves_to_the_directory_for_logs() {
+        let conversion =
+            convert_master("event_return: rawfile_json\nrawfile_json.filename: /var/log/salt/all");
+
+        let expected = json!({"event_return": ["rawfile_json"], "returner.rawfile_json": {}});
+        assert_eq!(Value::from(conversion.automation.clone()), expected);
     }
 
     #[test]

@@ -38,8 +38,9 @@ const LOCAL_CACHE: &str = "local_cache";
 /// The option that names a returner's module, if that differs from the returner's name.
 const MODULE: &str = "module";
 
-/// The modules whose options may be written like `syslog.level` without any other key.
-const BUILT_IN: [&str; 5] = ["pgjsonb", "postgres", "http", "rawfile_json", "syslog"];
+/// The modules that need no Python. Their options may be written like `syslog.level` without any
+/// other key.
+pub const BUILT_IN: [&str; 5] = ["pgjsonb", "postgres", "http", "rawfile_json", "syslog"];
 
 /// Removes the keys that define returners from `keys`, and returns the definitions, sorted by name.
 ///

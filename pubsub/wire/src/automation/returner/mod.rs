@@ -7,6 +7,7 @@ mod config;
 pub mod plain;
 pub mod postgres;
 
+pub use config::BUILT_IN;
 pub(super) use config::{parse, write};
 
 use super::{AutomationId, DefinitionKind};

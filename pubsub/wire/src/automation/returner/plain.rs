@@ -19,6 +19,12 @@ pub const FILE: &str = "rawfile_json";
 /// The module that sends messages to the host's syslog daemon.
 pub const SYSLOG: &str = "syslog";
 
+/// The default of the file returner's `filename`.
+pub const FILE_DEFAULT: &str = "/var/log/saltern/events";
+
+/// The default of the syslog returner's `socket`.
+const SOCKET_DEFAULT: &str = "/dev/log";
+
 /// Salt's modules that write only to a Salt master's own cache or terminal, or to other returners.
 /// They would report success without storing anything.
 const WITHOUT_DESTINATION: [&str; 4] = ["local", "local_cache", "salt_cache", "multi_returner"];
@@ -160,7 +166,7 @@ impl FileOptions {
     /// Parses the options of the module [`FILE`].
     pub fn parse(options: &Map) -> Result<Self, String> {
         check_names(options, &["filename"])?;
-        Ok(Self { path: path(options, "filename")?.unwrap_or("/var/log/saltern/events".into()) })
+        Ok(Self { path: path(options, "filename")?.unwrap_or(FILE_DEFAULT.into()) })
     }
 }
 
@@ -187,7 +193,7 @@ impl SyslogOptions {
             flags.ok_or("the only supported syslog option is LOG_PID; write [LOG_PID] or []")?;
 
         Ok(Self {
-            socket: path(options, "socket")?.unwrap_or("/dev/log".into()),
+            socket: path(options, "socket")?.unwrap_or(SOCKET_DEFAULT.into()),
             priority: facility * LEVELS.len() + level,
             tag: tag.to_owned(),
             has_pid: !flags.is_empty(),
@@ -218,6 +224,31 @@ fn check_names(options: &Map, known: &[&str]) -> Result<(), String> {
     }
 }
 
+/// Checks that a returner with this `module` and these `options` writes only to the paths that a
+/// master sets aside for returners. Any other path needs `pillar_host_access`, because an admin of
+/// the API must not be able to change a master's files, such as its copy of the audit log.
+pub fn check_paths(module: &str, options: &Map) -> Result<(), String> {
+    let is_set_aside =
+        |path: &&str| path.strip_prefix(FILE_DEFAULT).is_some_and(|suffix| !suffix.contains('/'));
+    let (foreign, remedy) = match module {
+        FILE => (
+            text(options, "filename")?.filter(|path| !is_set_aside(path)),
+            format!("use a filename that begins with {FILE_DEFAULT}"),
+        ),
+        SYSLOG => (
+            text(options, "socket")?.filter(|path| *path != SOCKET_DEFAULT),
+            format!("use the socket {SOCKET_DEFAULT}"),
+        ),
+        _ => return Ok(()),
+    };
+
+    let Some(path) = foreign else { return Ok(()) };
+    Err(format!(
+        "a returner is not allowed to write to {path:.200} on the masters; {remedy}, or set \
+         `pillar_host_access: true` on all masters"
+    ))
+}
+
 /// Validates the options of `returner` if its module is one of these three, and refuses Salt's
 /// modules that cannot work here. Only Python can check the options of any other module.
 pub(super) fn check(returner: &Returner) -> Result<(), String> {
@@ -244,6 +275,21 @@ pub(super) fn check(returner: &Returner) -> Result<(), String> {
 mod tests {
     use crate::automation::parse;
     use serde_json::json;
+
+    #[test]
+    fn only_the_paths_for_returners_need_no_access_to_the_host() {
+        for (module, option, path, is_allowed) in [
+            ("rawfile_json", "filename", "/var/log/saltern/events", true),
+            ("rawfile_json", "filename", "/var/log/saltern/events-shop.json", true),
+            ("rawfile_json", "filename", "/var/log/saltern/audit.log", false),
+            ("rawfile_json", "filename", "/var/log/saltern/events/../audit.log", false),
+            ("syslog", "socket", "/dev/log", true),
+            ("syslog", "socket", "/run/systemd/notify", false),
+        ] {
+            let options = crate::Map::from_iter([(option.to_owned(), json!(path))]);
+            assert_eq!(super::check_paths(module, &options).is_ok(), is_allowed, "{path}");
+        }
+    }
 
     #[test]
     fn a_url_and_a_token_may_be_secrets() {
