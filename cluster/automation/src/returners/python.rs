@@ -25,6 +25,10 @@ const TIMEOUT: Duration = Duration::from_secs(55);
 /// A slow module could otherwise never finish a large batch within [`TIMEOUT`].
 const BATCH_SECONDS: u64 = 20;
 
+/// The maximum number of events in one call of `event_return`. Many modules make one request for
+/// each event, and a call must end well within [`TIMEOUT`].
+const CALL_EVENTS_MAX: usize = 20;
+
 /// A returner module in a Python process.
 pub(super) struct Python {
     runners: Runners,
@@ -81,12 +85,10 @@ impl Python {
         })
     }
 
-    /// Returns the calls that `batch` still needs: those for its jobs and returns in the order of
-    /// the log, and then one for all of its events.
+    /// Returns the calls that `batch` still needs, in the order of the log. Neighbouring events
+    /// share a call.
     fn calls_for(&self, batch: &Batch<'_>) -> Vec<ModuleCall> {
-        let mut calls = Vec::new();
-        let mut events = Vec::new();
-        let mut event_ids = Vec::new();
+        let mut calls: Vec<ModuleCall> = Vec::new();
         for record in batch.records {
             let id = record.event.cursor();
             let is_due = |function| !self.done.contains(&(id, function));
@@ -99,15 +101,21 @@ impl Python {
                 let arguments = vec![record.as_data()];
                 calls.push(ModuleCall { function: "returner", arguments, ids: vec![id] });
             }
-            if record.is_event && is_due("event_return") {
-                events.push(record.as_event());
-                event_ids.push(id);
+            if !record.is_event || !is_due("event_return") {
+                continue;
             }
-        }
 
-        if !events.is_empty() {
-            let arguments = vec![events.into()];
-            calls.push(ModuleCall { function: "event_return", arguments, ids: event_ids });
+            if let Some(last) = calls.last_mut()
+                && last.function == "event_return"
+                && last.ids.len() < CALL_EVENTS_MAX
+                && let Some(Value::Array(events)) = last.arguments.first_mut()
+            {
+                events.push(record.as_event());
+                last.ids.push(id);
+            } else {
+                let arguments = vec![json!([record.as_event()])];
+                calls.push(ModuleCall { function: "event_return", arguments, ids: vec![id] });
+            }
         }
         calls
     }
@@ -157,11 +165,16 @@ impl Destination for Python {
         for call in calls.iter().take(report.done) {
             self.done.extend(call.ids.iter().map(|id| (*id, call.function)));
         }
+
+        let first_record = batch.records.first().map(|record| record.event.cursor());
+        let first_unwritten = calls.get(report.done).and_then(|call| call.ids.first().copied());
         Err(match report.error {
             Some(error) if report.is_refused => WriteError::Refused(error),
-            Some(error) => unavailable(&error),
-            // Python has run out of time. A refused batch is written again in halves.
-            None => WriteError::Refused(String::new()),
+            Some(error) if first_unwritten == first_record => unavailable(&error),
+            // Python has written some records, or has run out of time. A refused batch is written
+            // again in halves, which moves the cursor past those records. Otherwise each further
+            // attempt would repeat them for as long as the failure lasts.
+            Some(_) | None => WriteError::Refused(String::new()),
         })
     }
 }

@@ -27,6 +27,8 @@ def returner(ret):
     _write("return", ret["return"])
 
 def event_return(events):
+    if os.path.exists(__salt__["config.option"]("ledger.dir") + ".locked"):
+        raise OSError("the events are locked")
     for event in events:
         _write("event", event["tag"])
 "#;
@@ -56,18 +58,20 @@ async fn a_returner_of_the_tree_gets_everything_after_an_outage() -> anyhow::Res
     shell.run("saltern automation push $LAB/automation.yaml --yes")?;
 
     // The logged error counts as an outage, and does not show the password.
-    shell.run("salt '*' test.echo first && salt '*' test.echo poison")?;
-    shell.run("saltern event send shop/open")?;
+    shell.run("salt '*' test.echo first && saltern event send shop/open")?;
+    shell.run("salt '*' test.echo poison && salt '*' test.echo last")?;
     let error = shell.retry("saltern automation show ledger -o json | grep 'no ledger for'")?;
     let advice = "check the destination, the returner's options and its Python module";
     ensure!(error.contains(advice) && !error.contains("hunter2"), "{error}");
 
-    // The search for the refused return repeats none of the calls before it.
-    shell.run("mkdir $LAB/ledger")?;
-    shell.retry("grep event $LAB/ledger/lines")?;
+    // Neither the search for the refused return nor a later failure repeats an earlier call.
+    shell.run("touch $LAB/ledger.locked && mkdir $LAB/ledger")?;
+    shell.retry("saltern automation show ledger -o json | grep 'the events are locked'")?;
+    shell.run("rm $LAB/ledger.locked")?;
+    shell.retry("grep 'return last' $LAB/ledger/lines")?;
     let lines = shell.run("cut -d ' ' -f 2-4 $LAB/ledger/lines")?;
-    let expected = "14 job test.echo\n14 return first\n14 job test.echo\n14 return {'_stub':\n\
-                    14 event shop/open";
+    let expected = "14 job test.echo\n14 return first\n14 event shop/open\n14 job test.echo\n\
+                    14 return {'_stub':\n14 job test.echo\n14 return last";
     ensure!(lines == expected, "{lines}");
 
     // A push of the state tree replaces the module.
