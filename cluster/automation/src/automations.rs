@@ -114,10 +114,12 @@ impl Automations {
         let Context { returners, runners, .. } = &*self.context;
         for definition in definitions {
             let DefinitionKind::Returner(returner) = &definition.kind else { continue };
-            returners.check_allowed(runners, &returner.module, &returner.options).map_err(|problem| {
-                let message = format!("cannot use returner {:?}: {problem}", definition.id.0);
-                ApiError::new(ApiErrorCode::Invalid, message)
-            })?;
+            returners.check_allowed(runners, &returner.module, &returner.options).map_err(
+                |problem| {
+                    let message = format!("cannot use returner {:?}: {problem}", definition.id.0);
+                    ApiError::new(ApiErrorCode::Invalid, message)
+                },
+            )?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Plays the cases in `jepsen/salt/automation` on a real cluster, and compares the output of their
 //! commands and their events with what stock Salt gave. The README there describes the format.
 
+use crate::support::mariadb::{self, MariaDb};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use regex::Regex;
@@ -35,6 +36,9 @@ const UNSENT_TAGS: [&str; 2] = ["minion_start", "salt/presence/present"];
 /// The cases that need a PostgreSQL server.
 const POSTGRESQL_CASES: [&str; 2] = ["returner-pgjsonb", "returner-postgres"];
 
+/// The case that needs a MariaDB server, and Salt's extension for it on the master.
+const MYSQL_CASE: &str = "returner-mysql";
+
 /// The only case that has to wait for a timer of the masters.
 const SLOW_CASE: &str = "event-presence";
 
@@ -67,6 +71,11 @@ async fn presence_events_are_as_in_salt() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_gets_the_same_rows_as_from_salt() -> anyhow::Result<()> {
     play_all(|name| POSTGRESQL_CASES.contains(&name)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mysql_gets_the_same_rows_as_from_salt() -> anyhow::Result<()> {
+    play_all(|name| name == MYSQL_CASE).await
 }
 
 #[test]
@@ -103,7 +112,13 @@ async fn play_all(is_selected: fn(&str) -> bool) -> anyhow::Result<()> {
     names.sort();
     ensure!(!names.is_empty(), "no case is selected");
 
-    let mut stage = Stage::start().await?;
+    let master_extra = if names.iter().any(|name| name == MYSQL_CASE) {
+        let python = mariadb::salt_python()?;
+        format!("salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n", python.display())
+    } else {
+        String::new()
+    };
+    let mut stage = Stage::start(master_extra).await?;
     let mut differences = Vec::new();
     for name in names {
         let text = std::fs::read_to_string(Path::new(CASES).join(format!("{name}.case")))?;
@@ -190,14 +205,21 @@ struct Stage {
     /// The events of the current case.
     seen: Vec<Event>,
     /// The database of the current case, if it has one.
-    postgres: Option<Postgres>,
+    database: Option<Database>,
+}
+
+/// The server to which the returner of a case writes.
+enum Database {
+    Postgres(Postgres),
+    MariaDb(MariaDb),
 }
 
 impl Stage {
-    async fn start() -> anyhow::Result<Self> {
+    async fn start(master_extra: String) -> anyhow::Result<Self> {
         let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
             masters: 1,
             minions: MINIONS.len(),
+            master_extra,
             minion_extra: "grains:\n  role: web\n".into(),
             ..RealClusterOptions::default()
         })
@@ -213,7 +235,7 @@ impl Stage {
         shell.run("mkdir $LAB/tmp $LAB/tree $LAB/pillar")?;
 
         let mut stage =
-            Self { test_cluster, shell, client, stream, seen: Vec::new(), postgres: None };
+            Self { test_cluster, shell, client, stream, seen: Vec::new(), database: None };
         stage.await_events("salt/minion/*/start", MINIONS.len(), &[]).await?;
         Ok(stage)
     }
@@ -225,20 +247,31 @@ impl Stage {
     /// Starts a database with the tables of the case `text`, if the case needs one. Returns the
     /// case with the database's port filled in.
     async fn provide_database(&mut self, text: String) -> anyhow::Result<String> {
-        if !text.contains("{PGPORT}") {
+        let case = Case::parse(&text);
+        let (placeholder, port, database) = if text.contains("{PGPORT}") {
+            let postgres = Postgres::start(Path::new("/tmp")).await?;
+            postgres.sql(case.section("schema"))?;
+            ("{PGPORT}", postgres.port, Database::Postgres(postgres))
+        } else if text.contains("{MYSQL_TCP_PORT}") {
+            let mariadb = MariaDb::start().await?;
+            mariadb.sql(case.section("schema"))?;
+            ("{MYSQL_TCP_PORT}", mariadb.port, Database::MariaDb(mariadb))
+        } else {
             return Ok(text);
-        }
+        };
 
-        let postgres = self.postgres.insert(Postgres::start(Path::new("/tmp")).await?);
-        postgres.sql(Case::parse(&text).section("schema"))?;
-        Ok(text.replace("{PGPORT}", &postgres.port.to_string()))
+        self.database = Some(database);
+        Ok(text.replace(placeholder, &port.to_string()))
     }
 
     /// Returns the rows of `query` in the form of an answer, which marks JSON objects in a text.
     fn query(&self, query: &str) -> anyhow::Result<Value> {
-        let postgres = self.postgres.as_ref().context("the case has no database")?;
-        let sql = format!("SELECT coalesce(json_agg(found), '[]') FROM ({query}) AS found");
-        let mut rows: Vec<saltern_wire::Map> = serde_json::from_str(&postgres.sql(&sql)?)?;
+        let found = match self.database.as_ref().context("the case has no database")? {
+            Database::Postgres(postgres) => postgres
+                .sql(&format!("SELECT coalesce(json_agg(found), '[]') FROM ({query}) AS found"))?,
+            Database::MariaDb(mariadb) => mariadb.sql(query)?,
+        };
+        let mut rows: Vec<saltern_wire::Map> = serde_json::from_str(&found)?;
         for value in rows.iter_mut().flat_map(|row| row.values_mut()) {
             let text = value.as_str().unwrap_or_default();
             if let Ok(object) = serde_json::from_str::<saltern_wire::Map>(text) {

@@ -2,6 +2,7 @@
 
 pub mod backup_steps;
 pub mod machine;
+pub mod mariadb;
 pub mod namespace;
 pub mod packet_filter;
 pub mod shell;
