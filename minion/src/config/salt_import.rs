@@ -71,7 +71,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("minion.d")).unwrap();
         let schedules = "schedule:\n  __mine_interval: {function: mine.update, minutes: 60}\n  \
-                         good: {function: test.ping, days: 1, name: good, jid_include: true}\n  \
+                         good: {function: test.ping, days: 1, name: good, jid_include: true, \
+                         run: true, splay: null, skip_explicit: []}\n  \
                          bad: {function: test.ping, days: 1, return_config: other}";
         for (name, text) in [
             ("minion", ""),

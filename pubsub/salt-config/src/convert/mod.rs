@@ -222,6 +222,15 @@ impl Converter<'_> {
             && let Some(jobs) = value.as_object_mut()
         {
             jobs.retain(|name, job| !name.starts_with("__") && (name != "enabled" || *job != true));
+
+            // Salt saves its scheduler's working data too: `run`, and lists that may be empty.
+            for job in jobs.values_mut().filter_map(|job| job.as_object_mut()) {
+                job.retain(|field, data| match field.as_str() {
+                    "run" => false,
+                    "run_explicit" | "skip_explicit" => salt::is_true(data),
+                    _ => true,
+                });
+            }
         }
 
         let is_default = row.is_some() && salt::is_default(role, key, &value);
