@@ -61,12 +61,12 @@ pub const HUNTS: [Hunt; 28] = [
     hunt(Planted::EventsFromMemory, Nemesis::Reactor, 8),
     hunt(Planted::EventNumberNotChecked, Nemesis::Reactor, 8),
     hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 12),
-    hunt(Planted::NewLeaderRestartsSchedule, Nemesis::Schedules, 5),
-    hunt(Planted::ScheduleByLeaderClock, Nemesis::Schedules, 12),
-    hunt(Planted::DueTimeNotJournalled, Nemesis::Schedules, 8),
-    hunt(Planted::RunNumberNotChecked, Nemesis::Schedules, 12),
-    hunt(Planted::PositionOutsideTransaction, Nemesis::Schedules, 8),
-    hunt(Planted::FailedBatchSkipped, Nemesis::Schedules, 5),
+    hunt(Planted::NewLeaderRestartsSchedule, Nemesis::Schedules, 2),
+    hunt(Planted::ScheduleByLeaderClock, Nemesis::Schedules, 10),
+    hunt(Planted::DueTimeNotJournalled, Nemesis::Schedules, 6),
+    hunt(Planted::RunNumberNotChecked, Nemesis::Schedules, 6),
+    hunt(Planted::PositionOutsideTransaction, Nemesis::Schedules, 4),
+    hunt(Planted::FailedBatchSkipped, Nemesis::Schedules, 4),
 ];
 
 /// The result of trying to detect one deliberately planted bug. Its `Display` is a row of the table

@@ -43,7 +43,7 @@ impl PlanBuilder {
     }
 
     /// Schedules `fault` for the leader, and waits until it has healed.
-    fn fail_leader(&mut self, fault: fn(u16) -> NemesisAction) {
+    pub(super) fn fail_leader(&mut self, fault: fn(u16) -> NemesisAction) {
         let ms = self.rng.random_range(LEADER_FAULT_MS);
         self.push(self.now, fault(ms));
         self.now += Duration::from_millis(u64::from(ms) + 1);

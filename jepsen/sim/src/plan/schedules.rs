@@ -26,7 +26,7 @@ const JUMP_MS: Range<i32> = -8_000..20_000;
 
 /// The error of a single master's wrong clock, in milliseconds. Negative means behind. It is too
 /// small to reach 00:15 UTC from a stop of the night, which one schedule has to miss.
-const WRONG_CLOCK_MS: Range<i32> = -400_000..400_000;
+const WRONG_CLOCK_MS: Range<i32> = -200_000..400_000;
 
 /// The duration of a short outage of the returner's database, in milliseconds.
 const DATABASE_DOWN_MS: Range<u32> = 200..3_000;
@@ -66,7 +66,14 @@ impl PlanBuilder {
                     self.push(self.now, NemesisAction::StopDatabase(ms));
                 }
             }
-            self.fail_master();
+
+            // Most faults hit the leader, because a change of leader is what endangers a schedule.
+            match self.rng.random_range(0..5_u8) {
+                0 => self.fail_leader(NemesisAction::KillLeader),
+                1 => self.fail_leader(NemesisAction::CutLeader),
+                2 => self.fail_leader(NemesisAction::StallLeader),
+                _ => self.fail_master(),
+            }
         }
     }
 

@@ -31,6 +31,9 @@ const STEP: Duration = Duration::from_millis(1);
 /// minutes with short steps.
 const STEP_MACHINES: usize = 16;
 
+/// The duration of one step in the plan `schedules`, whose runs last minutes.
+const SCHEDULES_STEP: Duration = Duration::from_millis(4);
+
 /// The duration of one step in a run that lasts an hour.
 const OUTAGE_STEP: Duration = Duration::from_millis(20);
 
@@ -311,12 +314,13 @@ impl ClusterShape {
     }
 
     /// Returns the simulated duration of one step, which is also the minimum latency of a message.
-    /// It is 1 ms for every 16 machines, rounded up, unless the run lasts an hour.
+    /// It is 1 ms for every 16 machines, rounded up, and longer in runs with schedules.
     pub fn step(&self) -> Duration {
-        if self.has_outage() {
-            return OUTAGE_STEP;
+        match self.automation {
+            Some(Automation::Schedules(_)) => SCHEDULES_STEP,
+            Some(Automation::Outage { .. }) => OUTAGE_STEP,
+            None => self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum(),
         }
-        self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum()
     }
 
     /// Returns the maximum latency of a message on a healthy link.

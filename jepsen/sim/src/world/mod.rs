@@ -66,6 +66,9 @@ const FORMING_MAX: Duration = Duration::from_secs(60);
 /// The duration of the fault-free load before the first fault and after the last one has healed.
 const QUIET: Duration = Duration::from_secs(2);
 
+/// The approximate time from the start of a run with schedules until its plan of faults begins.
+const LEAD_IN: Duration = Duration::from_secs(6);
+
 /// The time limit for the last submissions to finish after all faults have healed.
 const SETTLING_MAX: Duration = Duration::from_secs(60);
 
@@ -294,7 +297,7 @@ impl Simulation {
         let shape = Rc::new(shape);
         let submitting = Rc::new(Cell::new(false));
         let season = shape.season();
-        let minion_schedules_end_ms = season.start_unix_ms() + cast::millis(plan.end());
+        let minion_schedules_end_ms = season.start_unix_ms() + cast::millis(LEAD_IN + plan.end());
         let database = Database::new(seed);
         let common = SimContext {
             seed,

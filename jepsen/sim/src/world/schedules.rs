@@ -1,7 +1,7 @@
 //! Defines the cluster's schedules and its returner at the start of a run. At the end, waits until
 //! everything has been delivered, and records what the cluster holds.
 
-use super::{LIVENESS_MAX, QUIET, RunError, Simulation};
+use super::{LIVENESS_MAX, QUIET, RunError, SETTLING_MAX, Simulation};
 use crate::check::{deliveries, occurrences_of};
 use crate::history::{History, Op, Operation};
 use crate::machine::membership_client::MembershipTask;
@@ -75,11 +75,13 @@ impl Simulation {
         }
         self.require("the pause of the schedules", |simulation| simulation.admin_client.is_idle())?;
         self.run_until(LIVENESS_MAX, Self::all_jobs_done)?;
-        self.run_until_observed(activation, |history| deliveries::check(history).is_empty())?;
+        let is_delivered = |history: &[Operation]| deliveries::check(history).is_empty();
+        if self.run_until_observed(activation, is_delivered)? {
+            // Leave time for a second copy of anything to arrive.
+            self.run_for(QUIET)?;
+            self.run_until_observed(activation, is_delivered)?;
+        }
 
-        // Leave time for a second copy of anything to arrive.
-        self.run_for(QUIET)?;
-        self.run_until_observed(activation, |history| deliveries::check(history).is_empty())?;
         for operation in self.observe(activation)? {
             self.history.push(operation);
         }
@@ -109,25 +111,25 @@ impl Simulation {
     }
 
     /// Advances the simulation until `is_done` holds for the history together with the current
-    /// contents of the cluster, or until a time limit has passed.
+    /// contents of the cluster. Returns `false` if that does not happen in time.
     fn run_until_observed(
         &mut self,
         activation: Activation,
         is_done: fn(&[Operation]) -> bool,
-    ) -> Result<(), RunError> {
+    ) -> Result<bool, RunError> {
         let (limit, pause) = if self.shape.has_outage() {
             (BACKLOG_MAX, BACKLOG_POLL)
         } else {
-            (LIVENESS_MAX, QUIET)
+            (SETTLING_MAX, QUIET)
         };
 
         for _ in 0..cast::millis(limit) / cast::millis(pause) {
             if is_done(&[self.history.operations(), self.observe(activation)?].concat()) {
-                break;
+                return Ok(true);
             }
             self.run_for(pause)?;
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Returns history lines for the runs, skips and events that the first master holds, and for

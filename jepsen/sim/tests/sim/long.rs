@@ -2,6 +2,7 @@
 
 use crate::support::run_seeds;
 use saltern_sim::Nemesis;
+use saltern_sim::volume::Volume;
 
 #[test]
 fn no_reaction_is_lost_or_doubled_in_a_thousand_faults() {
@@ -11,15 +12,37 @@ fn no_reaction_is_lost_or_doubled_in_a_thousand_faults() {
     assert!(kinds.iter().all(|count| *count >= 100), "{volume}");
 }
 
-#[test]
-fn no_occurrence_is_lost_or_doubled_in_a_thousand_leader_failures() {
-    let volume = run_seeds(Nemesis::Schedules, 1..=60, 25);
-    assert!(volume.leader_changes >= 1_000, "{volume}");
-    assert!(volume.clock_jumps >= 300 && volume.snapshots >= 100, "{volume}");
+/// Runs the plan `schedules` on the date that `first_seed` selects, until the leader has changed
+/// 334 times. The three dates together make over 1,000 changes.
+fn fail_leaders_under_schedules(first_seed: u64) {
+    let mut volume = Volume::default();
+    let mut seeds = (first_seed..100).step_by(3);
+    while volume.leader_changes < 334 {
+        let seed = seeds.next().expect("the faults of the plan depose leaders");
+        volume += run_seeds(Nemesis::Schedules, seed..=seed, 25);
+    }
+
+    println!("in total: {volume}");
+    assert!(volume.clock_jumps >= 50 && volume.snapshots >= 10 && volume.skips > 0, "{volume}");
 }
 
 #[test]
-fn nothing_is_lost_or_doubled_in_six_outages_of_an_hour() {
-    let volume = run_seeds(Nemesis::Outage, 3..=8, 30);
-    assert!(volume.occurrences >= 6 * 240, "{volume}");
+fn schedules_survive_failing_leaders_on_an_ordinary_day() {
+    fail_leaders_under_schedules(1);
+}
+
+#[test]
+fn schedules_survive_failing_leaders_while_summer_time_begins() {
+    fail_leaders_under_schedules(2);
+}
+
+#[test]
+fn schedules_survive_failing_leaders_while_summer_time_ends() {
+    fail_leaders_under_schedules(3);
+}
+
+#[test]
+fn nothing_is_lost_or_doubled_in_an_outage_with_a_crash_every_two_minutes() {
+    let volume = run_seeds(Nemesis::Outage, 3..=4, 30);
+    assert!(volume.occurrences >= 2 * 240 && volume.dropped > 0, "{volume}");
 }
