@@ -9,7 +9,7 @@ use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::{ReactionRecord, Request};
-use saltern_wire::automation::schedule::SCHEDULE_USER;
+use saltern_wire::automation::schedule::{RUNNER_HINT, SCHEDULE_USER};
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
 
@@ -29,7 +29,7 @@ pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), Ap
                 Ok(_) | Err(_) => Ok(()),
             };
             let checked = context.runners.check_available(call).and_then(planned);
-            (checked, "it has no `tgt`, so it calls a runner: ")
+            (checked, RUNNER_HINT)
         }
     };
 

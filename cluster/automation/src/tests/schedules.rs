@@ -142,7 +142,8 @@ async fn a_batch_does_not_start_while_the_last_one_has_minions_left() {
 async fn a_call_that_could_never_be_made_is_refused_at_the_push() {
     let world = World::new(&json!({}));
     let driver = world.start();
-    let runner = json!({ "function": "event.send", "tgt": null, "timeout": null });
+    let runner =
+        json!({ "function": "event.send", "args": ["salt/auth"], "tgt": null, "timeout": null });
     for (changes, expected) in [
         (json!({ "function": "test.ping now" }), "cannot use schedule \"shop\": "),
         (json!({ "timeout": 9_999_999 }), "timeout exceeds the limit of 7 days"),

@@ -247,9 +247,9 @@ async fn schedules_check_for_drift_and_run_a_drill() -> anyhow::Result<()> {
         anyhow::Ok("saltern automation push $LAB/automation.yaml --yes")
     };
 
-    // A function without a target is a runner, and a mistyped one is refused at once.
-    let mistyped = serde_json::json!({ "up": { "function": "manage.upp", "hours": 1 } });
-    shell.check_output(push(mistyped)?, 64, &["has no `tgt`, so it calls a runner"])?;
+    // A function without a target is a runner, and an unknown one is refused at once.
+    let unknown = serde_json::json!({ "up": { "function": "nginx.reload", "hours": 1 } });
+    shell.check_output(push(unknown)?, 64, &["has no `tgt`, so it calls a runner"])?;
 
     // The scheduled plan finds a file that was changed by hand.
     let motd = lab.join("motd");

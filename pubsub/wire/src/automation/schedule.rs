@@ -25,6 +25,9 @@ use serde_json::json;
 /// The user name of the jobs and runner calls of the cluster's schedules.
 pub const SCHEDULE_USER: &str = "Scheduler";
 
+/// The start of an error about a schedule's runner, whose author may just have forgotten `tgt`.
+pub const RUNNER_HINT: &str = "it has no `tgt`, so it calls a runner: ";
+
 /// The keys that Salt allows beside the schedules, as defaults for all of them.
 const SHARED_KEYS: [&str; 3] = ["enabled", "splay", "skip_during_range"];
 
@@ -217,7 +220,7 @@ fn take_request(entry: &mut Map) -> Result<Request, String> {
         }
 
         let call = RunnerCall { client: Client::Runner, function, arguments, keywords };
-        classify(&call).map_err(|error| error.to_string())?;
+        classify(&call).map_err(|error| format!("{RUNNER_HINT}{error}"))?;
         return Ok(Request::Runner(call));
     }
 
@@ -325,6 +328,7 @@ mod tests {
     fn mistakes_in_a_schedule_are_refused_by_name() {
         for (key, value, expected) in [
             ("function", json!("state.orchestrate"), "state.orchestrate is not supported"),
+            ("function", json!("manage.upp"), "it has no `tgt`, so it calls a runner"),
             ("function", json!("ping"), "it names no function"),
             ("function", json!("reactor.python"), "change the rules with"),
             ("hours", json!(0), "cannot use schedule \"a\": the interval is zero"),
