@@ -100,8 +100,6 @@ impl Pillars {
             None => None,
         };
 
-        // The minion itself has chosen the arguments of a scheduled run, so they are never trusted.
-        let job = job.filter(|job| job.scheduled.is_none());
         let render_request = self.build_request(minion, job.as_ref(), environment, saltenv).await?;
         if controls_only && self.version().is_none() {
             return Ok(controls_part(b"{}", offset));
@@ -180,9 +178,11 @@ impl Pillars {
             admins_choice("pillarenv").or(admins_choice("saltenv").filter(|_| follows_saltenv));
         let is_admin_environment = admins_environment == environment.as_deref();
 
-        // Only an admin's job may pass `pillar=`, unless the configuration trusts all jobs.
+        // Only an admin's job may pass `pillar=`, unless the configuration trusts all jobs. The
+        // minion itself has chosen the arguments of a scheduled run, so they are never trusted.
         let trusted_job = if self.master.config.trusts_job_pillar { job } else { admin_job };
         let job_pillar = trusted_job
+            .filter(|job| job.scheduled.is_none())
             .and_then(|job| job.keywords.get("pillar")?.as_object().cloned())
             .unwrap_or_default();
         Ok(RenderRequest {

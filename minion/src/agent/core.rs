@@ -534,7 +534,7 @@ impl AgentCore {
     /// outcome.
     fn start(&mut self, job: &Job) {
         let mut job_spec = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
-        job_spec.runs_after = self.runs_before(job);
+        job_spec.runs_after = self.runs_before(job.jid, &job.function);
         let trace = job.trace.as_ref().map(|trace| trace.trace_id());
         tracing::info!(
             jid = %job.jid,
@@ -565,15 +565,16 @@ impl AgentCore {
         }
     }
 
-    /// Returns the state runs for which `job` waits, or `None` if it does not wait for its turn.
+    /// Returns the state runs for which the job `jid` of `function` waits, or `None` if it does not
+    /// wait for its turn.
     ///
     /// Jobs that were kept for an offline minion arrive together, oldest first, and no operator is
     /// there to repeat one that finds another running. So they wait, and so does every state run
     /// that arrives before they have ended.
-    fn runs_before(&self, job: &Job) -> Option<Vec<JobId>> {
+    pub(super) fn runs_before(&self, jid: JobId, function: &str) -> Option<Vec<JobId>> {
         let mut specs = self.running.values().filter_map(|running| running.spec.as_ref());
-        let waits = self.kept_job == Some(job.jid) || specs.any(|spec| spec.runs_after.is_some());
-        (waits && catalog::is_in_state_module(&job.function)).then(|| self.state_runs().collect())
+        let waits = self.kept_job == Some(jid) || specs.any(|spec| spec.runs_after.is_some());
+        (waits && catalog::is_in_state_module(function)).then(|| self.state_runs().collect())
     }
 
     /// Starts a journalled job as a cancellable future in the agent's loop. This is for functions

@@ -17,9 +17,10 @@ use crate::outbox::OutboxError;
 use crate::schedule::{Occurrence, Run, RunStatus, STILL_RUNNING, Scheduler};
 use futures::FutureExt;
 use saltern_states::masters::FinishedCall;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::pillar::PillarVersion;
-use saltern_wire::run_report::{RunReport, RunVerdict, USER};
+use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, USER};
 use saltern_wire::schedule::TimeZone;
 use saltern_wire::session::Call;
 use saltern_wire::target::Target;
@@ -46,9 +47,6 @@ const MISSED_COUNTER: &str = "scheduled_run_missed";
 
 /// The name under which `status.refusals` counts the failed writes of scheduled runs.
 const UNWRITABLE_COUNTER: &str = "scheduled_runs_unwritable";
-
-/// The schedule name under which a call of `salt-call --return` is reported.
-const SALT_CALL: &str = "salt-call";
 
 /// The reply to a request that changes a schedule. The error is a message for the operator.
 type Reply = oneshot::Sender<Result<(), String>>;
@@ -329,8 +327,7 @@ impl AgentCore {
                     schedule,
                     reason,
                     more,
-                    "a scheduled run was missed; check the \
-                                                        schedule with schedule.job_status"
+                    "a scheduled run was missed; check the schedule with schedule.job_status"
                 );
             }
         }
@@ -561,8 +558,9 @@ impl AgentCore {
     /// Handles the masters' response to the report about the run `id`.
     pub(super) fn handle_run_verdict(&mut self, id: JobId, verdict: RunVerdict) {
         let Some(Run { report, .. }) = self.scheduled.scheduler.run(id).cloned() else { return };
-        let jid = match verdict {
-            RunVerdict::Opened(jid) => jid,
+        let (jid, revisions) = match verdict {
+            RunVerdict::Opened(jid) => (jid, None),
+            RunVerdict::Pinned(jid, revisions) => (jid, Some(*revisions)),
             RunVerdict::NumberUsed { last_number } => {
                 return self.scheduled.scheduler.renumber(id, last_number);
             }
@@ -572,7 +570,7 @@ impl AgentCore {
 
         // A state run of `salt-call` has its outcome already.
         if needs_masters(&report.call.function) && !self.outbox.contains(id) {
-            self.start_state_run(id, jid, &report.scheduled.name);
+            self.start_state_run(id, jid, revisions, &report.scheduled.name);
         } else if let Err(error) = self.hand_over_outcome(id, jid) {
             self.log_refusal(UNWRITABLE_COUNTER, &error);
             return self.scheduled.pause_reports(self.io.clock.monotonic() + DISK_RETRY_PAUSE);
@@ -593,9 +591,9 @@ impl AgentCore {
         Ok(())
     }
 
-    /// Starts the state run `id` of the schedule `name` as the job `jid`, or refuses that job if
-    /// the run no longer waits.
-    fn start_state_run(&mut self, id: JobId, jid: JobId, name: &str) {
+    /// Starts the state run `id` of the schedule `name` as the job `jid` at its `revisions`, or
+    /// refuses that job if the run no longer waits.
+    fn start_state_run(&mut self, id: JobId, jid: JobId, revisions: Option<Revisions>, name: &str) {
         let waiting = self.scheduled.waiting.remove(&id);
 
         // An earlier agent process has started or refused the job already.
@@ -612,7 +610,8 @@ impl AgentCore {
         let actions = self.rules.handle_scheduled_run(jid, &spec.function, now);
         self.perform(actions);
         if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Accepted { .. })) {
-            self.start_run(JobSpec { jid, ..spec });
+            let runs_after = self.runs_before(jid, &spec.function);
+            self.start_run(JobSpec { jid, revisions, runs_after, ..spec });
         }
     }
 

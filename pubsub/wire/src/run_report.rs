@@ -4,16 +4,20 @@
 //! counts as accepted from the start, so no master ever offers it.
 
 use crate::codec::{Encoded, encode};
+use crate::fetch::Revisions;
 use crate::function::{self, Invocation};
 use crate::job::ScheduledRun;
 use crate::limits::NAME_BYTES_MAX;
 use crate::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use crate::value::check_depth;
-use crate::{JobId, Map, Value};
+use crate::{JobId, Map, Value, catalog};
 use serde::{Deserialize, Serialize};
 
 /// The user name of the jobs that record the runs of a minion's schedules.
 pub const USER: &str = "schedule";
+
+/// The schedule name under which a finished call of `salt-call --return` is reported.
+pub const SALT_CALL: &str = "salt-call";
 
 /// The maximum size of an encoded report, in bytes.
 pub const REPORT_BYTES_MAX: usize = 32 * 1024;
@@ -46,7 +50,7 @@ impl Encoded for RunReport {
 }
 
 /// A master's response to a [`RunReport`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunVerdict {
     /// The run has this job, which this report or an earlier copy of it has opened.
     Opened(JobId),
@@ -56,6 +60,8 @@ pub enum RunVerdict {
         /// The highest number among the minion's reports.
         last_number: u64,
     },
+    /// Like `Opened`, for a state run that has yet to start and must use these revisions.
+    Pinned(JobId, Box<Revisions>),
 }
 
 /// The reason why the cluster does not record a run of a minion's schedule.
@@ -126,6 +132,11 @@ impl RunReport {
         if !self.fits() {
             self.scheduled.metadata = Map::from_iter([("metadata".to_owned(), OMITTED.into())]);
         }
+    }
+
+    /// Returns whether the run starts only when it has its job. Any other run has already ended.
+    pub fn precedes_run(&self) -> bool {
+        catalog::is_in_state_module(&self.call.function) && self.scheduled.name != SALT_CALL
     }
 
     /// Returns the arguments and the values of the metadata.

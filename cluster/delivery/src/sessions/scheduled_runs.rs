@@ -9,12 +9,14 @@ use super::{RETRY_AFTER_MS, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, MinionCommand};
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::returner;
-use saltern_wire::run_report::RunReport;
+use saltern_wire::run_report::{RunReport, RunVerdict};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogIndex, cast};
+use saltern_wire::{JobId, LogIndex, Ordinal, cast};
 
 /// The error for a report that the cluster has no room for at the moment.
 const BUSY: CallError = CallError::Busy { retry_after_ms: RETRY_AFTER_MS };
@@ -41,11 +43,7 @@ pub(super) async fn report(
     // the minion sends no further report before it has a verdict on this one.
     let tables = shared.replica.tables();
     let run = report.run;
-    let verdict = || {
-        tables
-            .run_verdict(caller.ordinal, number, run)
-            .map_err(|error| unreadable_table_error(&error))
-    };
+    let verdict = || stored_verdict(tables, caller.ordinal, number, run);
     if let Some(verdict) = verdict()?
         && !planted::is(Planted::RunNumberNotChecked)
     {
@@ -61,13 +59,25 @@ pub(super) async fn report(
         shared.rejections.count_and_report(Reason::UnknownReturner, caller.minion.as_str());
     }
 
+    // A state run must get every push that was acknowledged before it was due.
+    if report.precedes_run() {
+        let confirmed = shared.replica.confirm(caller.deadline.saturating_sub(now)).await;
+        confirmed.map_err(|error| to_call_error(&error))?;
+    }
+
     let jobs = shared.startups.jobs().ok_or(BUSY)?;
     let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report);
-    let job = job.map_err(|_| CallError::NoQuorum)?;
+    let job = job.map_err(|error| {
+        if error.code == ApiErrorCode::Invalid {
+            CallError::Invalid(error.message)
+        } else {
+            CallError::NoQuorum
+        }
+    })?;
 
     let command = MinionCommand::ScheduledRun { minion: caller.ordinal, number, run, job };
-    let proposal =
-        ProposeRequest::bulk(Command::Minion(command)).within(caller.deadline.saturating_sub(now));
+    let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+    let proposal = ProposeRequest::bulk(Command::Minion(command)).within(time_left);
     let committed =
         shared.replica.propose(proposal).await.map_err(|error| to_call_error(&error))?;
 
@@ -80,4 +90,21 @@ pub(super) async fn report(
             Ok((CallResponse::Run(verdict), committed.revision))
         }
     }
+}
+
+/// Returns the response to the report `number` of `minion` about `run`, with the revisions that its
+/// job pins. Returns `None` if that report has not been applied.
+fn stored_verdict(
+    tables: &Tables,
+    minion: Ordinal,
+    number: u64,
+    run: JobId,
+) -> Result<Option<RunVerdict>, CallError> {
+    let verdict =
+        tables.run_verdict(minion, number, run).map_err(|error| unreadable_table_error(&error))?;
+    let Some(RunVerdict::Opened(jid)) = verdict else { return Ok(verdict) };
+
+    let signed = tables.signed_job(&jid).map_err(|error| unreadable_table_error(&error))?;
+    let revisions = signed.and_then(|signed| signed.decode_unverified().ok()?.revisions);
+    Ok(revisions.map(|revisions| RunVerdict::Pinned(jid, Box::new(revisions))).or(verdict))
 }

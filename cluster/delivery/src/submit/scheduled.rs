@@ -11,16 +11,19 @@ use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 impl Jobs {
     /// Builds and signs the job for the run that `minion` has reported. Nothing is written.
     ///
-    /// The job pins no revisions and is not an admin's, so it entitles the minion to nothing.
+    /// The job of a state run that has yet to start pins the current revisions. No such job is an
+    /// admin's, so it entitles the minion to nothing that it could not request anyway.
     ///
-    /// Fails with `NoQuorum` unless this master is a current member of the cluster. A checked report
-    /// is never too large for a job.
+    /// Fails with `NoQuorum` unless this master is a current member of the cluster, and with
+    /// `Invalid` if the job is too large.
     pub(crate) fn sign_scheduled_run(
         &self,
         minion: &MinionId,
         ordinal: Ordinal,
-        RunReport { call, scheduled, returners, .. }: RunReport,
+        report: RunReport,
     ) -> Result<Signed<Job>, ApiError> {
+        let revisions = report.precedes_run().then(|| self.replica.tables().revisions());
+        let RunReport { call, scheduled, returners, .. } = report;
         let mut job = Job {
             cluster: self.cluster,
             generation: self.generation()?,
@@ -30,7 +33,7 @@ impl Jobs {
             arguments: call.arguments,
             keywords: call.keywords,
             nested: Vec::new(),
-            revisions: None,
+            revisions,
             pillar_version: None,
             target: Target::glob(minion.as_str()),
             targets: [ordinal.0].into_iter().collect(),

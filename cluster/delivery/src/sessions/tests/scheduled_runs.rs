@@ -31,7 +31,7 @@ fn report(number: u64, function: &str) -> Call {
 
 async fn job_of(minion: &mut Minion, number: u64) -> JobId {
     let response = minion.call(report(number, "state.apply")).await.1;
-    let Ok(CallResponse::Run(RunVerdict::Opened(jid))) = response else { panic!("{response:?}") };
+    let Ok(CallResponse::Run(RunVerdict::Pinned(jid, _))) = response else { panic!("{response:?}") };
     jid
 }
 
@@ -52,7 +52,8 @@ async fn a_report_gets_the_same_job_at_every_master_and_the_job_is_never_offered
 
     let signed = cluster.masters[1].consensus.replica().tables().signed_job(&jid).expect("read");
     let job = signed.expect("stored").decode_unverified().expect("a job");
-    assert_eq!((job.user.as_str(), job.by_admin, job.revisions), ("schedule", false, None));
+    assert_eq!((job.user.as_str(), job.by_admin), ("schedule", false));
+    assert!(job.revisions.is_some());
 }
 
 #[tokio::test(start_paused = true)]
