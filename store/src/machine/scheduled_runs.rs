@@ -12,13 +12,18 @@ use crate::command::{CommandError, Effect, Reply};
 use crate::index::Index;
 use crate::table::scheduled_runs::{self, ReporterRow};
 use saltern_wire::crypto::Signed;
-use saltern_wire::job::Job;
+use saltern_wire::job::{Job, Progress};
 use saltern_wire::run_report::RunVerdict;
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{JobId, Ordinal};
+use saltern_wire::{JobId, LogicalTime, Ordinal};
+use std::time::Duration;
 
 /// The maximum number of open jobs for the scheduled runs of one minion.
 const OPEN_PER_MINION_MAX: usize = 16;
+
+/// The age at which a minion's oldest open job gives way to a new run, if the minion has no other
+/// room. Its result may have been lost with a disk, and would otherwise block that room for ever.
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(3600);
 
 /// Returns the response to the report `number` about `run`, or `None` if the report is new. `row`
 /// is the minion's latest report.
@@ -32,9 +37,17 @@ pub(crate) fn verdict(row: &ReporterRow, number: u64, run: JobId) -> Option<RunV
 
 /// Returns whether a job may be opened for another run of the minion whose latest report is `row`.
 /// Scheduled runs leave half of `open_jobs_max` to operators and rules.
-pub(crate) fn has_room(index: &Index, row: Option<&ReporterRow>) -> bool {
-    open_jobs(index, row).count() < OPEN_PER_MINION_MAX
+pub(crate) fn has_room(index: &Index, row: Option<&ReporterRow>, now: LogicalTime) -> bool {
+    (open_jobs(index, row).count() < OPEN_PER_MINION_MAX
+        || job_to_give_up(index, row, now).is_some())
         && index.open.len() < index.settings.open_jobs_max.div_ceil(2) as usize
+}
+
+/// Returns the job that has to give way to another run of the minion whose latest report is `row`.
+fn job_to_give_up(index: &Index, row: Option<&ReporterRow>, now: LogicalTime) -> Option<JobId> {
+    let oldest = open_jobs(index, row).next()?;
+    let is_full = open_jobs(index, row).count() >= OPEN_PER_MINION_MAX;
+    (is_full && now.since(index.open.get(&oldest)?.opened) >= GIVE_WAY_AFTER).then_some(oldest)
 }
 
 fn open_jobs(index: &Index, row: Option<&ReporterRow>) -> impl Iterator<Item = JobId> {
@@ -64,7 +77,7 @@ pub(super) fn apply(
         let message = "a scheduled run must target only the minion that reports it; this is a bug";
         return Err(CommandError::Invalid(message.into()).into());
     }
-    if !has_room(tx.index, previous.as_ref()) {
+    if !has_room(tx.index, previous.as_ref(), tx.time) {
         let message = "too many jobs are open to record a scheduled run; the minion retries later";
         return Err(CommandError::Limit(message.into()).into());
     }
@@ -73,6 +86,12 @@ pub(super) fn apply(
     job::open(tx, signed, None, None)?;
     tx.effects.retain(|effect| !matches!(effect, Effect::JobOpened { .. }));
     job::accept(tx, &[(jid, minion)])?;
+
+    // A late return of that job is still recorded.
+    if let Some(oldest) = job_to_give_up(tx.index, previous.as_ref(), tx.time) {
+        job::settle(tx, oldest, minion, Progress::Unreachable)?;
+        job::close_if_done(tx, oldest)?;
+    }
 
     let open = open_jobs(tx.index, previous.as_ref()).chain([jid]).collect();
     scheduled_runs::put(&mut tx.overlay, minion, &ReporterRow { number, run, jid, open });

@@ -72,8 +72,9 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn has_room_for_run(&self, ordinal: Ordinal) -> Result<bool, StoreError> {
+        let now = self.time();
         self.read_checked(|live| {
-            Ok(has_room(&live.index, scheduled_runs::get(&live.kv, ordinal)?.as_ref()))
+            Ok(has_room(&live.index, scheduled_runs::get(&live.kv, ordinal)?.as_ref(), now))
         })
     }
 

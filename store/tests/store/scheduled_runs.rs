@@ -104,6 +104,29 @@ fn scheduled_runs_have_a_share_for_each_minion_and_half_of_all_open_jobs() {
 }
 
 #[test]
+fn runs_whose_results_were_lost_give_way_to_new_ones_after_an_hour() {
+    let storage = TestStorage::memory();
+    let (mut replica, [web, _]) = enrolled(&storage);
+    let lost: Vec<JobId> =
+        (1..=16).map(|number| send(&mut replica, web, number).unwrap()).collect();
+    replica.advance_seconds(3000);
+    assert!(send(&mut replica, web, 17).is_err());
+
+    replica.advance_seconds(600);
+    send(&mut replica, web, 17).unwrap();
+
+    let progress = |replica: &TestReplica, jid: JobId| {
+        replica.tables.progress_of(&jid, web).unwrap().unwrap().0
+    };
+    assert_eq!(progress(&replica, lost[0]), Progress::Unreachable);
+    assert_eq!(progress(&replica, lost[1]), Progress::Accepted);
+    assert_eq!(replica.tables.open_jobs().len(), 16);
+
+    replica.run(record_return(web.0, return_parts(lost[0], &outcome("true", true)))).unwrap();
+    assert_eq!(progress(&replica, lost[0]), Progress::Returned);
+}
+
+#[test]
 fn a_report_cannot_open_a_job_for_another_minion() {
     let storage = TestStorage::memory();
     let (mut replica, [web, db]) = enrolled(&storage);

@@ -294,6 +294,13 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             );
             vec![step(facts.enrolled, HistoryStepKind::Ended, text)]
         }
+        Progress::Unreachable if facts.user == saltern_wire::run_report::USER => {
+            let text = format!(
+                "{minion} did not return before later scheduled runs needed room, or before its \
+                 key was rejected or deleted"
+            );
+            vec![step(Some(since), HistoryStepKind::Ended, text)]
+        }
         Progress::Unreachable => {
             vec![step(
                 Some(since),

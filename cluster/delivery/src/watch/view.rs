@@ -286,6 +286,15 @@ pub fn missing(
         return MissingMinion::new(minion, progress, "reinstalled: unknown whether the job ran");
     }
 
+    // The job of a scheduled run also gives way to later runs of a minion that still has its key.
+    if progress == Progress::Unreachable
+        && matches!(tables.facts(&minion), Ok(Some(_)))
+        && let Ok(Some(signed)) = tables.signed_job(&jid)
+        && signed.decode_unverified().is_ok_and(|job| job.scheduled.is_some())
+    {
+        return MissingMinion::new(minion, progress, "the result of this run never arrived");
+    }
+
     // A minion is marked as cloned if several machines use its identity. Report it as disconnected.
     let depends_on_presence =
         matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
