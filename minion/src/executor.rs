@@ -82,6 +82,9 @@ pub struct JobSpec {
     /// The schedule and the due time, if this is a run of one of the minion's own schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<ScheduledRun>,
+    /// Whether the start of the agent has caused this run, through a schedule's `run_on_start`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_startup: bool,
 }
 
 impl Encoded for JobSpec {
@@ -114,6 +117,7 @@ impl JobSpec {
             pid: 0,
             host: None,
             scheduled: None,
+            is_startup: false,
         }
     }
 

@@ -208,6 +208,7 @@ fn fuzz_dir_files() {
         output_bytes_max: 1 << 20,
         pid: 7,
         runs_after: None,
+        is_startup: false,
         pillar_version: None,
         revisions: None,
         host: None,

@@ -338,6 +338,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         revisions: spec.revisions.clone(),
         pillar_version: spec.pillar_version,
         runs_after: spec.runs_after.clone(),
+        is_startup: spec.is_startup,
         ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");

@@ -89,6 +89,7 @@ fn run_engine(mut work: JobSpec, context: Context, masters: Lockstep) -> Functio
         revisions: work.revisions.clone(),
         pillar_version: None,
         runs_after: None,
+        is_startup: false,
         live: None,
     };
 

@@ -17,6 +17,7 @@ use crate::outbox::OutboxError;
 use crate::schedule::{Occurrence, Run, RunStatus, STILL_RUNNING, Scheduler};
 use futures::FutureExt;
 use saltern_states::masters::FinishedCall;
+use saltern_states::policy;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::pillar::PillarVersion;
@@ -288,7 +289,7 @@ impl AgentCore {
             return Err(STILL_RUNNING.into());
         }
         let due_ms = self.wall_ms();
-        self.begin_run(Occurrence { schedule, due_ms })
+        self.begin_run(Occurrence { schedule, due_ms, is_startup: false })
     }
 
     /// Repairs the schedules that a wrong clock has moved into the future. `time` is the cluster
@@ -372,7 +373,13 @@ impl AgentCore {
     /// Records the run for `occurrence` on disk. Then starts it, or lets it wait for the masters.
     ///
     /// Fails with the reason if the run cannot begin.
-    fn begin_run(&mut self, Occurrence { schedule, due_ms }: Occurrence) -> Result<(), String> {
+    fn begin_run(&mut self, occurrence: Occurrence) -> Result<(), String> {
+        let Occurrence { schedule, due_ms, is_startup } = occurrence;
+
+        // The stock salt-minion runs the same schedule, so a refusal is not worth a failed job.
+        if let Some(reason) = policy::shadow_refusal(&self.config.states.salt, &schedule.call) {
+            return Err(reason);
+        }
         if schedule.return_job {
             self.check_outbox_room()?;
         }
@@ -383,7 +390,7 @@ impl AgentCore {
         let now_ms = self.wall_ms();
         let id = self.scheduled.scheduler.next_local_jid(now_ms);
         let scheduled = ScheduledRun { name: schedule.name, due_ms, metadata: Map::new() };
-        let spec = self.run_spec(id, schedule.call, scheduled.clone());
+        let spec = JobSpec { is_startup, ..self.run_spec(id, schedule.call, scheduled.clone()) };
 
         let mut report = RunReport {
             run: id,
@@ -464,6 +471,7 @@ impl AgentCore {
             pid: 0,
             host: None,
             scheduled: Some(scheduled),
+            is_startup: false,
         }
     }
 

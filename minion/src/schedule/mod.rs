@@ -27,7 +27,7 @@ use saltern_wire::run_report::RunReport;
 use saltern_wire::schedule::{Calendar, Missed, TimeZone};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, MinionId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -79,6 +79,8 @@ pub struct Occurrence {
     pub schedule: MinionSchedule,
     /// The due time, in Unix milliseconds.
     pub due_ms: u64,
+    /// Whether the start of the agent has caused this occurrence, through `run_on_start: true`.
+    pub is_startup: bool,
 }
 
 /// A schedule with its calendar, which is `None` while the schedule is disabled.
@@ -96,6 +98,8 @@ pub struct Scheduler {
     entries: BTreeMap<String, Entry>,
     /// Whether this agent process has received its schedules yet.
     is_defined: bool,
+    /// The schedules whose next occurrence was caused by the start of this agent process.
+    starting: BTreeSet<String>,
     /// The schedules that have missed an occurrence since the last [`Self::take_misses`], each with
     /// the reason.
     misses: Vec<(String, String)>,
@@ -108,7 +112,14 @@ impl Scheduler {
     /// Fails if the file exists but cannot be read.
     pub fn open(minion: MinionId, disk: Arc<dyn Disk>, path: PathBuf) -> io::Result<Self> {
         let log = RunLog::open(disk, path)?;
-        Ok(Self { minion, log, entries: BTreeMap::new(), is_defined: false, misses: Vec::new() })
+        Ok(Self {
+            minion,
+            log,
+            entries: BTreeMap::new(),
+            is_defined: false,
+            starting: BTreeSet::new(),
+            misses: Vec::new(),
+        })
     }
 
     /// Returns whether the minion has no schedules.
@@ -143,6 +154,9 @@ impl Scheduler {
                 blake3::hash(text.as_bytes()).to_hex().to_string()
             });
             let runs_at_start = is_start && schedule.timing.run_on_start == Some(true);
+            if runs_at_start {
+                self.starting.insert(name.clone());
+            }
             self.update(name, |cursor| {
                 if cursor.timing != timing || runs_at_start {
                     cursor.timing = timing;
@@ -173,9 +187,10 @@ impl Scheduler {
             let name = name.clone();
             let schedule = entry.schedule.clone();
             let has_room = !is_full(entry);
+            let is_startup = self.starting.remove(&name);
 
             match self.advance(&name, now_ms) {
-                Some(due_ms) if has_room => return Some(Occurrence { schedule, due_ms }),
+                Some(due_ms) if has_room => return Some(Occurrence { schedule, due_ms, is_startup }),
                 Some(_) => self.miss(&name, 1, STILL_RUNNING),
                 None => {}
             }

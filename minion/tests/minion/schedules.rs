@@ -230,6 +230,22 @@ async fn a_run_without_return_job_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_that_shadow_mode_forbids_is_missed_and_opens_no_job() {
+    let cluster = FakeCluster::new(&[1]);
+    let _master = cluster.master(1).await;
+    let mut host = TestHost::new(&cluster, json!({"function": "state.apply", "hours": 1}));
+    host.config.states.salt.shadow = true;
+    let agent = host.start_agent();
+
+    sleep_seconds(60).await;
+
+    let reason = status(&agent).await.last_miss.expect("a reason");
+    assert!(reason.contains("this minion is in read-only shadow mode"), "{reason}");
+    assert!(cluster.state().runs.is_empty());
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn unreported_results_leave_half_of_the_outbox_to_jobs() {
     let cluster = FakeCluster::new(&[1]);
     let schedule = json!({"function": "test.echo", "args": ["x".repeat(3000)], "minutes": 1});

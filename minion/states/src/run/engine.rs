@@ -64,6 +64,8 @@ pub struct RunLocation {
     pub live: Option<LiveOutput>,
     /// The jobs that must end before this one runs states. If it is set, `queue` defaults to true.
     pub runs_after: Option<Vec<saltern_wire::JobId>>,
+    /// Whether every start of the agent causes this run, so that a reboot in it could loop.
+    pub is_startup: bool,
 }
 
 impl RunLocation {
@@ -77,6 +79,7 @@ impl RunLocation {
             pillar_version: None,
             live: None,
             runs_after: None,
+            is_startup: false,
         }
     }
 }

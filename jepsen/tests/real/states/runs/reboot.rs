@@ -156,6 +156,38 @@ async fn a_run_ends_at_a_failed_reboot_or_its_time_limit() -> anyhow::Result<()>
     a_time_limit_cuts_off_the_running_states(&host)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduled_run_continues_after_its_reboot_and_does_not_loop() -> anyhow::Result<()> {
+    let mut host = RebootLab::up().await?;
+    host.set_shutdown(SHUTDOWN)?;
+    host.lab.write("salt/conf", "first")?;
+    host.lab.write(
+        "salt/case.sls",
+        "reboot: system.reboot\n/conf: {file.managed: [source: salt://conf, require: [reboot]]}",
+    )?;
+    host.lab.push()?;
+
+    // With `missed: all`, the run that a boot causes waits for the one that continues.
+    host.lab.shell.run(
+        "printf 'schedule: {a: {function: state.apply, args: [case], days: 1, missed: all, \
+         run_on_start: true}}\\n' >> $LAB/minion-1/minion.yaml",
+    )?;
+    host.boot()?;
+    host.wait_for_shutdown()?;
+    let jid = host.rebooting_job()?;
+    host.stop_minion();
+    host.lab.write("salt/conf", "second")?;
+    host.lab.push()?;
+    host.boot()?;
+
+    let shell = &host.lab.shell;
+    shell.retry(&format!("saltern job show {jid} | grep 'The host has been rebooted'"))?;
+    let newest = "$(saltern job list --scheduled -o table | grep -o '^[0-9]\\{20\\}' | head -n 1)";
+    shell.retry(&format!("saltern job show {newest} | grep 'has already rebooted it'"))?;
+    assert_eq!(shell.run("cat $LAB/root/conf")?, "first");
+    Ok(())
+}
+
 fn the_run_gives_one_result_from_its_own_revisions(host: &mut RebootLab) -> anyhow::Result<()> {
     host.lab.write("salt/conf.jinja", TEMPLATE)?;
     host.lab.write("pillar/top.sls", "base: {'*': [words]}")?;

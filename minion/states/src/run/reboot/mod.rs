@@ -51,11 +51,11 @@ const BOOT_ID_FILE: &str = "proc/sys/kernel/random/boot_id";
 /// The maximum number of reboots in one run. It stops a `retry` that never succeeds.
 const REBOOTS_MAX: u32 = 10;
 
-/// The file in the data directory that holds the time at which `startup_states` last rebooted the
-/// host, in Unix microseconds.
+/// The file in the data directory that holds the time at which a startup run last rebooted the
+/// host, in Unix microseconds. `startup_states` and a schedule's `run_on_start` cause such runs.
 const STARTUP_REBOOT_FILE: &str = "startup_reboot";
 
-/// The shortest time between two runs of `startup_states` that reboot the host. Every boot starts
+/// The shortest time between two startup runs that reboot the host. Every boot starts
 /// such a run, so an unconditional reboot in it would otherwise never end.
 const STARTUP_REBOOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
@@ -95,7 +95,7 @@ struct LoadedRun {
 #[derive(Default)]
 struct Reboots {
     count: Cell<u32>,
-    /// Whether the run belongs to `startup_states` and has not rebooted the host yet.
+    /// Whether this is a startup run that has not rebooted the host yet.
     is_startup: Cell<bool>,
     /// The tags of the states that listen to others.
     listeners: RefCell<BTreeSet<String>>,
@@ -123,7 +123,8 @@ impl Engine {
         args: &Args,
         has_lock: bool,
     ) -> Result<(), Vec<Error>> {
-        let is_startup = args.internal(STARTUP_KEYWORD).is_some();
+        let is_startup =
+            args.internal(STARTUP_KEYWORD).is_some() || self.run_context.location.is_startup;
         self.host.run_data::<Reboots>().is_startup.set(is_startup);
         self.note_listeners(low);
 
@@ -426,8 +427,7 @@ fn no_reboot_comment(timeout: Duration) -> String {
 
 /// Returns the reason why a run must not make its reboot number `count`, or `None` if it may.
 ///
-/// For a run of `startup_states`, `since_last_startup` is the time since an earlier such run
-/// rebooted the host.
+/// For a startup run, `since_last_startup` is the time since an earlier one rebooted the host.
 fn loop_refusal(count: u32, since_last_startup: Option<Duration>) -> Option<String> {
     if count > REBOOTS_MAX {
         return Some(format!(
@@ -435,8 +435,8 @@ fn loop_refusal(count: u32, since_last_startup: Option<Duration>) -> Option<Stri
         ));
     }
 
-    let reason = "startup_states has already rebooted it within the last day; give the state a \
-                  condition, such as onlyif or onchanges";
+    let reason = "run_on_start or startup_states has already rebooted it within the last day; \
+                  give the state a condition, such as onlyif or onchanges";
     since_last_startup.filter(|since| *since < STARTUP_REBOOT_INTERVAL).map(|_| reason.into())
 }
 
