@@ -38,6 +38,7 @@ use saltern_states::definitions::DefinitionStore;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::crypto::Identity;
+use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::{Io, draw};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::session::KeyStatus;
@@ -54,6 +55,9 @@ const ROUTES_FILE: &str = "routes";
 /// The file in the data directory that records the due times and the runs of the minion's
 /// schedules.
 const RUN_LOG_FILE: &str = "scheduled_runs";
+
+/// The context with which the key of that file is derived from the minion's identity.
+const RUN_LOG_KEY_CONTEXT: &str = "saltern 2026 scheduled runs of a minion";
 
 /// The interval for polling jobs whose processes were started by an earlier agent process. This
 /// agent gets no notification when they end.
@@ -247,7 +251,9 @@ impl AgentCore {
             DefinitionStore::open(dir.clone(), &config.schedule, &config.beacons, has_bridge)?;
 
         let path = dir.root().join(RUN_LOG_FILE);
-        let scheduler = Scheduler::open(config.id.clone(), io.disk.clone(), path.clone())
+        let sealer =
+            Sealer::new(blake3::derive_key(RUN_LOG_KEY_CONTEXT, identity.seed().as_slice()));
+        let scheduler = Scheduler::open(config.id.clone(), io.disk.clone(), path.clone(), sealer, io.entropy.clone())
             .map_err(|source| JournalError { path, source })?;
 
         let (request_sender, request_receiver) = mpsc::channel(64);

@@ -21,7 +21,8 @@ pub use run_log::Run;
 use crate::definitions::Schedules;
 use cursor::Cursor;
 use run_log::{Change, RunLog};
-use saltern_wire::io::Disk;
+use saltern_wire::crypto::seal::Sealer;
+use saltern_wire::io::{Disk, Entropy};
 use saltern_wire::minion_schedule::MinionSchedule;
 use saltern_wire::run_report::RunReport;
 use saltern_wire::schedule::{Calendar, Missed, TimeZone};
@@ -107,11 +108,11 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// Opens the scheduler of `minion`, whose run log is the file `path`. It has no schedules until
-    /// [`Self::define`] is called.
+    /// [`Self::define`] is called. `sealer` and `entropy` encrypt the arguments in that file.
     ///
     /// Fails if the file exists but cannot be read.
-    pub fn open(minion: MinionId, disk: Arc<dyn Disk>, path: PathBuf) -> io::Result<Self> {
-        let log = RunLog::open(disk, path)?;
+    pub fn open(minion: MinionId, disk: Arc<dyn Disk>, path: PathBuf, sealer: Sealer, entropy: Arc<dyn Entropy>) -> io::Result<Self> {
+        let log = RunLog::open(disk, path, sealer, entropy)?;
         Ok(Self {
             minion,
             log,

@@ -3,16 +3,20 @@
 //!
 //! Changes take effect in memory at once. [`RunLog::sync`] appends all new changes as one record in
 //! the format of `record_file`, so a crash keeps either all of them or none.
+//!
+//! The arguments and the metadata of a run may come from the pillar, so they are sealed.
 
 use super::cursor::Cursor;
 use crate::record_file;
-use saltern_wire::JobId;
 use saltern_wire::codec::{Encoded, encode};
-use saltern_wire::io::Disk;
+use saltern_wire::crypto::seal::Sealer;
+use saltern_wire::io::{Disk, Entropy, draw};
 use saltern_wire::run_report::RunReport;
+use saltern_wire::{JobId, Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
+use std::mem::take;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -25,6 +29,15 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// The number of bytes by which the file may exceed twice its compacted size.
 const SLACK_BYTES: usize = 256 << 10;
+
+/// The label that is authenticated together with the sealed values of runs.
+const SEAL_CONTEXT: &str = "values of scheduled runs";
+
+/// The text that replaces the arguments of a run if their seal cannot be opened.
+const UNREADABLE: &str = "(omitted: the minion's key has changed)";
+
+/// The arguments, the keyword arguments and the metadata of one run.
+type RunValues = (Vec<Value>, Map, Map);
 
 /// A run of a schedule that is in progress or not reported yet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,7 +65,51 @@ pub(super) enum Change {
 
 /// The body of one record in the run log.
 #[derive(Serialize, Deserialize)]
-struct Record(Vec<Change>);
+struct Record {
+    /// The changes, in which runs lack their [`RunValues`].
+    changes: Vec<Change>,
+    /// The sealed JSON list of those values, in the order of the runs. Empty if there is no run.
+    #[serde(with = "serde_bytes")]
+    sealed: Vec<u8>,
+}
+
+impl Record {
+    /// Builds the record of `changes`, and seals the values of its runs.
+    fn seal(mut changes: Vec<Change>, sealer: &Sealer, entropy: &dyn Entropy) -> Self {
+        let mut values: Vec<RunValues> = Vec::new();
+        for change in &mut changes {
+            if let Change::Begin(run) = change {
+                let RunReport { call, scheduled, .. } = &mut run.report;
+                let metadata = take(&mut scheduled.metadata);
+                values.push((take(&mut call.arguments), take(&mut call.keywords), metadata));
+            }
+        }
+        if values.is_empty() {
+            return Self { changes, sealed: Vec::new() };
+        }
+
+        let plain = serde_json::json!(values).to_string();
+        Self { changes, sealed: sealer.seal(SEAL_CONTEXT, plain.as_bytes(), draw(entropy)) }
+    }
+
+    /// Returns the changes. A run whose seal cannot be opened is kept without its values.
+    fn open(mut self, sealer: &Sealer) -> Vec<Change> {
+        let plain = sealer.open(SEAL_CONTEXT, &self.sealed).ok();
+        let values: Option<Vec<RunValues>> =
+            plain.and_then(|plain| serde_json::from_slice(plain.as_slice()).ok());
+        let mut values = values.unwrap_or_default().into_iter();
+
+        for change in &mut self.changes {
+            if let Change::Begin(run) = change {
+                let RunReport { call, scheduled, .. } = &mut run.report;
+                (call.arguments, call.keywords, scheduled.metadata) = values
+                    .next()
+                    .unwrap_or_else(|| (vec![UNREADABLE.into()], Map::new(), Map::new()));
+            }
+        }
+        self.changes
+    }
+}
 
 impl Encoded for Record {
     const KIND: u8 = 167;
@@ -116,6 +173,8 @@ impl Contents {
 pub(super) struct RunLog {
     disk: Arc<dyn Disk>,
     path: PathBuf,
+    sealer: Sealer,
+    entropy: Arc<dyn Entropy>,
     contents: Contents,
     /// The changes that are not on disk yet.
     unsynced: Vec<Change>,
@@ -131,11 +190,11 @@ impl RunLog {
     /// Reads the run log at `path`. The file is created only when something is written.
     ///
     /// Fails if the file exists but cannot be read.
-    pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf) -> io::Result<Self> {
+    pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf, sealer: Sealer, entropy: Arc<dyn Entropy>) -> io::Result<Self> {
         let bytes = disk.read(&path, FILE_BYTES_MAX)?.unwrap_or_default();
         let mut contents = Contents::default();
-        let scanned = record_file::scan::<Record>(&bytes, RECORD_BYTES_MAX, |Record(changes)| {
-            changes.into_iter().for_each(|change| contents.apply(change));
+        let scanned = record_file::scan::<Record>(&bytes, RECORD_BYTES_MAX, |record| {
+            record.open(&sealer).into_iter().for_each(|change| contents.apply(change));
         });
 
         // A cursor may have lost its last moves, and would then repeat occurrences.
@@ -151,6 +210,8 @@ impl RunLog {
         Ok(Self {
             disk,
             path,
+            sealer,
+            entropy,
             contents,
             unsynced: Vec::new(),
             file_bytes: bytes.len(),
@@ -197,7 +258,8 @@ impl RunLog {
             return Ok(());
         }
 
-        let body = encode(&Record(std::mem::take(&mut self.unsynced)));
+        let changes = take(&mut self.unsynced);
+        let body = self.encode_record(changes);
         if body.len() > RECORD_BYTES_MAX || self.file_bytes > 2 * self.compacted_bytes + SLACK_BYTES
         {
             return self.rewrite();
@@ -212,11 +274,15 @@ impl RunLog {
         Ok(())
     }
 
+    fn encode_record(&self, changes: Vec<Change>) -> Vec<u8> {
+        encode(&Record::seal(changes, &self.sealer, self.entropy.as_ref()))
+    }
+
     /// Replaces the file with the shortest one that has the current contents.
     fn rewrite(&mut self) -> io::Result<()> {
         let mut bytes = Vec::new();
         for change in self.contents.changes() {
-            record_file::append(&mut bytes, &encode(&Record(vec![change])));
+            record_file::append(&mut bytes, &self.encode_record(vec![change]));
         }
 
         self.needs_rewrite = true;

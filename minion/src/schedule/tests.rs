@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::testing::MemoryDisk;
+use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::job::ScheduledRun;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -12,10 +13,16 @@ const START_MS: u64 = 1_795_392_000_000;
 const MINUTE_MS: u64 = 60_000;
 const PATH: &str = "/data/scheduled_runs";
 
+/// Opens a scheduler without schedules on `disk`, with a key that repeats the byte `key`.
+fn open(disk: &Arc<MemoryDisk>, key: u8) -> Scheduler {
+    let minion = MinionId::new("web-1").unwrap();
+    let sealer = Sealer::new([key; 32]);
+    Scheduler::open(minion, disk.clone(), PATH.into(), sealer, Arc::new(SystemEntropy)).unwrap()
+}
+
 /// Opens a scheduler on `disk` at `now_ms`, with the schedule `a` that has the keys `timing`.
 fn start(disk: &Arc<MemoryDisk>, timing: &Value, now_ms: u64) -> Scheduler {
-    let minion = MinionId::new("web-1").unwrap();
-    let mut scheduler = Scheduler::open(minion, disk.clone(), PATH.into()).unwrap();
+    let mut scheduler = open(disk, 1);
     define(&mut scheduler, timing, now_ms);
     scheduler
 }
@@ -55,8 +62,7 @@ fn status(scheduler: &Scheduler) -> RunStatus {
 #[test]
 fn a_minion_without_schedules_writes_nothing() {
     let disk = Arc::new(MemoryDisk::default());
-    let minion = MinionId::new("web-1").unwrap();
-    let mut scheduler = Scheduler::open(minion, disk.clone(), PATH.into()).unwrap();
+    let mut scheduler = open(&disk, 1);
 
     scheduler.define(&Schedules::default(), &TimeZone::UTC, START_MS);
     scheduler.sync().unwrap();
@@ -270,4 +276,23 @@ fn the_backlog_and_the_run_log_are_bounded() {
     }
     let bytes = disk.read(Path::new(PATH), u64::MAX).unwrap().unwrap().len();
     assert!(bytes < 3 * UNREPORTED_BYTES_MAX, "{bytes}");
+}
+
+#[test]
+fn the_arguments_and_the_metadata_of_a_run_are_sealed_on_disk() {
+    let disk: Arc<MemoryDisk> = Arc::default();
+    let mut scheduler = start(&disk, &json!({"minutes": 1}), START_MS);
+    let mut run = run_of(&scheduler, START_MS);
+    run.report.call.arguments.push("hunter2".into());
+    run.report.call.keywords.insert("password".into(), "hunter2".into());
+    run.report.scheduled.metadata.insert("token".into(), "hunter2".into());
+    let id = run.report.run;
+
+    scheduler.begin(run.clone()).unwrap();
+
+    let bytes = disk.read(Path::new(PATH), u64::MAX).unwrap().unwrap();
+    assert!(!String::from_utf8_lossy(&bytes).contains("hunter2"));
+    assert_eq!(open(&disk, 1).run(id), Some(&run));
+    let arguments = open(&disk, 2).run(id).unwrap().report.call.arguments.clone();
+    assert_eq!(arguments, ["(omitted: the minion's key has changed)"]);
 }
