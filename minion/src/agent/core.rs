@@ -253,8 +253,14 @@ impl AgentCore {
         let path = dir.root().join(RUN_LOG_FILE);
         let sealer =
             Sealer::new(blake3::derive_key(RUN_LOG_KEY_CONTEXT, identity.seed().as_slice()));
-        let scheduler = Scheduler::open(config.id.clone(), io.disk.clone(), path.clone(), sealer, io.entropy.clone())
-            .map_err(|source| JournalError { path, source })?;
+        let scheduler = Scheduler::open(
+            config.id.clone(),
+            io.disk.clone(),
+            path.clone(),
+            sealer,
+            io.entropy.clone(),
+        )
+        .map_err(|source| JournalError { path, source })?;
 
         let (request_sender, request_receiver) = mpsc::channel(64);
         let (ended, ended_receiver) = mpsc::unbounded_channel();

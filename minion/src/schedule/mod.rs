@@ -111,7 +111,13 @@ impl Scheduler {
     /// [`Self::define`] is called. `sealer` and `entropy` encrypt the arguments in that file.
     ///
     /// Fails if the file exists but cannot be read.
-    pub fn open(minion: MinionId, disk: Arc<dyn Disk>, path: PathBuf, sealer: Sealer, entropy: Arc<dyn Entropy>) -> io::Result<Self> {
+    pub fn open(
+        minion: MinionId,
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+        sealer: Sealer,
+        entropy: Arc<dyn Entropy>,
+    ) -> io::Result<Self> {
         let log = RunLog::open(disk, path, sealer, entropy)?;
         Ok(Self {
             minion,
@@ -191,7 +197,9 @@ impl Scheduler {
             let is_startup = self.starting.remove(&name);
 
             match self.advance(&name, now_ms) {
-                Some(due_ms) if has_room => return Some(Occurrence { schedule, due_ms, is_startup }),
+                Some(due_ms) if has_room => {
+                    return Some(Occurrence { schedule, due_ms, is_startup });
+                }
                 Some(_) => self.miss(&name, 1, STILL_RUNNING),
                 None => {}
             }

@@ -190,7 +190,12 @@ impl RunLog {
     /// Reads the run log at `path`. The file is created only when something is written.
     ///
     /// Fails if the file exists but cannot be read.
-    pub(super) fn open(disk: Arc<dyn Disk>, path: PathBuf, sealer: Sealer, entropy: Arc<dyn Entropy>) -> io::Result<Self> {
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        path: PathBuf,
+        sealer: Sealer,
+        entropy: Arc<dyn Entropy>,
+    ) -> io::Result<Self> {
         let bytes = disk.read(&path, FILE_BYTES_MAX)?.unwrap_or_default();
         let mut contents = Contents::default();
         let scanned = record_file::scan::<Record>(&bytes, RECORD_BYTES_MAX, |record| {

@@ -51,6 +51,9 @@ pub struct ListParameters {
     /// Whether to list only jobs that failed on at least one minion.
     #[serde(default)]
     failed: bool,
+    /// Whether to list only the runs of minions' own schedules.
+    #[serde(default)]
+    scheduled: bool,
     /// The last job of the previous page. Only older jobs are listed.
     before: Option<JobId>,
 }
@@ -63,7 +66,10 @@ pub async fn list(
     Query(parameters): Query<ListParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
+    // Scheduled runs would bury all other jobs, unless the list has only open or failed ones.
+    let includes_both = (parameters.active || parameters.failed) && !parameters.scheduled;
     let query = job::JobListQuery {
+        scheduled: (!includes_both).then_some(parameters.scheduled),
         limit: Some(JOBS_PER_PAGE),
         before: parameters.before,
         active: parameters.active,
@@ -95,17 +101,21 @@ pub(super) fn list_body(
 ) -> Markup {
     let only_open = parameters.active;
     let only_failed = parameters.failed;
-    let is_unfiltered = !only_open && !only_failed;
+    let only_scheduled = parameters.scheduled;
+    let is_unfiltered = !only_open && !only_failed && !only_scheduled;
     let older_jobs = page.next.map(|jid| {
         let path = Path::new("/ui/jobs").query("before", jid);
         let path = if only_open { path.query("active", "true") } else { path };
+        let path = if only_scheduled { path.query("scheduled", "true") } else { path };
         if only_failed { path.query("failed", "true") } else { path }
     });
 
     // A leading `~` hides the column on narrow screens.
     let columns = ["Job", "Function", "Target", "~User", "Submitted", "State", "Returned"];
     let list = html! {
-        @if page.jobs.is_empty() {
+        @if page.jobs.is_empty() && page.next.is_some() {
+            p class="empty" { "No jobs found so far. Older jobs have not been searched yet." }
+        } @else if page.jobs.is_empty() {
             p class="empty" { "No jobs found." }
         } @else {
             (table("Jobs, newest first", &columns, html! {
@@ -123,7 +133,12 @@ pub(super) fn list_body(
         }
         ul class="choice" aria-label="Job filter" {
             li {
-                a href="/ui/jobs" aria-current=[is_unfiltered.then_some("true")] { "All" }
+                a href="/ui/jobs" aria-current=[is_unfiltered.then_some("true")] { "Submitted" }
+            }
+            li {
+                a href="/ui/jobs?scheduled=true" aria-current=[only_scheduled.then_some("true")] {
+                    "Run by minions' schedules"
+                }
             }
             li {
                 a href="/ui/jobs?active=true" aria-current=[only_open.then_some("true")] { "Open" }

@@ -370,7 +370,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
 
     let (rule, reaction, event) = reactor_views(text);
     let job = job_view(text);
-    let job_list = JobPage { jobs: vec![job_summary(text)], next: None };
+    let job_list = JobPage { jobs: vec![job_summary(text)], next: None, omits_scheduled: false };
     let run_form: run::Parameters = serde_json::from_value(serde_json::json!({
         "target": text, "function": text, "arguments": format!("{text}.")
     }))
@@ -664,7 +664,7 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
 fn a_job_with_failures_is_not_shown_as_done() {
     let list = |state, failed| {
         let job = JobSummary { state, returned: 2, failed, ..job_summary("x") };
-        let page = JobPage { jobs: vec![job], next: None };
+        let page = JobPage { jobs: vec![job], next: None, omits_scheduled: false };
         jobs::list_body(&viewer("alice"), &page, &Default::default(), NOW).into_string()
     };
 

@@ -78,6 +78,8 @@ pub struct JobListQuery {
     pub(crate) function: Option<String>,
     /// Only jobs that the user or token with this name submitted.
     pub(crate) user: Option<String>,
+    /// With `true`, only the runs of minions' own schedules. With `false`, all other jobs.
+    pub(crate) scheduled: Option<bool>,
     /// Only jobs that were submitted at or after this time.
     pub(crate) since: Option<LogicalTime>,
     /// Only jobs that were submitted at or before this time.
@@ -219,6 +221,7 @@ fn job_page(
     let mut before = query.before;
     let mut scanned = 0;
     let mut progress_rows = 0;
+    let mut omits_scheduled = false;
     let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
 
     // Scan backwards in chunks. `before` is the cursor: the jid of the last job examined.
@@ -235,7 +238,7 @@ fn job_page(
             // Jobs are sorted by jid, and a jid is generated shortly before its job is opened. Once
             // a job was opened well before the query's start time, no older job can match.
             if query.since.is_some_and(|start| start.since(job.opened) > JID_TO_OPEN_MAX) {
-                return Ok(JobPage { jobs, next: None });
+                return Ok(JobPage { jobs, next: None, omits_scheduled });
             }
 
             // Skip jobs that do not pass all filters.
@@ -251,6 +254,13 @@ fn job_page(
                 continue;
             }
 
+            // This filter is last, so that `omits_scheduled` reveals no job outside the scope.
+            let is_scheduled = job.job.scheduled.is_some();
+            if query.scheduled.is_some_and(|wanted| wanted != is_scheduled) {
+                omits_scheduled |= is_scheduled;
+                continue;
+            }
+
             if let Some(counted) = counted {
                 progress_rows += restrict_counts(tables, &mut job, counted)?;
             }
@@ -259,12 +269,12 @@ fn job_page(
             bytes += estimated_bytes(&job);
             jobs.push(job);
             if bytes >= PAGE_BYTES_MAX || progress_rows >= PROGRESS_ROWS_MAX {
-                return Ok(JobPage { jobs, next: before });
+                return Ok(JobPage { jobs, next: before, omits_scheduled });
             }
         }
 
         if !has_more || jobs.len() == limit || scanned >= SCANNED_MAX {
-            return Ok(JobPage { jobs, next: before.filter(|_| has_more) });
+            return Ok(JobPage { jobs, next: before.filter(|_| has_more), omits_scheduled });
         }
     }
 }

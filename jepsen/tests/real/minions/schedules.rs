@@ -57,9 +57,41 @@ async fn a_cut_off_minion_keeps_its_schedule_and_reports_each_run_once() -> anyh
 
     let jid = returns[0]["jid"].as_str().unwrap_or_default();
     shell.check_output(&format!("saltern job show {jid} -o json"), 0, &["due_ms", "count"])?;
-    shell.check_output("saltern job list -o table", 0, &["schedule (count)"])?;
+    for filter in ["--scheduled", "--minion minion-1"] {
+        let command = format!("saltern job list {filter} -o table");
+        shell.check_output(&command, 0, &["schedule (count)"])?;
+    }
+    let submitted = shell.run("saltern job list -o table 2>&1")?;
+    assert!(submitted.contains("add --scheduled") && !submitted.contains(jid), "{submitted}");
+    Ok(())
+}
 
-    a_state_run_gets_its_pillar_and_shows_no_secret(&shell)
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_schedules_of_a_pillar_run_and_obey_freezes_and_blackouts() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    a_state_run_gets_its_pillar_and_shows_no_secret(&shell)?;
+
+    shell.retry("saltern freeze minion-1 --reason INC-42")?;
+    shell.run("saltern run minion-1 -t 120 schedule.run_job states")?;
+    let frozen = wait_for_returns(&shell, "states", 2)?.remove(1);
+    assert!(frozen["return"].to_string().contains("INC-42"), "{frozen}");
+    assert_eq!(frozen["success"], false, "{frozen}");
+    shell.check_output("saltern job list --failed -o table", 0, &["schedule (states)"])?;
+    shell.retry("saltern unfreeze minion-1")?;
+
+    shell.run(
+        "printf 'minion_blackout: true\\nminion_blackout_whitelist: [schedule.run_job]\\n' \
+         >> $LAB/pillar/a.sls",
+    )?;
+    shell.retry("saltern files push $LAB/pillar --pillar")?;
+    shell.retry("saltern run minion-1 -t 120 saltutil.refresh_pillar")?;
+    for (name, earlier) in [("states", 2), ("echo", 1)] {
+        shell.run(&format!("saltern run minion-1 -t 120 schedule.run_job {name}"))?;
+        let refused = wait_for_returns(&shell, name, earlier + 1)?.remove(earlier);
+        assert!(refused["return"].to_string().contains("blackout"), "{refused}");
+    }
+    Ok(())
 }
 
 fn a_state_run_gets_its_pillar_and_shows_no_secret(shell: &Shell) -> anyhow::Result<()> {

@@ -130,7 +130,11 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
 /// Prints a page of jobs, with a hint on how to get the next page if there is one.
 fn print_job_list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
     let next = page.next;
+    let omits_scheduled = page.omits_scheduled;
     session.screen.show_list(&JobListPage(page), "No jobs found.")?;
+    if omits_scheduled {
+        session.screen.note("To list the runs of minions' own schedules, add --scheduled")?;
+    }
     if let Some(next) = next {
         session.screen.note(&format!("To list older jobs, add --before {next}"))?;
     }
@@ -516,7 +520,8 @@ mod tests {
 
     #[test]
     fn a_job_list_has_salts_format_with_additional_fields() {
-        let page = JobListPage(JobPage { jobs: vec![summary()], next: None });
+        let page =
+            JobListPage(JobPage { jobs: vec![summary()], next: None, omits_scheduled: false });
         let expect = "20261123000528429535:
     ----------
     Arguments:

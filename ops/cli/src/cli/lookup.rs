@@ -37,6 +37,10 @@ pub struct JobFilter {
     /// List only jobs submitted by this user or token
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
+    /// List only the runs of minions' own schedules. They are left out unless you pass this option,
+    /// --failed, --minion or --user
+    #[arg(long)]
+    pub scheduled: bool,
     /// List only jobs submitted since this time, such as 12h (ago), 2026-11-23 or '2026-11-23
     /// 18:00'. Times are in UTC unless they have an offset
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
@@ -64,7 +68,11 @@ pub async fn fetch_jobs(
     count: usize,
     session: &mut Session,
 ) -> Result<JobPage, CliError> {
-    let mut listed = JobPage { jobs: Vec::new(), next: filter.before };
+    // A fleet's scheduled runs would bury all other jobs, unless a filter narrows the list.
+    let is_narrow = filter.failed || filter.minion.is_some() || filter.user.is_some();
+    let scheduled = (filter.scheduled || !is_narrow).then_some(filter.scheduled);
+
+    let mut listed = JobPage { jobs: Vec::new(), next: filter.before, omits_scheduled: false };
     while listed.jobs.len() < count {
         let parameters = [
             ("limit", Some((count - listed.jobs.len()).min(PAGE_MAX).to_string())),
@@ -73,6 +81,7 @@ pub async fn fetch_jobs(
             ("minion", filter.minion.clone()),
             ("function", filter.function.clone()),
             ("user", filter.user.clone()),
+            ("scheduled", scheduled.map(|wanted| wanted.to_string())),
             ("since", filter.since.map(|time| time.unix_micros().to_string())),
             ("until", filter.until.map(|time| time.unix_micros().to_string())),
         ];
@@ -87,6 +96,7 @@ pub async fn fetch_jobs(
 
         listed.jobs.extend(page.jobs.into_iter().filter(&predicate));
         listed.next = page.next;
+        listed.omits_scheduled |= page.omits_scheduled;
         if page.next.is_none() {
             break;
         }

@@ -189,6 +189,9 @@ pub struct JobPage {
     /// The value to pass as `before` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<JobId>,
+    /// Whether `scheduled=false` has left runs of minions' own schedules out of this page.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_scheduled: bool,
 }
 
 /// The state of a job as a whole: whether it is still waiting for any minion.

@@ -31,7 +31,9 @@ fn report(number: u64, function: &str) -> Call {
 
 async fn job_of(minion: &mut Minion, number: u64) -> JobId {
     let response = minion.call(report(number, "state.apply")).await.1;
-    let Ok(CallResponse::Run(RunVerdict::Pinned(jid, _))) = response else { panic!("{response:?}") };
+    let Ok(CallResponse::Run(RunVerdict::Pinned(jid, _))) = response else {
+        panic!("{response:?}")
+    };
     jid
 }
 
