@@ -99,6 +99,8 @@ pub struct Scheduler {
     entries: BTreeMap<String, Entry>,
     /// Whether this agent process has received its schedules yet.
     is_defined: bool,
+    /// The time at which this agent process first received its schedules.
+    started_ms: u64,
     /// The schedules whose next occurrence was caused by the start of this agent process.
     starting: BTreeSet<String>,
     /// The schedules that have missed an occurrence since the last [`Self::take_misses`], each with
@@ -124,6 +126,7 @@ impl Scheduler {
             log,
             entries: BTreeMap::new(),
             is_defined: false,
+            started_ms: 0,
             starting: BTreeSet::new(),
             misses: Vec::new(),
         })
@@ -140,6 +143,10 @@ impl Scheduler {
     /// agent, unless it sets `run_on_start: true`. Any other schedule starts at `now_ms`.
     pub fn define(&mut self, schedules: &Schedules, zone: &TimeZone, now_ms: u64) {
         let is_start = !std::mem::replace(&mut self.is_defined, true);
+        if is_start {
+            self.started_ms = now_ms;
+        }
+
         let names = self.log.contents().cursors.keys();
         let removed: Vec<String> =
             names.filter(|name| !schedules.entries.contains_key(*name)).cloned().collect();
@@ -181,6 +188,9 @@ impl Scheduler {
     /// The caller must pass the occurrence to [`Self::begin`] or [`Self::miss`], and repeats the
     /// call until it returns `None`.
     pub fn take_due(&mut self, now_ms: u64, running: &dyn Fn(&str) -> usize) -> Option<Occurrence> {
+        // The clock may have stepped back since the start.
+        self.started_ms = self.started_ms.min(now_ms);
+
         loop {
             let is_full = |entry: &Entry| {
                 running(&entry.schedule.name) >= entry.schedule.max_running as usize
@@ -246,7 +256,15 @@ impl Scheduler {
     fn start_ms(&self, name: &str, cursor: &Cursor, due_ms: Option<u64>) -> Option<u64> {
         let calendar = self.entries.get(name)?.calendar.as_ref()?;
         let with_splay = due_ms.map(|due_ms| {
-            due_ms.saturating_add(calendar.splay_ms(name, Some(&self.minion), due_ms))
+            let splay_ms = calendar.splay_ms(name, Some(&self.minion), due_ms);
+            let start_ms = due_ms.saturating_add(splay_ms);
+
+            // After a power cut, the overdue runs of all hosts would otherwise start together.
+            if start_ms < self.started_ms {
+                self.started_ms.saturating_add(splay_ms)
+            } else {
+                start_ms
+            }
         });
         with_splay.into_iter().chain(cursor.postponed.first().copied()).min()
     }

@@ -296,3 +296,16 @@ fn the_arguments_and_the_metadata_of_a_run_are_sealed_on_disk() {
     let arguments = open(&disk, 2).run(id).unwrap().report.call.arguments.clone();
     assert_eq!(arguments, ["(omitted: the minion's key has changed)"]);
 }
+
+#[test]
+fn a_run_that_is_overdue_at_a_boot_still_waits_for_its_splay() {
+    let disk = Arc::default();
+    let timing = json!({"hours": 1, "splay": {"start": 600, "end": 1200}});
+    let mut scheduler = start(&disk, &timing, START_MS);
+    assert_eq!(runs_at(&mut scheduler, 20), [0]);
+
+    let mut scheduler = start(&disk, &timing, START_MS + 150 * MINUTE_MS);
+
+    assert!(runs_at(&mut scheduler, 159).is_empty());
+    assert_eq!(runs_at(&mut scheduler, 170), [120]);
+}
