@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of jobs to read. It is far more than a run submits.
-pub const JOBS_MAX: usize = 100_000;
+const JOBS_MAX: usize = 100_000;
 
 /// Records every job, every minion key and a digest of all rows of `tables` in the history, as read
 /// from the master `name` at time `at`.

@@ -3,7 +3,6 @@
 use super::{BEACON, CorrectClock, definitions};
 use crate::history::{Op, Operation, Stream};
 use crate::plan::shape::ClusterShape;
-use crate::reads::JOBS_MAX;
 use saltern_history::occurrences::{Fact, Occurrence};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::automation::AutomationId;
@@ -13,6 +12,9 @@ use saltern_wire::event::{Cursor, Event};
 use saltern_wire::job::Progress;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The maximum number of jobs, or of one schedule's records, to read. No run has nearly as many.
+const RECORDS_MAX: usize = 100_000;
 
 /// The number of log entries whose events are read in one page.
 const PAGE_ENTRIES: usize = 1_000;
@@ -28,7 +30,7 @@ pub fn runs(
 ) -> Result<Vec<Op>, StoreError> {
     let mut ops = Vec::new();
     let mut due_times = BTreeMap::new();
-    for summary in tables.jobs(None, JOBS_MAX, false)? {
+    for summary in tables.jobs(None, RECORDS_MAX, false)? {
         let Some(record) = tables.job(&summary.jid)? else { continue };
         let job = &record.job;
         let (schedule, due_ms) = match (&job.scheduled, &job.cause) {
@@ -71,7 +73,7 @@ pub fn runs(
 pub fn skips(tables: &Tables, shape: &ClusterShape) -> Result<Vec<Op>, StoreError> {
     let mut ops = Vec::new();
     for schedule in definitions::of_cluster(shape) {
-        for record in tables.reactions_of(&AutomationId(schedule.name.into()), None, JOBS_MAX)? {
+        for record in tables.reactions_of(&AutomationId(schedule.name.into()), None, RECORDS_MAX)? {
             let Some(occurrences) = &record.occurrences else { continue };
             for minion in skipped_minions(tables, shape, &record)? {
                 let due_ms = occurrences.due_ms..=occurrences.until_ms;

@@ -20,7 +20,7 @@ const BATCH_ROWS: usize = 500;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Measures the rate at which the returner works off a backlog of events. Then measures the rate at
-/// which the server can insert the same rows without a client, which no returner can exceed.
+/// which the server can insert the same rows without a client, for comparison.
 pub(super) async fn throughput(
     cluster: &Cluster,
     arguments: &Arguments,
