@@ -7,11 +7,12 @@ use regex::Regex;
 use saltern_wire::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
 
 /// The source code that builds events.
-const EMITTERS: [&str; 10] = [
+const EMITTERS: [&str; 11] = [
     include_str!("../../../cluster/delivery/src/watch/events.rs"),
     include_str!("../../../cluster/delivery/src/watch/presence.rs"),
     include_str!("../../../cluster/consensus/src/admission/rejections.rs"),
     include_str!("../../../cluster/automation/src/kinds/phases/mod.rs"),
+    include_str!("../../../minion/src/agent/definitions.rs"),
     include_str!("../../../minion/states/src/run/events.rs"),
     include_str!("../../../pubsub/wire/src/minion_event.rs"),
     include_str!("../../../pubsub/wire/src/webhook.rs"),

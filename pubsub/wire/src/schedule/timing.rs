@@ -11,7 +11,7 @@ use std::fmt;
 /// The maximum number of times in `when`. Each is examined to find the next occurrence.
 const WHEN_MAX: usize = 100;
 
-/// The keys of a schedule that say when it runs. [`super::Calendar`] computes the due times.
+/// The keys of a schedule that say when it runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Timing {

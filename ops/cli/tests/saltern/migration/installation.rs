@@ -57,8 +57,8 @@ fn all_environments_remotes_and_options_of_a_master_are_assessed() {
     sandbox.assert_shell(&format!("{ASSESS} --saltenv base"), 0, &["everything is built in"]);
 
     // An unsupported key decides the verdict, and so does a remote that cannot be read.
-    sandbox.write("\n-- etc/master.d/a.conf\ntimeout: 9\npeer: {'.*': [test.ping]}");
-    let expected = ["Refused\n  TMP/etc/master.d/a.conf:2: `peer`: minions", "Do not switch yet"];
+    sandbox.write("\n-- etc/master.d/a.conf\ntimeout: 9\nfips_mode: true");
+    let expected = ["Refused\n  TMP/etc/master.d/a.conf:2: `fips_mode`", "Do not switch yet"];
     sandbox.assert_shell(ASSESS, 1, &expected);
     sandbox.write("\n-- etc/master.d/a.conf\next_pillar: [cmd_json: inventory]");
     sandbox.assert_shell(ASSESS, 1, &["external sources other than git is not part of the"]);
