@@ -40,7 +40,7 @@ const ALLOWED: &[&str] = &[
 
 /// The `fs::` functions that are allowed everywhere, because they take a file descriptor or a path
 /// that `saltern_host` has already resolved and pinned.
-const HARMLESS: [&str; 3] = ["fstatvfs", "lgetxattr", "lsetxattr"];
+const HARMLESS: [&str; 4] = ["fstatvfs", "inotify", "lgetxattr", "lsetxattr"];
 
 /// Returns whether `line` calls a function that resolves a path by name.
 fn opens_by_name(line: &str) -> bool {
