@@ -279,6 +279,12 @@ fn fuzz_to_master() {
         scheduled: saltern_wire::job::ScheduledRun { name: "a".into(), due_ms: 5, metadata: map() },
         returners: vec!["pgjsonb".into()],
     };
+    let publish = saltern_wire::peer::PeerRequest::Publish {
+        id: saltern_wire::peer::PeerCallId([7; 16]),
+        target: target.clone(),
+        call: job().invocation(),
+        timeout_ms: 5000,
+    };
     for (name, call) in [
         ("accept", Call::Accept(vec![jid()])),
         ("return", Call::Return(parts)),
@@ -286,6 +292,7 @@ fn fuzz_to_master() {
         ("mine_report", Call::MineReport(vec![report])),
         ("events", Call::Events(vec![event])),
         ("scheduled_run", Call::ScheduledRun { number: 6, report: Box::new(run) }),
+        ("peer", Call::Peer(Box::new(publish))),
         ("mine_get", Call::MineGet { target, function: "x.y".into() }),
     ] {
         let message = ToMaster::Call { sequence: 2, deadline_ms: 1000, call };
