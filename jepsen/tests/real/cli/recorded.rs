@@ -164,7 +164,15 @@ impl Case {
             ensure!(answer.contains(old), "the answer no longer contains {old}");
             answer = answer.replace(old, new);
         }
-        let answer: Value = serde_json::from_str(&answer)?;
+        let mut answer: Value = serde_json::from_str(&answer)?;
+
+        // Output that is not JSON is in a numbered section, where every duration is 1 ms.
+        for command in answer["commands"].as_array_mut().into_iter().flatten() {
+            if let Some(number) = command["text"].as_u64() {
+                let text = self.section(&format!("text {number}")).trim();
+                command["text"] = text.replace(" 1 ms", " {text} ms").into();
+            }
+        }
         ensure!(
             fits(&answer["commands"], commands),
             "expected {}\ngot {commands}",
@@ -353,6 +361,7 @@ impl Stage {
             "command": line,
             "exit": output.status.code(),
             "out": serde_json::from_slice::<Value>(&output.stdout).ok(),
+            "text": String::from_utf8_lossy(&output.stdout).trim(),
             "printed": describe_output(&output),
         }))
     }
