@@ -94,6 +94,15 @@ pub enum Planted {
     PositionOutsideTransaction,
     /// A returner's cursor moves past a batch although the destination failed to write it.
     FailedBatchSkipped,
+    /// A new leader renders an orchestration's files again, instead of using the stored steps.
+    NewLeaderRendersOrchestration,
+    /// A new leader opens a second job for an orchestration's running step, instead of waiting for
+    /// the job that is already open.
+    NewLeaderRestartsStep,
+    /// A rollout counts only failed minions against its failure budget, and not unfinished ones.
+    UnfinishedHostsNotCounted,
+    /// A rollout ignores the failures that the health check after a soak time finds.
+    LateFailureIgnored,
 }
 
 /// Returns `false`, because no bug can be enabled without the feature `planted`.
@@ -118,7 +127,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 28] = [
+    pub const ALL: [(Planted, &str); 32] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -147,6 +156,10 @@ mod chosen {
         (Planted::RunNumberNotChecked, "run-number-not-checked"),
         (Planted::PositionOutsideTransaction, "position-outside-transaction"),
         (Planted::FailedBatchSkipped, "failed-batch-skipped"),
+        (Planted::NewLeaderRendersOrchestration, "new-leader-renders-orchestration"),
+        (Planted::NewLeaderRestartsStep, "new-leader-restarts-step"),
+        (Planted::UnfinishedHostsNotCounted, "unfinished-hosts-not-counted"),
+        (Planted::LateFailureIgnored, "late-failure-ignored"),
     ];
 
     /// The environment variable that enables a planted bug for a whole process.
