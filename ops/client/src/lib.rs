@@ -248,6 +248,11 @@ impl Client {
         self.servers.get(self.current).map(Server::to_string).unwrap_or_default()
     }
 
+    /// Returns whether any master has responded successfully to this client.
+    pub fn has_had_response(&self) -> bool {
+        self.revision > LogIndex(0)
+    }
+
     /// Returns the number of configured servers.
     pub fn server_count(&self) -> usize {
         self.servers.len()

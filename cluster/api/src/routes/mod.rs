@@ -127,6 +127,10 @@ const BACKUPS_MAX: usize = 1;
 /// protects Raft's heartbeats, which use the same connection as the probes.
 const PROBES_MAX: usize = 16;
 
+/// The longest time for which a request waits for work to end. It is below the time after which a
+/// client also tries the next master.
+const LONG_POLL_MAX: Duration = Duration::from_secs(1);
+
 /// The state that all API handlers share: handles to the master's subsystems, and concurrency
 /// limits.
 pub struct Api {
@@ -356,6 +360,28 @@ impl Api {
                  in the meantime",
             ))
         })
+    }
+
+    /// Waits until `is_done` holds for the tables, but for no longer than [`LONG_POLL_MAX`].
+    /// `is_done` is called after every batch of log entries, so it must be cheap.
+    ///
+    /// Fails if `is_done` fails.
+    pub(crate) async fn wait_briefly(
+        &self,
+        is_done: impl Fn(&Tables) -> Result<bool, HttpError>,
+    ) -> Result<(), HttpError> {
+        let mut applied = self.consensus.applied();
+        let waiting = async move {
+            loop {
+                applied.mark_unchanged();
+                let has_finished = is_done(self.consensus.tables())?;
+                if has_finished || applied.changed().await.is_err() {
+                    return Ok(());
+                }
+            }
+        };
+        let timeout = LONG_POLL_MAX.min(self.time_left() / 2);
+        tokio::time::timeout(timeout, waiting).await.unwrap_or(Ok(()))
     }
 
     /// Returns the newest master list. Returns `None` before the cluster has been bootstrapped, or

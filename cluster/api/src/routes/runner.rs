@@ -6,8 +6,8 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_automation::runners::{Caller, plan_call};
+use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command, Reply};
-use saltern_wire::JobId;
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::runner::RunnerResponse;
@@ -16,11 +16,6 @@ use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
 use saltern_wire::value::check_depth;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The longest time for which a request waits for the result of a started call. It is below the
-/// time after which a client also tries the next master.
-const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Handles `POST /v1/runners`: calls a runner or wheel function.
 ///
@@ -68,20 +63,10 @@ pub async fn call(
     let ActionOutcome::Started(jid) = outcome else {
         return Ok(api.answer(RunnerResponse::from_outcome(outcome)));
     };
-    let waited = tokio::time::timeout(WAIT_MAX.min(api.time_left() / 2), result_of(&api, jid));
-    let outcome = waited.await.unwrap_or(Ok(ActionOutcome::Started(jid)))?;
+    let result = |tables: &Tables| -> Result<ActionOutcome, HttpError> {
+        tables.runner_result(&jid)?.ok_or_else(|| super::job::no_such_job(jid))
+    };
+    api.wait_briefly(|tables| Ok(result(tables)? != ActionOutcome::Started(jid))).await?;
+    let outcome = result(api.consensus.tables())?;
     Ok(api.answer(RunnerResponse { jid: Some(jid), ..RunnerResponse::from_outcome(outcome) }))
-}
-
-/// Waits until the started call `jid` has a result, or this master stops.
-async fn result_of(api: &Api, jid: JobId) -> Result<ActionOutcome, HttpError> {
-    let mut applied = api.consensus.applied();
-    loop {
-        applied.mark_unchanged();
-        let outcome = api.consensus.tables().runner_result(&jid)?;
-        let outcome = outcome.ok_or_else(|| super::job::no_such_job(jid))?;
-        if outcome != ActionOutcome::Started(jid) || applied.changed().await.is_err() {
-            return Ok(outcome);
-        }
-    }
 }

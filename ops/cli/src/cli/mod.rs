@@ -46,6 +46,7 @@ mod mine;
 mod minion;
 mod pillar;
 mod plan;
+pub mod progress;
 pub(crate) mod run;
 pub(crate) mod runner;
 mod schema;

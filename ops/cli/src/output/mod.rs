@@ -15,6 +15,7 @@
 //! strips them if they are disabled.
 
 mod changes;
+pub mod progress;
 pub mod screen;
 pub mod table;
 

@@ -73,6 +73,11 @@ impl Screen {
         self.color_out
     }
 
+    /// Returns whether messages to stderr are coloured.
+    pub fn colors_messages(&self) -> bool {
+        self.color_err
+    }
+
     /// Writes a terminal control sequence to stdout, unchanged.
     ///
     /// Fails if stdout cannot be written.
