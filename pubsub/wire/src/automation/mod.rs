@@ -20,6 +20,7 @@ pub mod definition;
 pub mod peers;
 pub mod reaction;
 pub mod returner;
+pub mod rollout;
 pub mod runner;
 pub mod schedule;
 pub mod step;

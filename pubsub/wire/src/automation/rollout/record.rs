@@ -1,0 +1,319 @@
+//! The replicated state of a rollout, and the steps in which the leader advances it.
+//!
+//! A rollout has at most one *current job*. While that job runs, its own rows show how far each
+//! minion is, so the rollout's record changes only between jobs and when a minion is skipped or
+//! lost. [`Rollout::absorb`] copies the job's results into the record.
+
+use super::view::{JobPurpose, RollbackTarget, RolloutStatus, Stop, StopReason};
+use super::{HEALTH_KEYWORD, RolloutRequest};
+use crate::access::Actor;
+use crate::crypto::Signed;
+use crate::fetch::Revisions;
+use crate::function::Invocation;
+use crate::job::{Job, Progress, bitmap};
+use crate::plan::{APPLY_PLAN, PLAN};
+use crate::target::Target;
+use crate::{JobId, LogicalTime, Map, Value, catalog};
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+
+/// The arguments of a plan that select its states, and that `state.check` also takes.
+const SELECTING_ARGUMENTS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
+
+/// The arguments of a plan that only a run of its states takes.
+const RUN_ARGUMENTS: [&str; 2] = ["failhard", "time_limit"];
+
+/// The parts of a rollout that are fixed when it starts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RolloutSpec {
+    /// The id of the rollout.
+    pub id: JobId,
+    /// The operator's options. The plan id includes exactly the returns that the waves are made of.
+    pub request: RolloutRequest,
+    /// The target expression of the plan.
+    pub target: Target,
+    /// The positional arguments of the plan.
+    pub arguments: Vec<Value>,
+    /// The keyword arguments of the plan.
+    pub keywords: Map,
+    /// The revisions of the plan.
+    pub revisions: Revisions,
+    /// Whether an admin chose the plan's arguments.
+    pub by_admin: bool,
+    /// The number of failed minions at which the rollout stops, at least 1.
+    pub budget: u64,
+    /// The revision that `request.back_to` selected.
+    pub back_to: Option<RollbackTarget>,
+    /// The ordinals of all minions that the rollout holds, including those that are in no wave.
+    #[serde(with = "bitmap")]
+    pub minions: RoaringBitmap,
+}
+
+/// One wave of a rollout.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Wave {
+    /// The ordinals of the wave's minions.
+    #[serde(with = "bitmap")]
+    pub minions: RoaringBitmap,
+    /// The cluster time at which the wave's first job was opened.
+    pub started: Option<LogicalTime>,
+    /// The cluster time at which the wave had passed its checks.
+    pub passed: Option<LogicalTime>,
+    /// The operator who approved the wave.
+    pub approved_by: Option<String>,
+}
+
+/// A job that a rollout has opened, with the ordinals of its minions by their results.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RolloutJob {
+    /// The id of the job.
+    pub jid: JobId,
+    /// The purpose of the job.
+    pub purpose: JobPurpose,
+    /// The position of the wave during which the job was opened, counted from 0.
+    pub wave: usize,
+    /// The minions that have started the job.
+    #[serde(with = "bitmap")]
+    pub started: RoaringBitmap,
+    /// The minions that have returned a success.
+    #[serde(with = "bitmap")]
+    pub passed: RoaringBitmap,
+    /// The minions that have returned a failure, or were lost while the job was the newest one.
+    #[serde(with = "bitmap")]
+    pub failed: RoaringBitmap,
+}
+
+/// The stage of a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// The leader has to open a job with this purpose. A check first waits for the soak time.
+    Due(JobPurpose),
+    /// The newest job is running.
+    Running,
+    /// The leader has to request the URL of the check.
+    CheckingUrl,
+    /// The next wave needs an approval.
+    AwaitingApproval,
+    /// The rollout has ended with this status.
+    Ended(RolloutStatus),
+}
+
+/// A rollout as the replicated state stores it. All sets of minions hold ordinals.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Rollout {
+    /// The plan and the options.
+    pub spec: RolloutSpec,
+    /// The operator under whose permissions the rollout acts.
+    pub actor: Actor,
+    /// The cluster time at which the rollout was started.
+    pub started: LogicalTime,
+    /// The waves. There is at least one.
+    pub waves: Vec<Wave>,
+    /// The position of the current wave, counted from 0.
+    pub wave: usize,
+    /// The current stage.
+    pub stage: Stage,
+    /// The cluster time at which the stage began.
+    pub since: LogicalTime,
+    /// The jobs, oldest first.
+    pub jobs: Vec<RolloutJob>,
+    /// The minions that stopped answering after they had started to apply the plan.
+    #[serde(with = "bitmap")]
+    pub lost: RoaringBitmap,
+    /// The minions that were offline at their turn.
+    #[serde(with = "bitmap")]
+    pub absent: RoaringBitmap,
+    /// The minions that were frozen at their turn.
+    #[serde(with = "bitmap")]
+    pub frozen: RoaringBitmap,
+    /// The operator who has paused the rollout.
+    pub paused_by: Option<String>,
+    /// The reason why no further minion may apply the plan.
+    pub stop: Option<Stop>,
+}
+
+/// One step of a rollout. It carries what only the leader can do or know.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum RolloutAction {
+    /// Opens the job that is due. `None` means that no minion is left for that job.
+    OpenJob(Option<Signed<Job>>),
+    /// Skips these minions of the current job, which are offline or frozen at their turn.
+    Skip(#[serde(with = "bitmap")] RoaringBitmap),
+    /// Counts these minions as failed, because they have stopped answering.
+    Lose(#[serde(with = "bitmap")] RoaringBitmap),
+    /// Reports the check of the URL.
+    UrlChecked(Result<(), String>),
+    /// Ends the rollout, which cannot continue for this reason.
+    Fail(String),
+}
+
+impl RolloutSpec {
+    /// Returns the call that a job with this `purpose` makes.
+    pub fn call(&self, purpose: JobPurpose) -> Invocation {
+        let seconds = std::time::Duration::from_millis(self.request.healthy_for_ms).as_secs_f64();
+        let (function, arguments, mut keywords, seconds) = match purpose {
+            JobPurpose::Apply => {
+                let plan = Value::from(self.request.plan.to_string());
+                let arguments = [plan].into_iter().chain(self.arguments.clone()).collect();
+                (APPLY_PLAN, arguments, self.keywords.clone(), seconds)
+            }
+            JobPurpose::Check => ("state.check", Vec::new(), self.named(&SELECTING_ARGUMENTS), 0.0),
+            JobPurpose::Rollback => {
+                let mut keywords = self.named(&SELECTING_ARGUMENTS);
+                keywords.extend(self.named(&RUN_ARGUMENTS));
+                keywords.insert("queue".into(), true.into());
+                ("state.apply", Vec::new(), keywords, seconds)
+            }
+        };
+
+        keywords.insert(HEALTH_KEYWORD.into(), seconds.into());
+        Invocation { function: function.into(), arguments, keywords }
+    }
+
+    /// Returns the purposes of all jobs that the rollout may open.
+    pub fn purposes(&self) -> Vec<JobPurpose> {
+        let rollback = self.back_to.as_ref().map(|_| JobPurpose::Rollback);
+        [JobPurpose::Apply, JobPurpose::Check].into_iter().chain(rollback).collect()
+    }
+
+    /// Returns the revisions that a job with this `purpose` uses.
+    pub fn revisions_for(&self, purpose: JobPurpose) -> Revisions {
+        let mut revisions = self.revisions.clone();
+        if let Some(target) = self.back_to.as_ref().filter(|_| purpose == JobPurpose::Rollback) {
+            revisions.files.insert(target.environment.clone(), target.commit);
+        }
+        revisions
+    }
+
+    /// Returns those of the plan's arguments that have one of `names`, as keyword arguments.
+    pub fn named(&self, names: &[&str]) -> Map {
+        let parameters = catalog::parameters_of(PLAN).unwrap_or_default();
+        let positional = parameters.iter().map(|parameter| parameter.name).zip(&self.arguments);
+        let keywords = self.keywords.iter().map(|(name, value)| (name.as_str(), value));
+
+        let mut named = Map::new();
+        for (name, value) in positional {
+            named.insert(name.to_owned(), value.clone());
+        }
+        for (name, value) in keywords {
+            named.insert(name.to_owned(), value.clone());
+        }
+        named.retain(|name, value| names.contains(&name.as_str()) && !value.is_null());
+        named
+    }
+}
+
+impl JobPurpose {
+    /// Returns the name of the job in its cause, such as `wave 2`. `wave` is counted from 0.
+    pub fn step_name(self, wave: usize) -> String {
+        match self {
+            Self::Apply => format!("wave {}", wave + 1),
+            Self::Check => format!("check {}", wave + 1),
+            Self::Rollback => "rollback".into(),
+        }
+    }
+}
+
+impl Rollout {
+    /// Returns the rollout's status.
+    pub fn status(&self) -> RolloutStatus {
+        match self.stage {
+            Stage::Ended(status) => status,
+            _ if self.paused_by.is_some() => RolloutStatus::Paused,
+            _ if self.is_rolling_back() => RolloutStatus::RollingBack,
+            _ if self.stop.is_some() => RolloutStatus::Stopping,
+            Stage::AwaitingApproval => RolloutStatus::AwaitingApproval,
+            Stage::Due(_) | Stage::Running | Stage::CheckingUrl => RolloutStatus::Running,
+        }
+    }
+
+    /// Returns whether the rollout will take no further step.
+    pub fn has_ended(&self) -> bool {
+        matches!(self.stage, Stage::Ended(_))
+    }
+
+    /// Returns whether the job that applies the earlier revision is due or running.
+    pub fn is_rolling_back(&self) -> bool {
+        self.stage == Stage::Due(JobPurpose::Rollback)
+            || self.current_job().is_some_and(|job| job.purpose == JobPurpose::Rollback)
+    }
+
+    /// Returns whether the rollout has stopped for a reason that calls for the earlier revision.
+    pub fn needs_rollback(&self) -> bool {
+        let has_failed =
+            |stop: &Stop| matches!(stop.reason, StopReason::Budget | StopReason::Check(_));
+        self.spec.back_to.is_some()
+            && self.stop.as_ref().is_some_and(has_failed)
+            && !self.changed().is_empty()
+    }
+
+    /// Returns the job that the rollout waits for.
+    pub fn current_job(&self) -> Option<&RolloutJob> {
+        self.jobs.last().filter(|_| self.stage == Stage::Running)
+    }
+
+    /// Returns the job that applies the earlier revision, if it has been opened.
+    pub fn rollback_job(&self) -> Option<&RolloutJob> {
+        self.jobs.last().filter(|job| job.purpose == JobPurpose::Rollback)
+    }
+
+    /// Returns the minions that have started to apply the plan, as far as they have been absorbed.
+    pub fn changed(&self) -> RoaringBitmap {
+        let applying = self.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
+        applying.fold(RoaringBitmap::new(), |all, job| all | &job.started)
+    }
+
+    /// Returns the minions that count against the budget, as far as they have been absorbed.
+    pub fn failed(&self) -> RoaringBitmap {
+        let counting = self.jobs.iter().filter(|job| job.purpose != JobPurpose::Rollback);
+        counting.fold(RoaringBitmap::new(), |all, job| all | &job.failed)
+    }
+
+    /// Returns the minions of the current wave that have neither started nor been skipped.
+    pub fn remaining_in_wave(&self) -> RoaringBitmap {
+        let wave = self.waves.get(self.wave).map(|wave| wave.minions.clone()).unwrap_or_default();
+        wave - self.changed() - &self.absent - &self.frozen
+    }
+
+    /// Returns the minions that a job with this `purpose` is for. `frozen` has the minions that are
+    /// frozen now. They are not checked, because an operator may be working on them.
+    pub fn targets(&self, purpose: JobPurpose, frozen: &RoaringBitmap) -> RoaringBitmap {
+        match purpose {
+            JobPurpose::Apply => self.remaining_in_wave(),
+            JobPurpose::Check => self.changed() - self.failed() - frozen,
+            JobPurpose::Rollback => self.changed(),
+        }
+    }
+
+    /// Returns the cluster time at which the soak time ends, if a check is due.
+    pub fn soak_end(&self) -> Option<LogicalTime> {
+        let soak = std::time::Duration::from_millis(self.spec.request.soak_ms);
+        (self.stage == Stage::Due(JobPurpose::Check)).then(|| self.since.plus(soak))
+    }
+
+    /// Copies the `progress` of minions, by ordinal, into the record of the newest job. Repeating
+    /// this changes nothing, and a minion that has failed stays failed.
+    pub fn absorb(&mut self, progress: impl IntoIterator<Item = (u32, Progress)>) {
+        let Some(job) = self.jobs.last_mut() else { return };
+        for (minion, progress) in progress {
+            match progress {
+                Progress::Accepted => job.started.insert(minion),
+                Progress::Returned => job.started.insert(minion) | job.passed.insert(minion),
+                Progress::Failed | Progress::Interrupted => {
+                    job.started.insert(minion) | job.failed.insert(minion)
+                }
+                Progress::Expired | Progress::Unreachable => {
+                    job.purpose == JobPurpose::Apply
+                        && !job.started.contains(minion)
+                        && self.absent.insert(minion)
+                }
+                Progress::Waiting
+                | Progress::Held
+                | Progress::Cancelled
+                | Progress::Skipped
+                | Progress::Killed
+                | Progress::Superseded => false,
+            };
+        }
+    }
+}
