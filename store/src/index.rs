@@ -14,6 +14,7 @@ use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
 use crate::table::event::EventBounds;
 use crate::table::freeze::{self, Freezes};
+use crate::table::hold::{self, Holds};
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Horizons, TimerKind};
 use crate::table::{audit, job, key, minion, returns};
@@ -78,6 +79,8 @@ pub(crate) struct OpenJob {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BatchProgress {
     pub(crate) policy: BatchPolicy,
+    /// The maintenance window outside of which no slot is offered, if the job has one.
+    pub(crate) window: Option<AutomationId>,
     /// The number of slots, which is the number of minions that may have the job at the same time.
     pub(crate) size: u64,
     /// The deadline for accepting the job, for each minion that was offered a slot in the batch.
@@ -89,11 +92,12 @@ pub(crate) struct BatchProgress {
 }
 
 impl BatchProgress {
-    /// Creates the state of a batch job for `expected` minions, with all slots free.
-    pub(crate) fn new(policy: BatchPolicy, expected: u64) -> Self {
+    /// Creates the state of the batch job in `row`, with all slots free.
+    pub(crate) fn new(policy: BatchPolicy, row: &job::JobRow) -> Self {
         Self {
             policy,
-            size: policy.size.slot_count(expected),
+            window: row.window.clone(),
+            size: policy.size.slot_count(row.expected.len()),
             slot_deadlines: BTreeMap::new(),
             cooldowns: BTreeMap::new(),
         }
@@ -206,6 +210,8 @@ pub(crate) struct Index {
     pub(crate) environments: Environments,
     /// The freezes of minions.
     pub(crate) freezes: Freezes,
+    /// The holds that rollouts have on minions.
+    pub(crate) holds: Holds,
 }
 
 impl Index {
@@ -254,6 +260,7 @@ impl Index {
             events: EventBounds::load(kv)?,
             environments: environment::all(kv)?,
             freezes: freeze::all(kv)?,
+            holds: hold::all(kv)?,
         };
 
         // Add keys and open jobs one by one, which also rebuilds the counts derived from them.
@@ -396,9 +403,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         queued: RoaringBitmap::new(),
         status,
         deferred_at: None,
-        batch: row
-            .batch_policy
-            .map(|policy| Box::new(BatchProgress::new(policy, row.expected.len()))),
+        batch: row.batch_policy.map(|policy| Box::new(BatchProgress::new(policy, &row))),
         expected: row.expected,
         scope: row.scope,
     };

@@ -16,6 +16,7 @@ use crate::kinds::presence::PresenceKind;
 use crate::kinds::returner::ReturnerKind;
 use crate::kinds::rule::RuleKind;
 use crate::kinds::schedule::ScheduleKind;
+use crate::kinds::window::{WindowKind, is_waiting_rule};
 use crate::kinds::{Kind, Next, awaited_tags};
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
@@ -276,6 +277,7 @@ impl Supervisor {
             DefinitionKind::Rule(rule) => Box::new(RuleKind::new(rule.clone())),
             DefinitionKind::Phases(rule) => Box::new(PhasesKind::new(rule.clone())),
             DefinitionKind::Schedule(schedule) => Box::new(ScheduleKind::new((**schedule).clone())),
+            DefinitionKind::Window(window) => Box::new(WindowKind((**window).clone())),
             DefinitionKind::Presence => Box::new(PresenceKind::default()),
             DefinitionKind::Peers(_) => Box::new(crate::kinds::Passive),
             DefinitionKind::Returner(returner) => Box::new(ReturnerKind::new(row, returner)),
@@ -295,9 +297,10 @@ async fn next_entry(entries: &mut Option<Entries>) {
     std::future::pending().await
 }
 
-/// Returns the row `id`, unless it is paused.
+/// Returns the row `id`, unless it is paused or is a rule whose window is closed.
 fn active_row(context: &Context, id: &AutomationId) -> Option<Automation> {
-    context.tables().automation(id).filter(|row| row.paused.is_none())
+    let row = context.tables().automation(id)?;
+    (row.paused.is_none() && !is_waiting_rule(context, &row)).then_some(row)
 }
 
 /// The task that drives one row.

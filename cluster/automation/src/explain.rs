@@ -5,6 +5,7 @@
 
 use crate::filter::{CHAIN_MAX, TagPattern, sender_name};
 use crate::kinds::phases::{Exits, Position, due_tag};
+use crate::status::closed_window;
 use saltern_store::Tables;
 use saltern_wire::api::automation::{Explanation, Verdict};
 use saltern_wire::api::{ApiError, ApiErrorCode};
@@ -70,7 +71,7 @@ fn describe_skip(reason: SkipReason, event: &Event) -> String {
         SkipReason::OwnCause => "the rule caused the event itself, and is not `recursive`".into(),
         SkipReason::ChainTooLong => format!("the event ends a chain of {CHAIN_MAX} reactions"),
         SkipReason::Gap => "the event was deleted before the rule had read it".into(),
-        SkipReason::Missed | SkipReason::MaxRunning => {
+        SkipReason::Missed | SkipReason::MaxRunning | SkipReason::WindowClosed => {
             saltern_wire::api::reactor::skip_text(reason).into()
         }
     }
@@ -83,6 +84,7 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
             .then(|| (Verdict::NoMatch, format!("the tag does not match {}", rule.tag))),
         DefinitionKind::Phases(rule) => why_no_transition(tables, row, rule, event),
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
@@ -102,6 +104,9 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
             "the rule had another definition at the time, or skipped the event after a restore",
         ),
         None if row.paused.is_some() => (Verdict::Paused, "the rule is paused before this event"),
+        None if closed_window(tables, row).is_some() => {
+            (Verdict::Pending, "the rule waits for its maintenance window to open")
+        }
         None => (Verdict::Pending, "the rule has not reached the event yet"),
     };
     Some((verdict, reason.into()))

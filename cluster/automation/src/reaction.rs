@@ -185,6 +185,7 @@ fn trusts_data(definition: &Definition) -> bool {
         DefinitionKind::Rule(rule) => rule.trust_data,
         DefinitionKind::Phases(rule) => rule.trust_data,
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)

@@ -94,6 +94,7 @@ async fn render_again(
             (event.clone(), values.variables())
         }
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)

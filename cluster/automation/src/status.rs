@@ -12,6 +12,7 @@ use saltern_store::Tables;
 use saltern_wire::api::automation::{AutomationStatus, PhaseStatus};
 use saltern_wire::automation::definition::PhasedRule;
 use saltern_wire::automation::returner::Returner;
+use saltern_wire::automation::window::WindowView;
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_wire::event::{Cursor, Event};
 use saltern_wire::{LogicalTime, cast};
@@ -62,10 +63,12 @@ pub(crate) fn backlog_starts(
 ) -> BTreeMap<AutomationId, Cursor> {
     let mut starts = BTreeMap::new();
 
-    // A rule that has been paused for long must not use up the pages of the active ones.
-    for is_paused in [false, true] {
+    // A rule that has stood still for long must not use up the pages of the active ones.
+    let stands_still =
+        |row: &Automation| row.paused.is_some() || closed_window(tables, row).is_some();
+    for is_still in [false, true] {
         let mut dispatcher = Dispatcher::default();
-        for row in rows.iter().filter(|row| row.paused.is_some() == is_paused) {
+        for row in rows.iter().filter(|row| stands_still(row) == is_still) {
             let patterns = awaited_tags(&row.definition);
             if !patterns.is_empty() {
                 dispatcher.add(tables, &row.definition.id, patterns);
@@ -85,6 +88,11 @@ pub(crate) fn backlog_starts(
         starts.extend(found.map(|(id, _, position)| (id, position)));
     }
     starts
+}
+
+/// Returns the maintenance window of the automation in `row`, if it has one that is closed.
+pub(crate) fn closed_window(tables: &Tables, row: &Automation) -> Option<WindowView> {
+    tables.window(row.definition.window()?).filter(|window| !window.open)
 }
 
 /// Returns the same as [`status`] without the values, which take much longer to read. `start` is
@@ -107,6 +115,7 @@ pub(crate) fn progress(
             return returner_status(context, row, returner, start);
         }
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Runner(_) => Ok((Backlog::default(), None)),
@@ -126,6 +135,10 @@ pub(crate) fn progress(
         }
     }
 
+    if let Some(window) = closed_window(tables, row).filter(|_| backlog.count > 0) {
+        waiting_for = Some(format!("waiting for {}", window.waiting_text()));
+    }
+
     let lacks_slots =
         backlog.count > 0 && row.paused.is_none() && tables.free_job_slots(&row.definition.id) == 0;
     let now = context.replica.now();
@@ -136,6 +149,7 @@ pub(crate) fn progress(
         waiting_for: waiting_for.or_else(|| lacks_slots.then(|| WAITING_FOR_SLOTS.into())),
         phase,
         schedule,
+        window: tables.window(row.definition.window().unwrap_or(&row.definition.id)),
         returner: None,
     }
 }

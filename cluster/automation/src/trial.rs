@@ -48,6 +48,7 @@ pub(crate) async fn try_rule(
                 try_phases(context, definition, rule, after, limit).await?
             }
             DefinitionKind::Schedule(_)
+            | DefinitionKind::Window(_)
             | DefinitionKind::Presence
             | DefinitionKind::Peers(_)
             | DefinitionKind::Returner(_)

@@ -77,6 +77,7 @@ pub mod freeze;
 pub mod freshness;
 pub mod function;
 pub mod handshake;
+pub mod hold;
 pub mod id;
 pub mod io;
 pub mod job;

@@ -127,8 +127,12 @@ pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreE
 }
 
 /// Offers a batched job to the next queued minions, as many as the batch size has free slots for.
-/// Does nothing if the job is not batched, is paused or has expired.
+/// Does nothing if the job is not batched, is paused, waits for its window or has expired.
 fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
+    if waits_for_window(tx, jid) {
+        return;
+    }
+
     let time = tx.time;
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let expires = open_job.expires;
@@ -196,6 +200,23 @@ fn settle_unstarted_minions(
         job::settle(tx, jid, Ordinal(ordinal), progress)?;
     }
     Ok(())
+}
+
+/// Returns whether the job is a batch whose maintenance window is closed.
+fn waits_for_window(tx: &Transaction<'_>, jid: JobId) -> bool {
+    let batch = tx.index.open.get(&jid).and_then(|open_job| open_job.batch.as_ref());
+    let window = batch.and_then(|batch| batch.window.as_ref());
+    window.is_some_and(|name| !super::automation::window::is_open(tx.index, name, tx.time))
+}
+
+/// Makes the next `Tick` command advance an open job.
+pub(super) fn advance_at_next_tick(tx: &mut Transaction<'_>, jid: JobId) {
+    let time = tx.time;
+    if let Some(open_job) =
+        tx.index.open.get_mut(&jid).filter(|open_job| open_job.deferred_at.is_none())
+    {
+        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
+    }
 }
 
 /// Schedules the job's remaining work for the next periodic `Tick` command.
@@ -371,13 +392,8 @@ pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Rep
 /// Later `Tick` commands mark the remaining minions as killed, because a token may have thousands
 /// of open jobs. `by` names the user who revoked the token.
 pub(super) fn kill_for_revoked_token(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
-    let time = tx.time;
     set_status(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
-    if let Some(open_job) =
-        tx.index.open.get_mut(&jid).filter(|open_job| open_job.deferred_at.is_none())
-    {
-        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
-    }
+    advance_at_next_tick(tx, jid);
 }
 
 /// Estimates the cost of the work on a job that was deferred to a `Tick` command. The result is an

@@ -106,6 +106,7 @@ pub(super) fn open(
         revision: tx.log_index,
         expected: targets,
         batch_policy,
+        window: batch_policy.and_then(|_| super::automation::window::of_job(tx, &decoded_job)),
         token,
         scope,
     };
@@ -121,8 +122,7 @@ pub(super) fn open(
     // Track the job in memory. The minions of a batch or deployment start out queued.
     let minions = minion_ids(tx, &row.expected);
     let empty_set = RoaringBitmap::new;
-    let batch = batch_policy
-        .map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
+    let batch = batch_policy.map(|batch_policy| Box::new(BatchProgress::new(batch_policy, &row)));
     let (waiting, queued) = if row.queues_minions() {
         (empty_set(), row.expected.clone())
     } else {

@@ -443,6 +443,7 @@ fn delete_minion_data(
     crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
     super::freeze::forget_minion(tx, ordinal);
+    super::hold::forget_minion(tx, ordinal);
     mine::delete(&mut tx.overlay, ordinal);
     job::mark_unreachable(tx, ordinal)
 }

@@ -33,6 +33,7 @@ mod event;
 mod files;
 mod force_new_cluster;
 mod freeze;
+mod hold;
 mod job;
 pub(crate) mod key;
 mod level;

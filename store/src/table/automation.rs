@@ -17,6 +17,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::automation::window::WindowState;
 use saltern_wire::automation::{Automation, AutomationId};
 use saltern_wire::codec::Encoded;
 use saltern_wire::event::Cursor;
@@ -73,6 +74,10 @@ pub(crate) struct AutomationRow {
     /// A copy of a schedule's newest record. The history may not last until its next run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_run: Option<Box<ReactionRecord>>,
+    /// The state of a maintenance window, or `None` if no step has stored one since the row was
+    /// pushed, paused or resumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) window: Option<WindowState>,
 }
 
 impl Encoded for AutomationRow {

@@ -86,6 +86,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Pillar if super::freeze::is_subject(key_subject) => {
             decode::<super::freeze::FreezeRow>(table, row).map(drop)
         }
+        Table::Pillar if super::hold::is_subject(key_subject) => {
+            decode::<super::hold::HoldRow>(table, row).map(drop)
+        }
         Table::Pillar => super::pillar::check(key_subject, row),
         // A master's row key is its 8-byte id.
         Table::Masters => check_row::<MasterRow>(table, key_subject, 8, row),

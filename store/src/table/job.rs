@@ -6,6 +6,7 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
+use saltern_wire::automation::AutomationId;
 use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::Signed;
@@ -32,6 +33,9 @@ pub(crate) struct JobRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "rolling")]
     pub(crate) batch_policy: Option<BatchPolicy>,
+    /// The maintenance window outside of which a batch job offers no slot, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) window: Option<AutomationId>,
     /// The API token that submitted the job, if any. Revoking that token kills the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<TokenId>,

@@ -12,8 +12,8 @@
 //! job status, 68 mine, 69 master, 70 join token, 71 request, 72 CA, 73 settings, 74 snapshot
 //! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
-//! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted
-//! events, 142 webhook, 150 to 154 automations with their memory and history.
+//! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 205 hold, 140 events, 141
+//! deleted events, 142 webhook, 150 to 154 automations with their memory and history.
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -26,6 +26,7 @@ pub(crate) mod event;
 pub(crate) mod facts;
 pub(crate) mod freeze;
 pub(crate) mod grain_history;
+pub(crate) mod hold;
 pub(crate) mod job;
 pub(crate) mod key;
 pub(crate) mod master;

@@ -13,6 +13,7 @@ mod enrolment;
 pub mod events;
 mod files;
 mod freezes;
+mod holds;
 mod jobs;
 mod keys;
 mod minions;
@@ -21,6 +22,7 @@ mod peers;
 mod pillar;
 mod targets;
 mod webhooks;
+mod windows;
 
 pub use access::StoredToken;
 pub use audit::AuditScanPage;

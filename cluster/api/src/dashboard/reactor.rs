@@ -367,6 +367,10 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
             "The schedule does not run while it is paused. Its jobs continue.",
             "The schedule may run at once, if its policy makes up for missed runs.",
         ),
+        DefinitionKind::Window(_) => (
+            "The window stays closed while it is paused. Work that has begun continues.",
+            "The window opens at its times again, and at once if this is one of them.",
+        ),
         DefinitionKind::Returner(_) => (
             "Events wait while the returner is paused, until they expire.",
             "The returner will write the events that have waited, unless a restore paused it.",

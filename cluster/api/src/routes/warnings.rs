@@ -132,6 +132,9 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
         DefinitionKind::Schedule(_) => {
             ("schedules", "it does not run until you run `saltern schedule resume`")
         }
+        DefinitionKind::Window(_) => {
+            ("windows", "it stays closed until you run `saltern automation resume`")
+        }
         DefinitionKind::Peers(_) => {
             ("peers", "peer calls are refused until you run `saltern automation resume peers`")
         }

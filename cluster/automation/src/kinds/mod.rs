@@ -11,6 +11,7 @@ pub(crate) mod rule;
 pub(crate) mod runner;
 pub(crate) mod schedule;
 mod step;
+pub(crate) mod window;
 
 pub(crate) use crate::context::Blocked;
 pub(crate) use feed::{PAGE_ENTRIES, read_page};
@@ -74,6 +75,7 @@ pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
             phases::event_tags(rule).chain([TagPattern::new(&due_tag)]).collect()
         }
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Runner(_) => Vec::new(),

@@ -6,7 +6,7 @@
 //! time is simply further away, and nothing repeats.
 
 use super::step::StepBuilder;
-use super::{Blocked, Kind, Next};
+use super::{Blocked, Kind, Next, window};
 use crate::context::Context;
 use crate::reaction::{self, fail};
 use saltern_store::Tables;
@@ -15,6 +15,7 @@ use saltern_wire::automation::reaction::{ActionSource, Request, SkipReason};
 use saltern_wire::automation::schedule::{Occurrences, Schedule};
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{Automation, AutomationId, Definition};
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::io::draw;
 use saltern_wire::schedule::{Calendar, Missed, TimeZone, Timing};
@@ -130,7 +131,13 @@ impl Kind for ScheduleKind {
                     Occurrences { until_ms, count: due.missed, ..Occurrences::one(next_ms) };
                 builder.push(decision(id, missed, Err(SkipReason::Missed)))?;
             }
-            if let Some(due_ms) = due.run {
+            if let Some(due_ms) = due.run
+                && let Some(name) = &schedule.window
+                && !window::is_open(context, name, now_ms)?
+            {
+                let skipped = Err(SkipReason::WindowClosed);
+                builder.push(decision(id, Occurrences::one(due_ms), skipped))?;
+            } else if let Some(due_ms) = due.run {
                 let waits =
                     schedule.timing.missed == Some(Missed::All) && position.is_catching_up();
                 builder.push(plan_run(context, &row.definition, schedule, due_ms, waits).await?)?;
@@ -270,6 +277,9 @@ pub(crate) async fn plan_run(
                 context.jobs.prepare((**request).clone(), &definition.grant, &cause, seed).await;
             let prepared = prepared.and_then(|prepared| {
                 occurrence.busy_minions = prepared.job.targets.intersection_len(&busy.minions);
+                if catalog::has(&request.function, Flag::ReturnsStates) {
+                    occurrence.held_minions = prepared.job.targets.intersection_len(&tables.held());
+                }
                 context.jobs.leave_out(prepared, &busy.minions)
             });
             match prepared {

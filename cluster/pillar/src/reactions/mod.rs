@@ -380,6 +380,7 @@ fn templates_of(kind: &DefinitionKind) -> (Vec<String>, Vec<String>) {
             }
         }
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)

@@ -5,6 +5,7 @@ use crate::automation::AutomationId;
 use crate::automation::reaction::{
     ActionOutcome, ActionSource, ReactionRecord, Request, SkipReason,
 };
+use crate::automation::window::WindowView;
 use crate::event::Event;
 use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
@@ -37,6 +38,9 @@ pub struct AutomationStatus {
     /// The last and the next run, for a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleStatus>,
+    /// The state of the automation's maintenance window, or its own state if it is a window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<WindowView>,
 }
 
 /// The last and the next run of a schedule of the cluster. All times are in Unix milliseconds.

@@ -143,13 +143,24 @@ impl AutomationView {
     /// Returns whether the automation is active, but has left an event or an occurrence unhandled
     /// for too long.
     pub fn is_behind(&self) -> bool {
-        self.automation.paused.is_none() && self.lag_ms() >= BEHIND_MS
+        self.automation.paused.is_none() && self.lag_ms() >= BEHIND_MS && !self.waits_for_window()
+    }
+
+    /// Returns whether the automation is a rule whose maintenance window is closed.
+    pub fn waits_for_window(&self) -> bool {
+        is_rule(&self.automation.definition.kind)
+            && self.status.window.as_ref().is_some_and(|window| !window.open)
     }
 
     /// Describes the automation's state in a few words, such as `active` or `paused by alice`.
     pub fn state_text(&self) -> String {
         if let Some(pause) = &self.automation.paused {
             return pause_text(&pause.reason);
+        }
+
+        if let Some(window) = self.status.window.as_ref().filter(|window| window.name == *self.id())
+        {
+            return window.state_word().to_owned();
         }
 
         let progress = self.status.schedule.as_ref();
@@ -159,6 +170,8 @@ impl AutomationView {
             "ended"
         } else if progress.is_some_and(|progress| progress.is_ahead) {
             "ahead of the clock"
+        } else if self.waits_for_window() {
+            "outside its window"
         } else if self.status.waiting_for.is_some() {
             "waiting"
         } else {
@@ -191,6 +204,7 @@ pub fn is_rule(kind: &DefinitionKind) -> bool {
     match kind {
         DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => true,
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
@@ -209,6 +223,7 @@ pub fn kind_word(kind: &DefinitionKind) -> &'static str {
         DefinitionKind::Rule(_) => "rule",
         DefinitionKind::Phases(_) => "phases",
         DefinitionKind::Schedule(_) => "schedule",
+        DefinitionKind::Window(_) => "window",
         DefinitionKind::Presence => "presence",
         DefinitionKind::Peers(_) => "peers",
         DefinitionKind::Returner(_) => "returner",
@@ -236,6 +251,7 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::Gap => "events deleted before they were read",
         SkipReason::Missed => "missed",
         SkipReason::MaxRunning => "`maxrunning` reached",
+        SkipReason::WindowClosed => "window closed",
     }
 }
 

@@ -8,6 +8,7 @@ use crate::automation::peers::Peers;
 use crate::automation::reaction::ReactionRecord;
 use crate::automation::returner::Returner;
 use crate::automation::schedule::Schedule;
+use crate::automation::window::seconds_text;
 use crate::text::plural;
 use crate::time::human_millis;
 use schemars::JsonSchema;
@@ -109,6 +110,14 @@ impl AutomationView {
         let mut facts = Vec::new();
         match &self.automation.definition.kind {
             DefinitionKind::Peers(_) => return facts,
+            DefinitionKind::Window(times) => {
+                facts.push(("When", times.to_string()));
+                if let Some(window) = &self.status.window {
+                    facts.push(("Now", window.state_text()));
+                    facts.extend(window.used_by.iter().map(|id| ("Used by", id.to_string())));
+                }
+                return facts;
+            }
             DefinitionKind::Schedule(schedule) => {
                 facts.push(("Function", schedule.function().to_owned()));
                 facts.push(("Target", target_text(schedule).to_owned()));
@@ -138,6 +147,9 @@ impl AutomationView {
             }
         }
 
+        if let Some(window) = &self.status.window {
+            facts.push(("Window", format!("{}, {}", window.name, window.state_text())));
+        }
         facts.push(("Failed", counts.failed.to_string()));
         for (reason, count) in &counts.skipped {
             facts.push(("Skipped", format!("{count}: {}", skip_text(*reason))));
@@ -148,8 +160,7 @@ impl AutomationView {
 
 /// Formats a time in Unix milliseconds to the second, such as `2027-03-01T02:00:00Z`.
 pub fn millis_text(unix_ms: u64) -> String {
-    let precise = LogicalTime::from_unix_micros(unix_ms.saturating_mul(1000)).to_string();
-    format!("{precise:.19}Z")
+    seconds_text(LogicalTime::from_unix_micros(unix_ms.saturating_mul(1000)))
 }
 
 /// Returns the target expression of a schedule's jobs, or `(runner)` if it calls a runner.
@@ -189,6 +200,9 @@ pub fn run_outcome_text(record: &ReactionRecord) -> String {
         record.actions.iter().map(|action| outcome_text(&action.outcome)).collect();
     if occurrences.busy_minions > 0 {
         parts.push(format!("left out {}", plural(occurrences.busy_minions, "busy minion")));
+    }
+    if occurrences.held_minions > 0 {
+        parts.push(format!("a rollout held {}", plural(occurrences.held_minions, "minion")));
     }
     parts.join("; ")
 }

@@ -64,6 +64,7 @@ pub fn check_definitions(definitions: &[Definition]) -> Result<(), DefinitionErr
         }
         check_definition(definition).map_err(|problem| error_in(definition, problem))?;
     }
+    check_windows(definitions)?;
     check_schedule_returners(definitions)
 }
 
@@ -90,6 +91,23 @@ pub(super) fn check_tags(definitions: &[Definition]) -> Result<(), DefinitionErr
                 ),
                 _ => continue,
             };
+            return Err(error_in(definition, problem));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each window that a rule or a schedule names is among `definitions`.
+fn check_windows(definitions: &[Definition]) -> Result<(), DefinitionError> {
+    let windows = definitions.iter().filter(|each| matches!(each.kind, DefinitionKind::Window(_)));
+    let windows: BTreeSet<&AutomationId> = windows.map(|each| &each.id).collect();
+
+    for definition in definitions {
+        if let Some(name) = definition.window().filter(|name| !windows.contains(name)) {
+            let problem = format!(
+                "it names the window {:?}, which is not defined; add it under the key windows",
+                format!("{name:.255}")
+            );
             return Err(error_in(definition, problem));
         }
     }
@@ -135,6 +153,7 @@ fn tags_of(definition: &Definition) -> Vec<&str> {
             tags
         }
         DefinitionKind::Schedule(_)
+        | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
@@ -162,6 +181,7 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
     match &definition.kind {
         DefinitionKind::Rule(rule) => check_rule(rule),
         DefinitionKind::Phases(rule) => check_phases(rule),
+        DefinitionKind::Window(window) => check_not_zero("the length", Some(window.length_ms)),
         DefinitionKind::Schedule(schedule) => {
             check_not_zero("maxrunning", Some(schedule.max_running.into()))
         }

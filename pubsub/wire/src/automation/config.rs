@@ -15,6 +15,7 @@
 use super::check::{DefinitionError, check_definitions, check_tags};
 use super::definition::{Phase, PhasedRule, Rule, Transition, Trigger, ValueSource};
 use super::schedule::{self, Schedule};
+use super::window::{Window, parse_name};
 use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{CallPattern, Grant, Role};
 use crate::target::{Target, TargetKind};
@@ -28,8 +29,8 @@ use std::collections::BTreeMap;
 pub const PRESENCE: &str = "presence";
 
 /// The top-level keys of the file.
-pub const CONFIG_KEYS: [&str; 6] =
-    ["schedule", "reactor", "reactor_phases", "presence_events", "peer", "peer_run"];
+pub const CONFIG_KEYS: [&str; 7] =
+    ["schedule", "reactor", "reactor_phases", "presence_events", "peer", "peer_run", "windows"];
 
 /// Parses the content of a definitions file. An empty file (`null`) defines nothing.
 ///
@@ -43,6 +44,7 @@ pub fn parse(config: &Value) -> Result<Vec<Definition>, DefinitionError> {
         match key.as_str() {
             "reactor" => definitions.extend(parse_reactor(value)?),
             "schedule" => definitions.extend(parse_schedules(value)?),
+            "windows" => definitions.extend(parse_windows(value)?),
             "reactor_phases" => {
                 for (name, rule) in read::<Option<Map>>(key, value)?.iter().flatten() {
                     definitions.push(parse_phased_rule(name, rule)?);
@@ -75,6 +77,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     let mut reactor = Vec::new();
     let mut phased = Map::new();
     let mut schedules = Map::new();
+    let mut windows = Map::new();
     let mut has_presence = false;
     let mut returner_keys = Map::new();
     let mut peer_keys = Map::new();
@@ -90,6 +93,9 @@ pub fn to_config(definitions: &[Definition]) -> Value {
                     entry.insert("allow".into(), json!(Allow::of(grant)));
                 }
                 schedules.insert(id.0.clone(), entry.into());
+            }
+            DefinitionKind::Window(window) => {
+                windows.insert(id.0.clone(), window.write().into());
             }
             DefinitionKind::Presence => has_presence = true,
             DefinitionKind::Peers(peers) => peer_keys = peers.to_config(),
@@ -109,6 +115,9 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     }
     if !schedules.is_empty() {
         config.insert("schedule".into(), schedules.into());
+    }
+    if !windows.is_empty() {
+        config.insert("windows".into(), windows.into());
     }
     if has_presence {
         config.insert("presence_events".into(), true.into());
@@ -139,10 +148,10 @@ fn refusal(key: &str) -> &'static str {
             "a returner collects events into batches by itself, and writes each within a second; \
              remove the key"
         }
-        _ if ["beacons", "windows"].contains(&key) => {
-            "this version does not support the feature yet; remove the key"
+        "beacons" => "this version does not support the feature yet; remove the key",
+        _ => {
+            "the key is unknown; use schedule, reactor, reactor_phases, presence_events or windows"
         }
-        _ => "the key is unknown; use schedule, reactor, reactor_phases or presence_events",
     }
 }
 
@@ -161,6 +170,22 @@ fn parse_schedules(value: &Value) -> Result<Vec<Definition>, DefinitionError> {
             id: AutomationId(name),
             kind: DefinitionKind::Schedule(Box::new(schedule)),
             grant: allow.transpose()?.unwrap_or_default().into_grant(),
+        });
+    }
+    Ok(definitions)
+}
+
+/// Parses the map of maintenance windows.
+fn parse_windows(value: &Value) -> Result<Vec<Definition>, DefinitionError> {
+    let mut definitions = Vec::new();
+    for (name, entry) in read::<Option<Map>>("key \"windows\"", value)?.unwrap_or_default() {
+        let place = format!("window {name:?}");
+        let window = Window::parse(&read::<Map>(&place, &entry)?)
+            .map_err(|problem| DefinitionError::new(&place, problem))?;
+        definitions.push(Definition {
+            id: AutomationId(name),
+            kind: DefinitionKind::Window(Box::new(window)),
+            grant: Grant::viewer(),
         });
     }
     Ok(definitions)
@@ -211,6 +236,7 @@ fn write_rule(id: &AutomationId, rule: &Rule, grant: &Grant) -> Value {
         max_age: rule.max_age_ms.map(Millis),
         recursive: rule.recursive,
         trust_data: rule.trust_data,
+        window: rule.window.clone(),
         allow: Allow::of(grant),
     };
     let body = if entry.has_only_files() { json!(entry.files) } else { json!(entry) };
@@ -244,7 +270,12 @@ fn parse_phased_rule(name: &str, value: &Value) -> Result<Definition, Definition
         };
         (name, source)
     });
-    let rule = PhasedRule { values: values.collect(), phases, trust_data: entry.trust_data };
+    let rule = PhasedRule {
+        values: values.collect(),
+        phases,
+        trust_data: entry.trust_data,
+        window: entry.window,
+    };
     Ok(Definition {
         id: AutomationId(name.into()),
         kind: DefinitionKind::Phases(rule),
@@ -272,6 +303,7 @@ fn write_phased_rule(rule: &PhasedRule, grant: &Grant) -> Value {
         values: values.collect(),
         phases: phases.collect(),
         trust_data: rule.trust_data,
+        window: rule.window.clone(),
         allow: Allow::of(grant),
     })
 }
@@ -298,6 +330,14 @@ fn not_null<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     T::deserialize(&value).map(Some).map_err(D::Error::custom)
 }
 
+/// Reads the key `window` of a rule.
+fn window_name<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<AutomationId>, D::Error> {
+    let value = Value::deserialize(deserializer)?;
+    parse_name(&value).map(Some).map_err(D::Error::custom)
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -319,6 +359,8 @@ struct RuleEntry {
     recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
     trust_data: bool,
+    #[serde(deserialize_with = "window_name", skip_serializing_if = "is_default")]
+    window: Option<AutomationId>,
     #[serde(skip_serializing_if = "is_default")]
     allow: Allow,
 }
@@ -338,6 +380,7 @@ impl RuleEntry {
             max_age_ms: self.max_age.map(|millis| millis.0),
             recursive: self.recursive,
             trust_data: self.trust_data,
+            window: self.window,
         };
         Definition {
             id: AutomationId(self.name.unwrap_or_else(|| tag.into())),
@@ -357,6 +400,8 @@ struct PhasedEntry {
     phases: Map,
     #[serde(default, skip_serializing_if = "is_default")]
     trust_data: bool,
+    #[serde(default, deserialize_with = "window_name", skip_serializing_if = "is_default")]
+    window: Option<AutomationId>,
     #[serde(default, skip_serializing_if = "is_default")]
     allow: Allow,
 }
@@ -624,7 +669,7 @@ mod tests {
         };
         let from = |from: &str| rule(&json!({ "files": "a.sls", "from": from }));
         for (config, expected) in [
-            (json!({ "windows": {} }), "does not support the feature yet; remove the key"),
+            (json!({ "beacons": {} }), "does not support the feature yet; remove the key"),
             (json!({ "thorium_roots": {} }), "Thorium is not supported"),
             (json!({ "nodegroups": {} }), "node groups are a cluster setting"),
             (json!({ "reactor_roots": {} }), "belongs to a master's configuration"),

@@ -3,6 +3,7 @@
 use super::AutomationId;
 use super::runner::StartedRunner;
 use super::schedule::Schedule;
+use super::window::Window;
 use crate::access::Grant;
 use crate::target::Target;
 use schemars::JsonSchema;
@@ -23,10 +24,26 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Returns the name of the maintenance window outside of which the automation begins no work,
+    /// if it has one.
+    pub fn window(&self) -> Option<&AutomationId> {
+        match &self.kind {
+            DefinitionKind::Rule(rule) => rule.window.as_ref(),
+            DefinitionKind::Phases(rule) => rule.window.as_ref(),
+            DefinitionKind::Schedule(schedule) => schedule.window.as_ref(),
+            DefinitionKind::Window(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Peers(_)
+            | DefinitionKind::Returner(_)
+            | DefinitionKind::Runner(_) => None,
+        }
+    }
+
     /// Returns the word by which messages refer to the automation, such as `rule`.
     pub fn noun(&self) -> &'static str {
         match self.kind {
             DefinitionKind::Schedule(_) => "schedule",
+            DefinitionKind::Window(_) => "window",
             DefinitionKind::Returner(_) => "returner",
             DefinitionKind::Peers(_) => "automation",
             DefinitionKind::Rule(_)
@@ -47,6 +64,8 @@ pub enum DefinitionKind {
     Phases(PhasedRule),
     /// Opens a job or calls a runner at set times.
     Schedule(Box<Schedule>),
+    /// Opens and closes a maintenance window at set times.
+    Window(Box<Window>),
     /// Sends `salt/presence/change` when minions have come or gone.
     Presence,
     /// Allows minions to call other minions and runners. The automation takes no steps.
@@ -80,6 +99,9 @@ pub struct Rule {
     /// Whether free text from an event may reach actions other than a job for its sender.
     #[serde(default)]
     pub trust_data: bool,
+    /// The maintenance window outside of which the rule's events wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<AutomationId>,
 }
 
 /// A reactor rule with a state machine, which takes the place of Salt's Thorium.
@@ -92,6 +114,9 @@ pub struct PhasedRule {
     /// Whether free text from an event may reach actions other than a job for its sender.
     #[serde(default)]
     pub trust_data: bool,
+    /// The maintenance window outside of which the rule's events wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<AutomationId>,
 }
 
 /// The source of a list that holds the newest number from each sender.

@@ -24,6 +24,7 @@ pub mod rollout;
 pub mod runner;
 pub mod schedule;
 pub mod step;
+pub mod window;
 
 pub use crate::id::AutomationId;
 pub use check::{DEFINITIONS_MAX, DefinitionError, check_definitions};

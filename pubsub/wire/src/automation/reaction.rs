@@ -78,6 +78,8 @@ pub enum SkipReason {
     Missed,
     /// The earlier runs of a schedule had reached its `maxrunning`.
     MaxRunning,
+    /// An occurrence of a schedule was due while its maintenance window was closed.
+    WindowClosed,
 }
 
 /// The stored record of what one rule did about one event.

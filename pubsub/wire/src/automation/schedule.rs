@@ -7,10 +7,12 @@
 //!   nightly: {function: state.apply, tgt: '*', cron: '0 2 * * *'} # a job
 //! ```
 
+use super::AutomationId;
 use super::catalog::classify;
 use super::reaction::Request;
 use super::returner::parse_names;
 use super::runner::{Client, RunnerCall};
+use super::window::parse_name;
 use crate::batch::{Batch, BatchSize};
 use crate::schedule::Timing;
 use crate::submission::SubmitJobRequest;
@@ -52,6 +54,9 @@ pub struct Schedule {
     /// Values that the return events of each run repeat, such as the team that owns the schedule.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub metadata: Map,
+    /// The maintenance window outside of which occurrences are skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<AutomationId>,
 }
 
 /// The occurrences of a schedule that one record describes: one that ran, or some that were
@@ -68,9 +73,17 @@ pub struct Occurrences {
     /// The number of targeted minions that were left out, because they had reached `maxrunning`.
     #[serde(default)]
     pub busy_minions: u64,
+    /// The number of targeted minions that a rollout held, if the job runs states. Those minions
+    /// leave out the run, unless it is a dry run.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub held_minions: u64,
     /// The operator who asked for the run, if it was outside of the schedule's times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 impl Occurrences {
@@ -117,6 +130,7 @@ impl Schedule {
         let request = take_request(&mut entry)?;
         let enabled = take(&mut entry, "enabled", "true or false")?.unwrap_or(true);
         let max_running = take_count(&mut entry, "maxrunning")?.unwrap_or(1);
+        let window = entry.shift_remove("window").map(|name| parse_name(&name)).transpose()?;
         let metadata: Map = take(&mut entry, "metadata", "a map")?.unwrap_or_default();
         if json!(metadata).to_string().len() > METADATA_BYTES_MAX {
             return Err(format!(
@@ -138,7 +152,7 @@ impl Schedule {
                 str::to_owned,
             ));
         }
-        Ok(Self { timing, request, enabled, max_running, metadata })
+        Ok(Self { timing, request, enabled, max_running, metadata, window })
     }
 
     /// Returns the entry from which [`Self::parse`] reads this schedule, without default values.
@@ -170,6 +184,7 @@ impl Schedule {
         put("enabled", json!(self.enabled), json!(true));
         put("maxrunning", json!(self.max_running), json!(1));
         put("metadata", json!(self.metadata), json!({}));
+        put("window", json!(self.window), Value::Null);
 
         entry.extend(self.timing.write());
         entry
@@ -339,7 +354,7 @@ mod tests {
             ("metadata", json!({ "a": "x".repeat(2048) }), "shorten it, because every return"),
             ("args", (0..120).fold(json!(1), |inner, _| json!([inner])), "levels of nested lists"),
             ("return_job", json!(false), "the cluster records every run"),
-            ("window", json!("night"), "is not supported; see the reference of schedules"),
+            ("windows", json!("night"), "is not supported; see the reference of schedules"),
             ("run_explicit", json!([]), "run_explicit is not supported"),
             ("skip_explicit", json!([]), "skip_explicit is not supported"),
             ("skip_function", json!("a.b"), "skip_function is not supported"),

@@ -7,6 +7,7 @@
 //!   schedule   the records of a schedule's runs, and an operator's extra run and reset
 //!   shares     the limits on open jobs and on runner calls in progress
 //!   history    the records of reactions, and the results of runner calls
+//!   window     the maintenance windows outside of which no work begins
 //! ```
 //!
 //! # Invariants
@@ -22,6 +23,7 @@ mod runner;
 mod schedule;
 pub(crate) mod shares;
 mod step;
+pub(crate) mod window;
 
 pub(super) use history::expire as expire_history;
 pub(super) use runner::cancel_unclaimed;
@@ -152,6 +154,8 @@ fn push(
         .into());
     }
 
+    window::check_push(tx.index, definitions)?;
+
     // Delete the definitions that are gone. Runner calls in progress are not definitions.
     let pushed: BTreeSet<&AutomationId> = definitions.iter().map(|each| &each.id).collect();
     let removed: Vec<AutomationId> = (tx.index.automations.rows.iter())
@@ -169,6 +173,7 @@ fn push(
             Some(row) if row.automation.definition == *definition => continue,
             Some(mut row) if discriminant(&row.automation.definition.kind) == kind => {
                 row.automation.definition = definition.clone();
+                row.window = None;
                 row
             }
             earlier => {
@@ -212,6 +217,7 @@ fn set_paused(
         }
     }
 
+    row.window = None;
     store_new_version(tx, row);
     Ok(())
 }
@@ -263,6 +269,7 @@ fn new_row(tx: &Transaction<'_>, definition: Definition) -> AutomationRow {
         chained_since: LogicalTime::ZERO,
         chained: 0,
         last_run: None,
+        window: None,
     }
 }
 

@@ -8,7 +8,7 @@
 //! - A problem that stays, such as a missing permission, is recorded as the action's outcome. The
 //!   other actions run and the cursor moves, so that one bad event cannot block a rule.
 
-use super::{history, runner, schedule, shares};
+use super::{history, runner, schedule, shares, window};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -55,6 +55,7 @@ type Actions = [(ActionSource, Action)];
 /// the step may succeed later.
 pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyError> {
     let mut row = fenced_row(tx, step)?;
+    window::check_step(tx, &row, step)?;
 
     // A runner call ends with its result. Its other steps only change its memory.
     if let DefinitionKind::Runner(started) = &row.automation.definition.kind
@@ -83,6 +84,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
         }
     }
     pause_if_looping(tx, &mut row, &step.decisions)?;
+    window::store_state(tx, &mut row, step);
 
     row.automation.cursor = row.automation.cursor.max(step.cursor);
     super::store_new_version(tx, row);

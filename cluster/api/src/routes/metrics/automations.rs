@@ -133,9 +133,11 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     // Zeros are included, so that the first skipped occurrence is visible as an increase.
     let skipped = Family::<Labels, Counter>::default();
     for row in &group.rows {
-        for (skip, reason) in
-            [(SkipReason::Missed, "missed"), (SkipReason::MaxRunning, "max_running")]
-        {
+        for (skip, reason) in [
+            (SkipReason::Missed, "missed"),
+            (SkipReason::MaxRunning, "max_running"),
+            (SkipReason::WindowClosed, "window_closed"),
+        ] {
             let labels = group.labels_with_reason(row, reason);
             skipped.get_or_create(&labels).inc_by(skip_count(row, skip));
         }
@@ -143,7 +145,7 @@ fn register_schedules(mut group: Group<'_>, now: LogicalTime) {
     group.registry.register(
         "schedule_occurrences_skipped",
         "The number of occurrences that a schedule has skipped since it was defined. The label \
-         `reason` is `missed` or `max_running`",
+         `reason` is `missed`, `max_running` or `window_closed`",
         skipped,
     );
 }

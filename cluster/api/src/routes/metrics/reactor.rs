@@ -55,9 +55,14 @@ pub(super) const PAUSE_LABELS: [&str; 3] = ["operator", "loop", "restored"];
 pub(crate) async fn automation_statuses(
     api: &Arc<Api>,
 ) -> BTreeMap<AutomationId, AutomationStatus> {
-    let mut rows = api.consensus.tables().automations();
+    let tables = api.consensus.tables();
+    let mut rows = tables.automations();
     rows.retain(|row| match row.definition.kind {
-        DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => row.paused.is_none(),
+        DefinitionKind::Rule(_) | DefinitionKind::Phases(_) => {
+            let is_open = |name| tables.is_window_open(name, api.consensus.now());
+            row.paused.is_none() && row.definition.window().is_none_or(is_open)
+        }
+        DefinitionKind::Window(_) => false,
         DefinitionKind::Schedule(_) | DefinitionKind::Returner(_) => true,
         DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
     });
@@ -99,8 +104,8 @@ pub(super) fn register(
     }
     registry.register_with_unit(
         "reactor_lag",
-        "The age of the oldest event that a reactor rule has not handled yet, in seconds. A paused \
-         rule has no series",
+        "The age of the oldest event that a reactor rule has not handled yet, in seconds. A rule \
+         that is paused or outside its window has no series",
         Unit::Seconds,
         lag,
     );

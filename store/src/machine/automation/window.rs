@@ -1,0 +1,154 @@
+//! Enforces maintenance windows (ADR 85).
+//!
+//! The state machine knows no calendar and no time zone. A window is an automation whose fenced
+//! step stores the cluster time until which it is open, and only that time is read here.
+//!
+//! # Invariants
+//!
+//! - A window is closed unless its stored deadline is in the future. It therefore closes without
+//!   any step, and stays closed after a pause or an edit until the leader has stored a new state.
+//! - While its window is closed, a rule takes no step, a schedule takes no step with an action, and
+//!   a batch job offers no slot.
+//! - A batch job keeps the window with which it was opened, whatever happens to its automation.
+//! - Every window that an automation or an open job names exists.
+
+use crate::command::{CommandError, Effect};
+use crate::index::Index;
+use crate::machine::{Transaction, batch};
+use crate::table::automation::AutomationRow;
+use saltern_wire::automation::window::WindowState;
+use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
+use saltern_wire::job::Job;
+use saltern_wire::{JobId, LogicalTime};
+
+/// Checks that the window `name` is defined.
+///
+/// Fails with `NotFound` if it is not.
+pub(crate) fn require(index: &Index, name: &AutomationId) -> Result<(), CommandError> {
+    let row = index.automations.rows.get(name);
+    if row.is_some_and(|row| is_window(&row.automation.definition)) {
+        return Ok(());
+    }
+
+    Err(CommandError::NotFound(format!(
+        "no maintenance window is named {:?}; see `saltern window list`, or define it under the \
+         key `windows` of `saltern automation push`",
+        format!("{name:.255}")
+    )))
+}
+
+/// Returns whether the window `name` is open at the cluster time `now`. An unknown window is
+/// closed.
+pub(crate) fn is_open(index: &Index, name: &AutomationId, now: LogicalTime) -> bool {
+    index.automations.rows.get(name).is_some_and(|row| {
+        row.automation.paused.is_none() && row.window.is_some_and(|state| state.is_open_at(now))
+    })
+}
+
+/// Returns the window within which `job` may offer its slots, if it is opened as a batch now.
+pub(in crate::machine) fn of_job(tx: &Transaction<'_>, job: &Job) -> Option<AutomationId> {
+    let row = tx.index.automations.rows.get(&job.cause.as_ref()?.rule)?;
+    let definition = &row.automation.definition;
+    let name = definition.window()?;
+
+    // The steps of rules and schedules open no job outside the window. Such a job comes from an
+    // operator's retry or extra run, which must not wait.
+    let is_from_operator = is_rule_or_schedule(definition) && !is_open(tx.index, name, tx.time);
+    (!is_from_operator).then(|| name.clone())
+}
+
+/// Checks that the rule or schedule in `row` may take `step` now. Any other automation may.
+///
+/// Fails with `Conflict` if the automation's window has closed since the step was computed.
+pub(super) fn check_step(
+    tx: &Transaction<'_>,
+    row: &AutomationRow,
+    step: &Step,
+) -> Result<(), CommandError> {
+    let definition = &row.automation.definition;
+    let Some(name) = definition.window().filter(|_| is_rule_or_schedule(definition)) else {
+        return Ok(());
+    };
+
+    // A schedule still records the occurrences that it misses.
+    let only_records = matches!(definition.kind, DefinitionKind::Schedule(_))
+        && step.decisions.iter().all(|decision| decision.actions.is_empty());
+    if only_records || is_open(tx.index, name, tx.time) {
+        return Ok(());
+    }
+    Err(CommandError::Conflict(format!(
+        "the window {name} has closed, so the step of {} was discarded",
+        step.id
+    )))
+}
+
+/// Takes the new state from `step` if `row` is a window. If the window is open, the automations and
+/// the batch jobs that use it continue.
+pub(super) fn store_state(tx: &mut Transaction<'_>, row: &mut AutomationRow, step: &Step) {
+    if !is_window(&row.automation.definition) {
+        return;
+    }
+    row.window = WindowState::of_step(step);
+    if !row.window.is_some_and(|state| state.is_open_at(tx.time)) {
+        return;
+    }
+
+    for (id, user) in &tx.index.automations.rows {
+        if user.automation.definition.window() == Some(&step.id) {
+            tx.effects.push(Effect::Automation { id: id.clone() });
+        }
+    }
+
+    // Thousands of jobs may wait, and ticks spread that work over several log entries.
+    let waiting: Vec<JobId> = waiting_jobs(tx.index, &step.id).collect();
+    for jid in waiting {
+        batch::advance_at_next_tick(tx, jid);
+    }
+}
+
+/// Checks that a push of `definitions` keeps each window that work in progress still needs. The
+/// pushed rules and schedules have been checked already.
+///
+/// Fails with `Conflict`, and names the work that needs the window.
+pub(super) fn check_push(index: &Index, definitions: &[Definition]) -> Result<(), CommandError> {
+    let current = || index.automations.rows.values().map(|row| &row.automation.definition);
+    let is_kept = |name: &AutomationId| {
+        definitions.iter().any(|pushed| pushed.id == *name && is_window(pushed))
+    };
+
+    for deleted in current().filter(|each| is_window(each) && !is_kept(&each.id)) {
+        let name = &deleted.id;
+        let started =
+            current().find(|each| each.window() == Some(name) && !is_rule_or_schedule(each));
+        let user = match (started, waiting_jobs(index, name).next()) {
+            (Some(started), _) => started.id.to_string(),
+            (None, Some(jid)) => format!("job {jid}"),
+            (None, None) => continue,
+        };
+        return Err(CommandError::Conflict(format!(
+            "cannot delete the window {name}, because {user} still uses it; keep the window until \
+             that work has ended, or kill the work first"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the open batch jobs that have minions left to start within the window `name`.
+fn waiting_jobs<'a>(index: &'a Index, name: &'a AutomationId) -> impl Iterator<Item = JobId> + 'a {
+    let waiting = index.open.iter().filter(move |(_, job)| {
+        !job.queued.is_empty()
+            && job.batch.as_ref().is_some_and(|batch| batch.window.as_ref() == Some(name))
+    });
+    waiting.map(|(jid, _)| *jid)
+}
+
+fn is_window(definition: &Definition) -> bool {
+    matches!(definition.kind, DefinitionKind::Window(_))
+}
+
+fn is_rule_or_schedule(definition: &Definition) -> bool {
+    matches!(
+        definition.kind,
+        DefinitionKind::Rule(_) | DefinitionKind::Phases(_) | DefinitionKind::Schedule(_)
+    )
+}
