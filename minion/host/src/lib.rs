@@ -14,7 +14,6 @@
 //! **Invariant.** A [`Host`] has no method that writes, and the check phase of a state only gets a
 //! [`Host`].
 
-pub mod args;
 mod call;
 pub mod dir;
 mod function;
@@ -26,15 +25,14 @@ pub mod process;
 pub mod python;
 pub mod source;
 pub mod state;
-pub mod validate;
 
-pub use args::{Args, ArgumentError};
 pub use call::{Context, FunctionError, FunctionOutput, FunctionResult, UsageError};
 pub use function::{Body, Function};
 pub use host::{Fetched, Host, HostMut, NoTree, StopGuard, Template, Tree, TreeEntry};
 pub use limit::Limit;
 pub use process::{Access, Program, ProgramOutput};
 pub use saltern_wire::StateResult;
+pub use saltern_wire::args::{self, Args, ArgumentError, validate};
 pub use saltern_wire::function::Invocation;
 pub use saltern_wire::parameters;
 pub use state::{Change, CheckFn, CheckOutcome, CheckResult, StateFunction};

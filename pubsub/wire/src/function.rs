@@ -163,6 +163,30 @@ impl Invocation {
         self.mine_send_inner_call().into_iter().chain(any_command).collect()
     }
 
+    /// Removes the positional arguments that are written as `name=value`, and returns them as
+    /// keyword arguments. A Salt minion reads the `arg` of a reaction or an orchestration that way.
+    ///
+    /// Fails if a keyword is written twice, or if a list or mapping is too complex.
+    pub fn take_written_keywords(&mut self) -> Result<Map, ArgumentParseError> {
+        let words: Vec<String> =
+            self.arguments.iter().map(|value| value.as_str().unwrap_or("0").to_owned()).collect();
+        let mut written = Map::new();
+        if !words.iter().any(|word| word.contains('=')) {
+            return Ok(written);
+        }
+
+        for (name, value) in Self::from_words(&self.function, &words)?.keywords {
+            let start = format!("{name}=");
+            let is_written =
+                |value: &Value| value.as_str().is_some_and(|text| text.starts_with(&start));
+            let Some(position) = self.arguments.iter().rposition(is_written) else { continue };
+
+            self.arguments.remove(position);
+            written.insert(name, value);
+        }
+        Ok(written)
+    }
+
     /// Returns this call with the defaults that apply if a template, a state or the mine makes it.
     ///
     /// As in Salt, only a command that an operator calls directly gets a shell by default. Other

@@ -14,6 +14,8 @@
 //!   files               revisions of files and pillar, as git objects
 //!   catalog             the execution functions, with their parameters and flags
 //!   function            function calls, and the parsing of command-line arguments
+//!   args                the binding of arguments to parameters, and their conversion
+//!   test_states         the `test.*` states, which minions and masters both evaluate
 //!   value               nesting limits for values, and escaping of hidden characters
 //!   audit               the hash-chained audit log
 //!   master, session     the master list, and messages between a master and one minion
@@ -54,6 +56,7 @@ pub mod access;
 pub mod agent;
 pub mod api;
 pub mod archive;
+pub mod args;
 pub mod audit;
 pub mod automation;
 pub mod batch;
@@ -104,6 +107,7 @@ pub mod stale;
 mod state_result;
 mod submission;
 pub mod target;
+pub mod test_states;
 pub mod testing;
 pub mod text;
 pub mod time;

@@ -3,7 +3,8 @@
 use super::high::{Declaration, StateBody};
 use super::order::Step;
 use super::reaction::Reaction;
-use crate::data::{Value, items, list_of, map_of, pairs, python_str};
+use super::requisite::is_requisite;
+use crate::data::{Value, items, list_of, map_of, pairs, python_str, to_json};
 use crate::error::SourceLocation;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,37 @@ const WATCH_MODULES: [&str; 13] = [
     "system",
     "test",
 ];
+
+/// The global arguments that any state may have. A state function receives one only if its
+/// signature names it.
+const GLOBAL_ARGUMENTS: [&str; 21] = [
+    "state",
+    "fun",
+    "order",
+    "onlyif",
+    "unless",
+    "creates",
+    "check_cmd",
+    "cmd_opts_exclude",
+    "retry",
+    "failhard",
+    "parallel",
+    "aggregate",
+    "reload_modules",
+    "reload_grains",
+    "reload_pillar",
+    "runas",
+    "runas_password",
+    "umask",
+    "no_log",
+    "fire_event",
+    "saltenv",
+];
+
+/// Returns whether `name` is a requisite, or another argument that any state may have.
+pub fn is_global_argument(name: &str) -> bool {
+    GLOBAL_ARGUMENTS.contains(&name) || is_requisite(name)
+}
 
 /// One call of a state function, which Salt calls a low chunk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -84,6 +116,17 @@ impl State {
     /// Returns the state function's full name, such as `file.managed`.
     pub fn full_function(&self) -> String {
         format!("{}.{}", self.module, self.function)
+    }
+
+    /// Returns the low chunk as JSON, with its `__slot__:` arguments unresolved.
+    pub fn arguments(&self) -> saltern_wire::Map {
+        self.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect()
+    }
+
+    /// Returns whether the state's function runs `check_cmd` itself, on the new file before it
+    /// replaces the old one.
+    pub fn runs_own_check_cmd(&self) -> bool {
+        self.module == "file" && ["managed", "serialize"].contains(&self.function.as_str())
     }
 
     /// Returns the items of the argument `name`. A single value counts as a list of one, and a

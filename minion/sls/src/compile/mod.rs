@@ -10,6 +10,7 @@
 //! comes after all states that it depends on. Each stage reports all of its errors, not only the
 //! first.
 
+mod checked_pillar;
 mod extend;
 mod gather;
 mod high;
@@ -18,8 +19,9 @@ mod order;
 mod reaction;
 mod requisite;
 
+pub use checked_pillar::CHECKED_PILLAR;
 pub use high::High;
-pub use low::{Low, State};
+pub use low::{Low, State, is_global_argument};
 pub(crate) use order::Step;
 pub(crate) use reaction::Reaction;
 pub use reaction::ReactionKind;

@@ -244,23 +244,11 @@ fn take_arguments(function: &str, options: &mut Map) -> Result<Invocation, Strin
 /// Turns the positional arguments that are written as `name=value` into keyword arguments, as a
 /// Salt minion does.
 fn take_written_keywords(call: &mut Invocation, guard: &EventGuard) -> Result<(), String> {
-    let words: Vec<String> =
-        call.arguments.iter().map(|value| value.as_str().unwrap_or("0").to_owned()).collect();
-    if !words.iter().any(|word| word.contains('=')) {
-        return Ok(());
-    }
-
-    let parsed = Invocation::from_words(&call.function, &words);
-    for (name, value) in parsed.map_err(|error| error.to_string())?.keywords {
-        let start = format!("{name}=");
-        let is_written =
-            |value: &Value| value.as_str().is_some_and(|text| text.starts_with(&start));
-        let Some(position) = call.arguments.iter().rposition(is_written) else { continue };
-
-        call.arguments.remove(position);
-        add_all(&mut call.keywords, [(name, guard.unfold(value))])?;
-    }
-    Ok(())
+    let written = call.take_written_keywords().map_err(|error| error.to_string())?;
+    add_all(
+        &mut call.keywords,
+        written.into_iter().map(|(name, value)| (name, guard.unfold(value))),
+    )
 }
 
 /// Takes the positive integer `name` from `options`, if it is there.

@@ -9,7 +9,7 @@ use saltern_wire::Map;
 use saltern_wire::function::Invocation;
 
 /// The arguments of a state that also apply to the commands of its conditions.
-const COMMAND_OPTIONS: [&str; 8] =
+pub const COMMAND_OPTIONS: [&str; 8] =
     ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
 
 /// Returns the calls of execution functions that `state` makes in `onlyif`, `unless` and

@@ -16,6 +16,7 @@
 //! [`Run::detach`].
 
 mod conditions;
+mod entry;
 mod interruption;
 mod owed;
 mod parallel;
@@ -23,7 +24,8 @@ mod replay;
 mod requisites;
 mod slot;
 
-pub use conditions::called_functions;
+pub use conditions::{COMMAND_OPTIONS, called_functions};
+pub use entry::mask;
 pub use owed::OwedReaction;
 pub use parallel::DetachedState;
 

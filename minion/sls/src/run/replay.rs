@@ -8,14 +8,10 @@
 use super::requisites::RequisiteVerdict;
 use super::{Call, Outcome, Run, StateCall};
 use crate::compile::{ReactionKind, Requisite, State, Step};
-use crate::data::{self, ValueKind, get, python_str, to_json};
+use crate::data::{self, ValueKind, get, python_str};
 use saltern_wire::{Map, StateResult, Value};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The state functions that run `check_cmd` themselves, on the new file before it replaces the old
-/// one.
-const RUN_OWN_CHECK_CMD: [&str; 2] = ["file.managed", "file.serialize"];
 
 /// The reason why an attempt to run a state stopped before it had a result.
 pub(super) enum Halt {
@@ -211,7 +207,7 @@ impl<'a> StepReplay<'a> {
         if !checks.is_empty()
             && !is_mocked_dry_run
             && report.result.is_some()
-            && !RUN_OWN_CHECK_CMD.contains(&self.state.full_function().as_str())
+            && !self.state.runs_own_check_cmd()
         {
             let passed = self.all_hold(&checks, &Map::new())? == Some(true);
             report.result = Some(passed);
@@ -230,8 +226,7 @@ impl<'a> StepReplay<'a> {
     ///
     /// If `changed` lists watched states that changed, the call is to the state's `mod_watch`.
     fn call_function(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
-        let mut arguments: Map =
-            self.state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+        let mut arguments = self.state.arguments();
 
         // Slots in conditions are filled when those conditions are evaluated, and the ID is never a
         // slot.

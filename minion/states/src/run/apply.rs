@@ -5,7 +5,6 @@ use super::aggregate::Aggregate;
 use super::condition;
 use super::engine::{Engine, RunWarnings, TemplateCommands};
 use super::events::StateEvents;
-use super::functions::{MASK, mask};
 use super::live::sources_of_state;
 use super::lock::RunLock;
 use super::parallel::{POLL_INTERVAL, ParallelStates};
@@ -20,7 +19,6 @@ use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{pairs, python_str, to_json};
 use saltern_sls::run::{Call, FinishedState, Outcome, Run, StateCall, StateRunOptions};
-use saltern_wire::plan::REFUSED_KEY;
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -441,45 +439,6 @@ fn related_state_arguments(
 /// Builds the entry for one finished state in Salt's return. `started_at` is the time at which the
 /// run started.
 fn return_entry(finished: &FinishedState, started_at: &ZonedDateTime, test: bool) -> Value {
-    let FinishedState { state, report, commands, .. } = finished;
     let start_time = started_at.time().wrapping_add(finished.started);
-    let mut entry = json!({
-        "name": state.name,
-        "changes": report.changes,
-        "result": report.result,
-        "comment": report.comment,
-        "__sls__": (!state.sls.is_empty()).then_some(&state.sls),
-        "__run_num__": finished.run_number,
-        "start_time": start_time.strftime("%H:%M:%S.%6f").to_string(),
-        "duration": finished.duration.as_micros() as f64 / 1000.0,
-        "__id__": state.id,
-    });
-
-    // Each optional field is set only if its condition holds. `no_log` masks all details.
-    let no_log = state.flag("no_log") == Some(true);
-    let is_parallel =
-        finished.is_parallel || (test && finished.ran && state.flag("parallel") == Some(true));
-    let optional = [
-        ("__source__", !state.location.file.is_empty(), json!(state.location.to_string())),
-        ("__state_ran__", !finished.ran, json!(false)),
-        ("__parallel__", is_parallel, json!(true)),
-        ("skip_req", report.skip_req, json!(true)),
-        ("__may_run__", report.may_run, json!(true)),
-        (REFUSED_KEY, report.refused, json!(true)),
-        ("__commands__", test && !no_log && !commands.is_empty(), json!(commands)),
-        ("warnings", !report.warnings.is_empty(), json!(report.warnings)),
-        ("name", no_log, json!(MASK)),
-        ("comment", no_log, json!(MASK)),
-    ];
-
-    for (key, applies, value) in optional {
-        if applies {
-            entry[key] = value;
-        }
-    }
-    if no_log {
-        mask(&mut entry["changes"]);
-    }
-
-    entry
+    finished.return_entry(&start_time.strftime("%H:%M:%S.%6f").to_string(), test)
 }

@@ -11,6 +11,7 @@ use saltern_modules::{
 };
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
+use saltern_sls::run::mask;
 use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
@@ -26,9 +27,6 @@ const RETCODE_COMPILE: i32 = 1;
 
 /// Salt's return code for a pillar that does not render.
 const RETCODE_PILLAR: i32 = 5;
-
-/// The placeholder that replaces a hidden value, such as a pillar value.
-pub(super) const MASK: &str = "**********";
 
 /// The reason why a `state.*` function ended before any state ran.
 enum StateRunError {
@@ -626,17 +624,4 @@ fn by_environment(selection: &[SlsSelection]) -> Value {
 fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     let mut seen = BTreeSet::new();
     names.filter(|name| seen.insert(*name)).cloned().collect()
-}
-
-/// Replaces every value inside `value` with [`MASK`], recursively. Keys stay visible, and so do
-/// null, `false`, zero and empty strings.
-pub(super) fn mask(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(mask),
-        Value::Object(map) => map.values_mut().for_each(mask),
-        Value::Null | Value::Bool(false) => {}
-        Value::Number(number) if number.as_f64() == Some(0.0) => {}
-        Value::String(text) if text.is_empty() => {}
-        Value::String(_) | Value::Number(_) | Value::Bool(_) => *value = MASK.into(),
-    }
 }

@@ -9,7 +9,7 @@ use crate::assess::{FileTemplate, OfflineHost};
 use crate::definitions::obstacles;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
-use saltern_sls::compile::{Low, State, is_requisite};
+use saltern_sls::compile::{Low, State, is_global_argument};
 use saltern_sls::data::{is_binary, to_json};
 use saltern_sls::run::called_functions;
 use saltern_sls::{Error, Minion, Renderer, SourceLocation};
@@ -17,32 +17,6 @@ use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The global arguments that any state may have. A state function receives one only if its
-/// signature names it.
-const GLOBAL_ARGUMENTS: [&str; 21] = [
-    "state",
-    "fun",
-    "order",
-    "onlyif",
-    "unless",
-    "creates",
-    "check_cmd",
-    "cmd_opts_exclude",
-    "retry",
-    "failhard",
-    "parallel",
-    "aggregate",
-    "reload_modules",
-    "reload_grains",
-    "reload_pillar",
-    "runas",
-    "runas_password",
-    "umask",
-    "no_log",
-    "fire_event",
-    "saltenv",
-];
 
 /// The state modules that need Salt's own master or minion daemon.
 const DAEMON_STATE_MODULES: [&str; 1] = ["salt"];
@@ -304,9 +278,6 @@ pub fn arguments_for(function: &modules::StateFunction, mut chunk: Map) -> Map {
     if let Some(environment @ Value::String(_)) = chunk.get("saltenv").cloned() {
         chunk.insert("__env__".into(), environment);
     }
-    chunk.retain(|key, _| {
-        function.has_parameter(key)
-            || !(GLOBAL_ARGUMENTS.contains(&key.as_str()) || is_requisite(key))
-    });
+    chunk.retain(|key, _| function.has_parameter(key) || !is_global_argument(key));
     chunk
 }

@@ -68,15 +68,17 @@ pub fn check_definitions(definitions: &[Definition]) -> Result<(), DefinitionErr
     check_schedule_returners(definitions)
 }
 
+/// Returns whether the events with `tag` never enter the Raft log, so that no automation gets them.
+pub fn is_outside_log(tag: &str) -> bool {
+    let known = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, tag));
+    tag == "salt/presence/present"
+        || known.is_some_and(|known| matches!(known.source, Source::Master))
+}
+
 /// Checks that no rule waits for an event that it can never get. The list of such events may differ
 /// between builds, so the state machine must not call this.
 pub(super) fn check_tags(definitions: &[Definition]) -> Result<(), DefinitionError> {
     let has_presence = definitions.iter().any(|each| each.kind == DefinitionKind::Presence);
-    let is_outside_log = |tag: &str| {
-        let known = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, tag));
-        tag == "salt/presence/present"
-            || known.is_some_and(|known| matches!(known.source, Source::Master))
-    };
 
     for definition in definitions {
         for tag in tags_of(definition) {

@@ -27,7 +27,7 @@ pub mod step;
 pub mod window;
 
 pub use crate::id::AutomationId;
-pub use check::{DEFINITIONS_MAX, DefinitionError, check_definitions};
+pub use check::{DEFINITIONS_MAX, DefinitionError, check_definitions, is_outside_log};
 pub use config::{CONFIG_KEYS, PRESENCE, default_grant, parse, to_config};
 pub use definition::{Definition, DefinitionKind};
 pub use step::Step;

@@ -4,7 +4,7 @@
 //! **Invariant.** A validated word cannot be mistaken for an option, and a validated word or line
 //! cannot start a new line.
 
-use crate::{Args, ArgumentError};
+use super::{Args, ArgumentError};
 
 /// Parses a umask in octal, such as `027` or `0o27`. Returns `None` if `text` is not one.
 pub fn parse_umask(text: &str) -> Option<u32> {

@@ -5,9 +5,11 @@
 //! an error that is shown together with the function's usage, so that the operator can fix the
 //! command from the error alone.
 
-use saltern_wire::catalog::{self, Parameter, ParameterKind};
-use saltern_wire::function::split_command_line;
-use saltern_wire::{Map, Value};
+pub mod validate;
+
+use crate::catalog::{self, Parameter, ParameterKind};
+use crate::function::split_command_line;
+use crate::{Map, Value};
 
 /// The arguments of one function call, bound to the function's parameters.
 #[derive(Debug, Clone, Default, PartialEq)]
