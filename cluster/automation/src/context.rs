@@ -5,14 +5,16 @@ use crate::runners::Runners;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
+use saltern_pillar::orchestrations::{CompileRequest, Rendered};
 use saltern_pillar::reactions::Reactions;
+use saltern_sls::compile::Low;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::Map;
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::RenderedFile;
 use saltern_wire::event::Event;
 use saltern_wire::io::Io;
+use saltern_wire::{Map, Value};
 use std::sync::Arc;
 
 /// The services that automations need from their master.
@@ -23,7 +25,7 @@ pub struct Context {
     pub io: Io,
     /// The service that resolves targets and signs jobs.
     pub jobs: Arc<Jobs>,
-    /// The renderer of reaction files and conditions.
+    /// The renderer of reaction files, conditions and orchestrations.
     pub reactions: Arc<dyn Renderer>,
     /// The record of which minions are connected.
     pub presence: Presence,
@@ -87,6 +89,26 @@ pub trait Renderer: Send + Sync + 'static {
         expressions: &[String],
         variables: &Map,
     ) -> Result<Vec<Result<bool, String>>, Blocked>;
+
+    /// Renders an orchestration to its ordered states. By default, no file exists.
+    ///
+    /// Fails if rendering is not possible at the moment. A broken file is an error in the result.
+    async fn compile_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Low>, Blocked> {
+        Ok(request.compile_without_files())
+    }
+
+    /// Renders an orchestration to its declarations. By default, no file exists.
+    ///
+    /// Fails if rendering is not possible at the moment. A broken file is an error in the result.
+    async fn show_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Value>, Blocked> {
+        Ok(request.show_without_files())
+    }
 }
 
 #[async_trait::async_trait]
@@ -109,5 +131,21 @@ impl Renderer for Reactions {
     ) -> Result<Vec<Result<bool, String>>, Blocked> {
         let evaluated = Reactions::evaluate(self, expressions, variables).await;
         evaluated.map_err(|error| Blocked(error.to_string()))
+    }
+
+    async fn compile_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Low>, Blocked> {
+        let compiled = Reactions::compile_orchestration(self, request).await;
+        compiled.map_err(|error| Blocked(error.to_string()))
+    }
+
+    async fn show_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Value>, Blocked> {
+        let shown = Reactions::show_orchestration(self, request).await;
+        shown.map_err(|error| Blocked(error.to_string()))
     }
 }

@@ -7,7 +7,7 @@
 
 use crate::cache::EncodedPillar;
 use crate::error::RenderError;
-use crate::master::PillarMaster;
+use crate::master::{PillarMaster, RENDER_THREAD, STACK_BYTES};
 use crate::permit::RenderPermit;
 use crate::programs::Programs;
 use crate::render::{RenderRequest, Rendering};
@@ -26,17 +26,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-
-/// The name of the threads that render pillars, by waiting for worker processes and merging
-/// sources.
-///
-/// These threads parse data from external servers and hold no replicated state. A panic in such a
-/// thread must therefore fail only that pillar, and not stop the master.
-pub const RENDER_THREAD: &str = "pillar";
-
-/// The stack size of a rendering thread, in bytes. YAML aliases can nest values 10,000 levels deep.
-/// The size stays below 40 MiB, up to which the C library reuses stacks.
-pub(crate) const STACK_BYTES: usize = 32 << 20;
 
 /// The maximum number of concurrent renderings, each on its own thread. At most
 /// `ACTIVE_RENDERINGS_MAX` of them compute at a time, while the others wait for external sources.

@@ -192,9 +192,11 @@ impl RenderHost {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         if !self.master.config.host_access {
-            return Err("pillar and reaction files are not allowed to run Python code on the \
-                        master; to allow it, set `pillar_host_access: true` on all masters"
-                .into());
+            return Err(
+                "templates are not allowed to run Python code on the master; to allow it, \
+                        set `pillar_host_access: true` on all masters"
+                    .into(),
+            );
         }
         self.call_salt(minion, request)
     }
@@ -325,8 +327,8 @@ impl RenderHost {
                     .into())
             }
             _ if !self.master.config.host_access => {
-                Err("pillar and reaction files are not allowed to access the master's host; use \
-                 ext_pillar or a runner, or set `pillar_host_access: true` on all masters"
+                Err("templates are not allowed to access the master's host; use ext_pillar or a \
+                 runner, or set `pillar_host_access: true` on all masters"
                     .into())
             }
             "file.file_exists" => Ok(path()?.is_file().into()),

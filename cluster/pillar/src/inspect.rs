@@ -230,7 +230,7 @@ impl Pillars {
 
     /// Returns whether `minion` has reported its grains, without which it has no pillar.
     fn has_pillar(&self, minion: &MinionId) -> bool {
-        self.master.tables().grains(minion).is_ok_and(|grains| has_reported_grains(&grains))
+        self.master.grains_of(minion).is_ok_and(|grains| has_reported_grains(&grains))
     }
 
     /// Returns whether `minion` matches `target`. Renders its pillar only if its id and grains do

@@ -1,4 +1,5 @@
-//! Renders templates on a master: the pillar of a minion, and the [`reactions`] of the reactor.
+//! Renders templates on a master: the pillar of a minion, the [`reactions`] of the reactor, and
+//! [`orchestrations`].
 //!
 //! ```text
 //!   tables: grains, labels, secrets ─┐                    ┌─▶ serve: the minion's session
@@ -28,6 +29,7 @@ mod inspect;
 mod large;
 mod master;
 mod matching;
+pub mod orchestrations;
 mod passes;
 mod permit;
 mod programs;
@@ -38,7 +40,8 @@ mod serve;
 mod snapshot;
 mod worker;
 
-pub use handle::{Pillars, RENDER_THREAD};
+pub use handle::Pillars;
+pub use master::RENDER_THREAD;
 pub use programs::curl;
 pub use runners::ReadingRunners;
 pub use worker::run_worker_if_asked;

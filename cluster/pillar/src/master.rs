@@ -19,19 +19,31 @@ use saltern_sls::BASE;
 use saltern_store::Tables;
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::environment::Source;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::io::Io;
-use saltern_wire::pillar::{Labels, SecretRecord};
-use saltern_wire::{LogicalTime, MinionId, Value};
+use saltern_wire::pillar::{LABELS_GRAIN, Labels, SecretRecord};
+use saltern_wire::{LogicalTime, Map, MinionId, Value};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use zeroize::Zeroizing;
+
+/// The name of the threads that render pillars, by waiting for worker processes and merging
+/// sources.
+///
+/// These threads parse data from external servers and hold no replicated state. A panic in such a
+/// thread must therefore fail only that pillar, and not stop the master.
+pub const RENDER_THREAD: &str = "pillar";
+
+/// The stack size of a rendering thread, in bytes. YAML aliases can nest values 10,000 levels deep.
+/// The size stays below 40 MiB, up to which the C library reuses stacks.
+pub(crate) const STACK_BYTES: usize = 32 << 20;
 
 /// The number of cached snapshots of the pillar tree. This covers the current revision, one that is
 /// being pushed, and those of older jobs.
@@ -42,6 +54,10 @@ const REACTION_SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not ze
 
 /// The maximum number of concurrent renderings of reactions, and thus of their worker processes.
 const REACTION_RENDERINGS_MAX: usize = 8;
+
+/// The maximum number of concurrent renderings of orchestrations. They use the workers and the
+/// limits of pillar, so that a large one neither delays reactions nor needs to be as quick.
+const ORCHESTRATION_RENDERINGS_MAX: usize = 4;
 
 /// The time after which a worker that renders reactions is killed, in seconds. The limit on a
 /// template's steps usually ends it much sooner, so this allows for a master that is very busy.
@@ -64,6 +80,8 @@ pub(crate) struct PillarMaster {
     pub reaction_workers: Arc<Workers>,
     /// The permits for renderings of reactions.
     pub reaction_permits: Arc<Semaphore>,
+    /// The permits for renderings of orchestrations.
+    pub orchestration_permits: Arc<Semaphore>,
     /// The runners that templates may call, once the master has started them.
     pub runners: OnceLock<Arc<dyn ReadingRunners>>,
     pub cache: Mutex<Cache>,
@@ -107,6 +125,7 @@ impl PillarMaster {
             workers,
             reaction_workers: Workers::new(for_reactions, io.clock.clone()),
             reaction_permits: Arc::new(Semaphore::new(REACTION_RENDERINGS_MAX)),
+            orchestration_permits: Arc::new(Semaphore::new(ORCHESTRATION_RENDERINGS_MAX)),
             reaction_snapshots: Mutex::new(LruCache::new(REACTION_SNAPSHOTS_MAX)),
             runners: OnceLock::new(),
             config,
@@ -129,6 +148,47 @@ impl PillarMaster {
     /// Returns whether this master runs in the deterministic simulation, which has only one thread.
     pub(crate) fn is_single_threaded(&self) -> bool {
         self.files.consensus().group().machine().disk_work().runtime().is_none()
+    }
+
+    /// Runs `work` on a thread of its own, once one of the `permits` is free. Fails if the thread
+    /// cannot start, or panics.
+    pub(crate) async fn on_thread<T: Send + 'static>(
+        &self,
+        permits: &Arc<Semaphore>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, String> {
+        if self.is_single_threaded() {
+            return Ok(work());
+        }
+
+        let permit = Arc::clone(permits).acquire_owned().await;
+        let (sender, receiver) = oneshot::channel();
+        let thread = std::thread::Builder::new().name(RENDER_THREAD.into()).stack_size(STACK_BYTES);
+        let started = thread.spawn(move || {
+            let _permit = permit;
+            // Sending fails if the caller has given up, which is fine.
+            let _ = sender.send(work());
+        });
+
+        started.map_err(|error| error.to_string())?;
+        receiver.await.map_err(|error| error.to_string())
+    }
+
+    /// Returns the grains that `minion` has reported, with its labels.
+    ///
+    /// The masters' id has the grains of `orchestration_minion`, without its labels. If there is no
+    /// such minion, the only grain is `id`.
+    pub(crate) fn grains_of(&self, minion: &MinionId) -> Result<Map, RenderError> {
+        let tables = self.tables();
+        if minion.as_str() != MASTER_ID {
+            return Ok(tables.grains(minion)?);
+        }
+
+        let borrowed = tables.orchestration_minion().map(|stand_in| tables.grains(&stand_in));
+        let mut grains = borrowed.transpose()?.unwrap_or_default();
+        grains.shift_remove(LABELS_GRAIN);
+        grains.insert("id".into(), MASTER_ID.into());
+        Ok(grains)
     }
 
     /// Runs the reading runner or wheel function that a template's `call` asks for, under `grant`.

@@ -130,7 +130,7 @@ impl Rendering {
 
         // Use the grains of the request, or else the stored ones. Labels are assigned to a minion
         // on the masters.
-        let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
+        let mut grains = grains.map_or_else(|| master.grains_of(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
         if !has_reported_grains(&grains) {
             return Err(RenderError::Later(format!(

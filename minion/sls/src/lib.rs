@@ -27,6 +27,7 @@ mod exposure;
 mod jinja;
 mod matcher;
 mod options;
+pub mod orchestration;
 pub mod pillar;
 pub mod reactor;
 pub mod run;

@@ -25,6 +25,7 @@ use crate::index::Index;
 use crate::table::minion::MinionRow;
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{facts, key, meta, mine, minion};
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
@@ -114,7 +115,8 @@ fn submit(
 }
 
 /// Checks that the `minions` can be accepted together. Fails with `Invalid` if an id differs only
-/// in case from that of an accepted minion, or from another one in `minions`.
+/// in case from that of an accepted minion, or from another one in `minions`, or if it is the id of
+/// the masters.
 pub(super) fn check_spellings<'a>(
     index: &'a Index,
     minions: impl IntoIterator<Item = &'a MinionId>,
@@ -122,6 +124,13 @@ pub(super) fn check_spellings<'a>(
     let mut new_spellings = BTreeMap::new();
     for minion in minions {
         let lowercase = minion.as_str().to_ascii_lowercase();
+        if lowercase == MASTER_ID {
+            return Err(CommandError::Invalid(format!(
+                "cannot accept minion {minion}, because that id receives the pillar of \
+                 orchestrations; give the minion another id, and delete this key"
+            )));
+        }
+
         let other = match index.accepted_spellings.get(&lowercase) {
             Some(accepted) => accepted,
             None => *new_spellings.entry(lowercase).or_insert(minion),

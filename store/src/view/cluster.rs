@@ -12,7 +12,7 @@ use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::NodeGroups;
-use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, Ordinal, RequestId};
+use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal, RequestId};
 
 /// The cluster's certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,6 +84,11 @@ impl Tables {
     /// Returns the cluster's node groups.
     pub fn nodegroups(&self) -> NodeGroups {
         self.live().index.settings.nodegroups.clone()
+    }
+
+    /// Returns the minion that runs the ordinary states of orchestrations, if the cluster has one.
+    pub fn orchestration_minion(&self) -> Option<MinionId> {
+        MinionId::new(self.live().index.settings.orchestration_minion.as_str()).ok()
     }
 
     /// Returns the settings for rendering states and pillar that differ from their defaults.

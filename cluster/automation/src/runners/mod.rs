@@ -166,7 +166,7 @@ impl Runners {
         let does_more = || {
             invalid(format!(
                 "{} does more than read, so a template or a Python runner cannot call it; make it \
-                 an action of a reaction file",
+                 an action of a reaction file, or a step of an orchestration",
                 call.function
             ))
         };

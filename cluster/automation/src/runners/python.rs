@@ -157,7 +157,7 @@ impl PythonSession {
         };
         let mut options = config.options.clone();
         options.extend(extra_options);
-        options.insert("id".into(), "saltern_master".into());
+        options.insert("id".into(), saltern_wire::automation::MASTER_ID.into());
 
         let bridge = Bridge::new(settings, Arc::clone(&runners.0.io.clock));
         Ok(Self { master, bridge, options: options.into(), commit })

@@ -1,5 +1,5 @@
 //! The master's side of rendering reactions: it finds a rule's files, and answers the requests of
-//! their templates. Every function here may block.
+//! their templates, which orchestrations make too. Every function here may block.
 
 use crate::error::RenderError;
 use crate::master::PillarMaster;
@@ -7,11 +7,12 @@ use crate::permit::RenderPermit;
 use crate::render::{RenderRequest, Rendering};
 use crate::runners::RUNNER_FUNCTIONS;
 use crate::snapshot::{Revisions, Snapshot};
-use crate::worker::{MASTER_ID, MasterAccess, MasterResponse, TreeVersion, WorkerRequest};
+use crate::worker::{MasterAccess, MasterResponse, TreeVersion, WorkerRequest};
 use saltern_sls::Tree;
 use saltern_sls::data::fnmatch;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiErrorCode;
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::io::draw;
 use saltern_wire::{Map, MinionId, Value};
@@ -38,12 +39,12 @@ pub(super) struct ReactionFile {
 }
 
 /// The files and functions that the templates of one task may use.
-pub(super) struct ReactionHost {
+pub(crate) struct ReactionHost {
     pub master: Arc<PillarMaster>,
     /// The rule's permissions. With `None`, templates can call no function on the master.
     grant: Option<Grant>,
-    /// The snapshots to search, by [`TreeVersion::name`].
-    snapshots: BTreeMap<String, Vec<Arc<Snapshot>>>,
+    /// The environment and the snapshots to search, by the name under which a worker asks for them.
+    snapshots: BTreeMap<String, (Environment, Vec<Arc<Snapshot>>)>,
     /// The error of a runner that failed for a reason that may pass.
     passing_failure: OnceLock<String>,
 }
@@ -104,9 +105,25 @@ impl ReactionHost {
             let opened = version.commits.iter().map(|(tree, commit)| {
                 master.reaction_snapshot(*tree, &[(version.environment.clone(), *commit)].into())
             });
-            snapshots.insert(version.name(), opened.collect::<Result<Vec<_>, _>>()?);
+            let opened = opened.collect::<Result<Vec<_>, _>>()?;
+            snapshots.insert(version.name(), (version.environment.clone(), opened));
         }
         Ok(Self { master, grant, snapshots, passing_failure: OnceLock::new() })
+    }
+
+    /// Opens every environment of the state tree at `revisions`, under its own name. Fails if this
+    /// master cannot read them.
+    pub(crate) fn of_state_tree(
+        master: Arc<PillarMaster>,
+        grant: Grant,
+        revisions: &Revisions,
+    ) -> Result<Self, RenderError> {
+        let snapshot = master.reaction_snapshot(TreeKind::Files, revisions)?;
+        let snapshots = revisions
+            .keys()
+            .map(|name| (name.to_string(), (name.clone(), vec![Arc::clone(&snapshot)])))
+            .collect();
+        Ok(Self { master, grant: Some(grant), snapshots, passing_failure: OnceLock::new() })
     }
 
     /// Returns the files that `reference` names, sorted by path. Fails if there is none.
@@ -114,11 +131,10 @@ impl ReactionHost {
         // Only a file's imports fall back to `salt://`, not the file itself.
         let FileReference { version, path: pattern, .. } = reference;
         let has_own_tree = version.commits.first().is_some_and(|(tree, _)| *tree == version.tree);
-        let own = self.snapshots_of(&version.name()).first().filter(|_| has_own_tree);
-        let snapshot = own.ok_or_else(|| reference.missing())?;
+        let own = self.snapshots_of(&version.name()).next().filter(|_| has_own_tree);
+        let (environment, snapshot) = own.ok_or_else(|| reference.missing())?;
 
         // As in a shell, a wildcard does not match a slash.
-        let environment = version.environment.as_str();
         let mut paths = vec![pattern.clone()];
         if pattern.contains(['*', '?', '[']) {
             let depth = pattern.matches('/').count();
@@ -137,11 +153,12 @@ impl ReactionHost {
     }
 
     /// Fails if this master could not read a file or run a runner, so that no result is final.
-    pub(super) fn require_intact(&self) -> Result<(), RenderError> {
+    pub(crate) fn require_intact(&self) -> Result<(), RenderError> {
         if let Some(message) = self.passing_failure.get() {
             return Err(RenderError::Later(message.clone()));
         }
-        if self.snapshots.values().flatten().any(|snapshot| snapshot.is_damaged()) {
+        let mut snapshots = self.snapshots.values().flat_map(|(_, snapshots)| snapshots);
+        if snapshots.any(|snapshot| snapshot.is_damaged()) {
             return Err(RenderError::Later(
                 "this master cannot read its copy of the reaction files; it will fetch them again"
                     .into(),
@@ -151,7 +168,7 @@ impl ReactionHost {
     }
 
     /// Answers a request for a command or for Python code, by the rules of pillar templates.
-    pub(super) fn handle_as_pillar(
+    pub(crate) fn handle_as_pillar(
         &self,
         request: WorkerRequest,
     ) -> Result<MasterResponse, String> {
@@ -162,8 +179,14 @@ impl ReactionHost {
         rendering.map_err(|error| error.cause().to_owned())?.host.handle(request)
     }
 
-    fn snapshots_of(&self, name: &str) -> &[Arc<Snapshot>] {
-        self.snapshots.get(name).map_or(&[], Vec::as_slice)
+    /// Returns the snapshots to search for `name`, each with the environment to read in it.
+    fn snapshots_of<'a>(
+        &'a self,
+        name: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a Arc<Snapshot>)> + use<'a> {
+        self.snapshots.get(name).into_iter().flat_map(|(environment, snapshots)| {
+            snapshots.iter().map(move |snapshot| (environment.as_str(), snapshot))
+        })
     }
 }
 
@@ -172,18 +195,13 @@ fn is_runner(function: &str) -> bool {
     RUNNER_FUNCTIONS.contains(&function) || function == "mine.get"
 }
 
-/// Returns the environment in a [`TreeVersion::name`].
-fn environment_in(name: &str) -> &str {
-    name.split_once('/').map_or(name, |(_, environment)| environment)
-}
-
 impl MasterAccess for ReactionHost {
     fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
         let io = &self.master.io;
         let value = match (request, &self.grant) {
             (WorkerRequest::Read { environment: name, path }, _) => {
-                for snapshot in self.snapshots_of(&name) {
-                    let content = snapshot.read(environment_in(&name), &path);
+                for (environment, snapshot) in self.snapshots_of(&name) {
+                    let content = snapshot.read(environment, &path);
                     if let Some(content) = content.map_err(|error| error.to_string())? {
                         return Ok(MasterResponse::Bytes(content));
                     }
@@ -192,8 +210,8 @@ impl MasterAccess for ReactionHost {
             }
             (WorkerRequest::List { environment: name }, _) => {
                 let mut paths = BTreeSet::new();
-                for snapshot in self.snapshots_of(&name) {
-                    let listed = snapshot.list(environment_in(&name));
+                for (environment, snapshot) in self.snapshots_of(&name) {
+                    let listed = snapshot.list(environment);
                     paths.extend(listed.map_err(|error| error.to_string())?);
                 }
                 paths.into_iter().collect()
@@ -202,9 +220,9 @@ impl MasterAccess for ReactionHost {
             (WorkerRequest::Random, _) => u64::from_be_bytes(draw(&*io.entropy)).into(),
             (WorkerRequest::Log { level, message: says }, _) => {
                 match level.as_str() {
-                    "debug" => tracing::debug!(says, "log message from a reaction file"),
-                    "info" => tracing::info!(says, "log message from a reaction file"),
-                    _ => tracing::warn!(says, "log message from a reaction file"),
+                    "debug" => tracing::debug!(says, "log message from an automation's file"),
+                    "info" => tracing::info!(says, "log message from an automation's file"),
+                    _ => tracing::warn!(says, "log message from an automation's file"),
                 }
                 Value::Null
             }

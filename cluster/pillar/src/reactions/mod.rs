@@ -10,11 +10,13 @@
 
 mod host;
 
+pub(crate) use host::ReactionHost;
+
 use crate::error::RenderError;
-use crate::handle::{Pillars, RENDER_THREAD, STACK_BYTES};
-use crate::master::{PillarMaster, REACTION_TIMEOUT_SECONDS};
-use crate::worker::{Calls, MASTER_ID, ReactionTask, WorkerRequest, WorkerTask};
-use host::{FileReference, ReactionFile, ReactionHost};
+use crate::handle::Pillars;
+use crate::master::REACTION_TIMEOUT_SECONDS;
+use crate::worker::{Calls, ReactionTask, WorkerRequest, WorkerTask};
+use host::{FileReference, ReactionFile};
 use saltern_sls::data::{from_json, pack};
 use saltern_sls::reactor::{condition_template, too_many_calls};
 use saltern_wire::access::Grant;
@@ -23,23 +25,22 @@ use saltern_wire::automation::reaction::{
     REACTION_ACTIONS_MAX, RenderedCall, RenderedFile, Request,
 };
 use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::automation::{Definition, DefinitionKind};
+use saltern_wire::automation::{Definition, DefinitionKind, MASTER_ID};
 use saltern_wire::event::Event;
 use saltern_wire::files::TreeKind;
 use saltern_wire::io::draw;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 
 /// The runner function that stands for a reaction file in Python. Such a file does its work while
 /// it is rendered, so it must run at most once. Its keywords are `file`, `tag` and `data`.
 pub const PYTHON_REACTION: &str = "reactor.python";
 
-/// The handle for rendering reactions on this master. It is cheap to clone.
+/// The handle for rendering reactions and orchestrations on this master. It is cheap to clone.
 #[derive(Clone)]
 pub struct Reactions {
-    master: Arc<PillarMaster>,
+    pub(crate) pillars: Pillars,
 }
 
 /// The error for a rendering that this master cannot do right now. A later attempt may succeed.
@@ -59,7 +60,7 @@ struct Batch {
 impl Pillars {
     /// Returns the handle for rendering reactions.
     pub fn reactions(&self) -> Reactions {
-        Reactions { master: Arc::clone(&self.master) }
+        Reactions { pillars: self.clone() }
     }
 }
 
@@ -147,7 +148,7 @@ impl Reactions {
         work: impl FnOnce(Arc<ReactionHost>, Vec<Found>) -> Result<T, RenderError> + Send + 'static,
     ) -> Result<T, Unavailable> {
         let references = self.locate(names).await?;
-        let master = Arc::clone(&self.master);
+        let master = Arc::clone(&self.pillars.master);
         let run = move || {
             let host = Arc::new(ReactionHost::open(master, grant, references.iter().flatten())?);
             let mut found = Vec::new();
@@ -165,7 +166,8 @@ impl Reactions {
             host.require_intact().and(result)
         };
 
-        let result = self.on_thread(run).await?;
+        let master = &self.pillars.master;
+        let result = master.on_thread(&master.reaction_permits, run).await.map_err(Unavailable)?;
         result.map_err(|error| Unavailable(error.cause().into()))
     }
 
@@ -180,7 +182,7 @@ impl Reactions {
             .collect();
 
         // Choose all revisions before waiting, so that the files of one tree get the same one.
-        let tables = self.master.tables();
+        let tables = self.pillars.master.tables();
         let current =
             [TreeKind::Reactor, TreeKind::Files].map(|tree| (tree, tables.current_revisions(tree)));
         for FileReference { version, .. } in references.iter_mut().flatten() {
@@ -192,33 +194,11 @@ impl Reactions {
             }
 
             for (tree, commit) in &version.commits {
-                let held = self.master.files.require(*tree, *commit).await;
+                let held = self.pillars.master.files.require(*tree, *commit).await;
                 held.map_err(|error| Unavailable(error.to_string()))?;
             }
         }
         Ok(references)
-    }
-
-    /// Runs `work` on a thread of its own, once the limit on concurrent renderings allows.
-    async fn on_thread<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Unavailable> {
-        if self.master.is_single_threaded() {
-            return Ok(work());
-        }
-
-        let permit = Arc::clone(&self.master.reaction_permits).acquire_owned().await;
-        let (sender, receiver) = oneshot::channel();
-        let thread = std::thread::Builder::new().name(RENDER_THREAD.into()).stack_size(STACK_BYTES);
-        let started = thread.spawn(move || {
-            let _permit = permit;
-            // Sending fails if the caller has given up, which is fine.
-            let _ = sender.send(work());
-        });
-
-        started.map_err(|error| Unavailable(error.to_string()))?;
-        receiver.await.map_err(|error| Unavailable(error.to_string()))
     }
 }
 

@@ -13,6 +13,7 @@
 //! minion after another.
 
 mod link;
+mod orchestrations;
 mod process;
 mod program;
 mod protocol;
@@ -20,11 +21,12 @@ mod reactions;
 mod remote;
 mod templates;
 
+pub(crate) use orchestrations::{OrchestrationTask, Stage, has_secret};
 pub use program::run_worker_if_asked;
 pub(crate) use protocol::{
     MasterAccess, MasterResponse, TaskInputs, TaskOutput, WorkerRequest, WorkerTask,
 };
-pub(crate) use reactions::{Calls, MASTER_ID, ReactionTask, TreeVersion};
+pub(crate) use reactions::{Calls, ReactionTask, TreeVersion};
 
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
@@ -124,6 +126,11 @@ impl Workers {
         std::iter::from_fn(|| self.idle.lock().pop())
             .find_map(|(mut process, _)| process.is_alive().then_some(process))
     }
+}
+
+/// Runs a `task` that needs neither files nor functions in this process.
+pub(crate) fn perform_without_master(task: WorkerTask) -> Result<TaskOutput, RenderError> {
+    Templates::new(Arc::new(NoMasterAccess)).perform(task)
 }
 
 /// Periodically stops the workers that have been idle for too long. Returns when the pool is

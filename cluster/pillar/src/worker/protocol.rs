@@ -1,6 +1,7 @@
 //! The messages between a master and its worker processes. Both run the same executable, so the
 //! messages need no versioning.
 
+use super::orchestrations::OrchestrationTask;
 use super::reactions::{Calls, ReactionTask};
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
@@ -32,6 +33,8 @@ pub(crate) enum WorkerTask {
     React(ReactionTask),
     /// Evaluates the conditions of a rule with phases.
     Evaluate { expressions: Vec<String>, variables: Map },
+    /// Renders an orchestration.
+    Orchestrate(Box<OrchestrationTask>),
     /// Checks the syntax of one SLS file.
     Syntax {
         path: String,
@@ -75,6 +78,8 @@ pub(crate) struct TaskOutput {
     pub reactions: Vec<Vec<Calls>>,
     /// Whether each condition is true, or its error message.
     pub conditions: Vec<Result<bool, String>>,
+    /// The orchestration as JSON text, or the messages of its errors.
+    pub orchestration: Option<Result<String, Vec<String>>>,
     /// The permit that the master took from its limit on concurrent large pillars before it decoded
     /// this message. `None` for a small message, and always in the worker.
     #[serde(skip)]

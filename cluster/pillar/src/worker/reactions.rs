@@ -11,6 +11,7 @@ use saltern_sls::data::{from_json, map_of};
 use saltern_sls::reactor::{self, Trigger};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Host, Minion, Renderer, TemplateCache, Tree};
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::reaction::RenderedCall;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
@@ -20,9 +21,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-
-/// The value of `grains.id` and `opts.id` in a reaction file. It is the same on every master.
-pub(crate) const MASTER_ID: &str = "saltern_master";
 
 /// The number of environments whose files and compiled templates a worker caches.
 const TREES_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("not zero");

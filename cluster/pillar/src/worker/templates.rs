@@ -1,5 +1,6 @@
 //! Runs tasks inside a worker process, and caches compiled templates for later tasks.
 
+use super::orchestrations;
 use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
 use super::reactions::ReactionTemplates;
 use super::remote::{CachedFiles, MasterProxy, weigh};
@@ -69,6 +70,10 @@ impl Templates {
             WorkerTask::Evaluate { expressions, variables } => {
                 let conditions = self.reactions.evaluate(&expressions, &variables);
                 Ok(TaskOutput { conditions, ..TaskOutput::default() })
+            }
+            WorkerTask::Orchestrate(task) => {
+                let orchestration = Some(orchestrations::perform(Arc::clone(&self.master), *task));
+                Ok(TaskOutput { orchestration, ..TaskOutput::default() })
             }
             WorkerTask::Syntax { path, content } => {
                 self.master.begin_sls(&path);

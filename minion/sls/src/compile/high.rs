@@ -2,7 +2,9 @@
 
 use super::low::{Low, State};
 use super::requisite::{is_forward_requisite, is_requisite};
-use crate::data::{Value, ValueKind, fnmatch, get, items, list_of, map_of, pairs, python_str};
+use crate::data::{
+    Value, ValueKind, fnmatch, from_json, get, items, list_of, map_of, pairs, python_str,
+};
 use crate::error::{Error, SourceLocation};
 use indexmap::IndexMap;
 
@@ -50,6 +52,16 @@ impl High {
     /// `{sls: …}` maps, `{id: …}` maps and plain SLS names.
     pub fn exclude(&mut self, exclusions: &Value) {
         self.exclusions.extend(items(exclusions));
+    }
+
+    /// Excludes the states that the `exclude` argument of a run names. The argument is null, SLS
+    /// names with commas between them, or a list as for [`Self::exclude`].
+    pub fn exclude_argument(&mut self, argument: &saltern_wire::Value) {
+        if let Some(names) = argument.as_str() {
+            self.exclude(&list_of(names.split(',').map(str::trim)));
+        } else if !argument.is_null() {
+            self.exclude(&from_json(argument, false));
+        }
     }
 
     /// Makes the run ignore the requisites `names`, such as `require` or `watch_in`, as Salt's

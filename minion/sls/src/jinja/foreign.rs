@@ -37,6 +37,16 @@ impl Renderer {
     ///
     /// Fails if these renderers are not available, or if rendering fails.
     pub(super) fn render_on_host(&self, pipe: &str, sls: SlsSource<'_>) -> Result<Document, Error> {
+        // A program builds data, but any other template language would print past the guard. A
+        // reaction file has no SLS name, and never gets further renderers.
+        let is_program = matches!(pipe.trim(), "py" | "pydsl" | "pyobjects");
+        if self.0.guard.is_some() && !sls.sls.is_empty() && !is_program {
+            return Err(SourceLocation::new(sls.path.into(), 1).error(format!(
+                "the pillar contains free text from an event, which the renderer '{pipe}' does \
+                 not keep apart from syntax; use jinja|yaml, jinja|json or py"
+            )));
+        }
+
         // Begin the text with a `#!` line that names the renderers that the host has to run.
         let source = match pipe.split_once('|').filter(|(first, _)| first.trim() == "jinja") {
             Some((_, rest)) => {

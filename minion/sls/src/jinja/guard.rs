@@ -194,6 +194,22 @@ impl EventGuard {
         }
     }
 
+    /// Returns the `data` of a rendered SLS file with its placeholders replaced.
+    ///
+    /// Fails if that adds a slot, which would call a function when its state runs.
+    pub(super) fn fill_states(&self, data: &Value) -> Result<Value, &'static str> {
+        let slot_count = |json: &Json| json.to_string().matches("__slot__").count();
+        let rendered = to_json(data);
+        let own_slots = slot_count(&rendered);
+
+        let filled = self.fill(self.unfold(rendered));
+        if slot_count(&filled) > own_slots {
+            return Err("the event's data would put a slot into a state, which calls a function; \
+                        do not print text that contains __slot__");
+        }
+        Ok(from_json(&filled, /* ordered */ true))
+    }
+
     /// Replaces all placeholders in `text` with their texts.
     pub(crate) fn reveal(&self, text: &str) -> String {
         let state = self.state.lock();

@@ -176,7 +176,7 @@ struct RendererInner {
     /// The values that the minion controls, such as its grains. They are tracked only while this
     /// renderer builds the minion's pillar.
     untrusted: Arc<UntrustedStrings>,
-    /// The guard against injection by an event, if this renderer renders a reaction file.
+    /// The guard against injection by an event, if the templates print an event's data.
     guard: Option<Arc<EventGuard>>,
 }
 
@@ -308,8 +308,14 @@ impl Renderer {
             .tree()
             .read_sls(environment, sls)
             .map_err(|error| SourceLocation::default().error(error.to_string()))?;
-        file.map(|(path, source)| self.render_document(environment, sls, &path, &source, variables))
-            .transpose()
+        let Some((path, source)) = file else { return Ok(None) };
+
+        let mut document = self.render_document(environment, sls, &path, &source, variables)?;
+        if let Some(guard) = &self.0.guard {
+            let filled = guard.fill_states(&document.data);
+            document.data = filled.map_err(|message| document.locate(&[]).error(message))?;
+        }
+        Ok(Some(document))
     }
 
     /// Renders `source` as the SLS `sls` at `path`, with the renderers that its `#!` line names.

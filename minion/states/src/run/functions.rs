@@ -336,13 +336,7 @@ impl Engine {
 
         // Render the SLS into high data.
         let mut high = self.render_high_data(verb, &renderer, args)?;
-        match args.get("exclude") {
-            Some(Value::String(names)) => {
-                high.exclude(&from_json(&names.split(',').map(str::trim).collect(), false))
-            }
-            Some(list) => high.exclude(&from_json(list, false)),
-            None => {}
-        }
+        high.exclude_argument(args.get("exclude").unwrap_or_default());
 
         let disabled_requisites = self.run_context.option("disabled_requisites");
         let names = disabled_requisites

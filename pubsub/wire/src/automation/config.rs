@@ -137,6 +137,9 @@ pub fn default_grant() -> Grant {
 fn refusal(key: &str) -> &'static str {
     match key {
         "nodegroups" => "node groups are a cluster setting; use `saltern config set nodegroups`",
+        "orchestration_minion" => {
+            "this key is a cluster setting; use `saltern config set orchestration_minion ID`"
+        }
         "reactor_roots" => "this key belongs to a master's configuration; move it to master.yaml",
         _ if key.starts_with("thorium") => {
             "Thorium is not supported; write a rule with phases under `reactor_phases`"

@@ -39,6 +39,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The id that templates on a master see as `grains.id`, and whose pillar orchestrations get. It is
+/// the same on every master, and no minion can have it.
+pub const MASTER_ID: &str = "saltern_master";
+
 /// The user name of the jobs and runner calls that rules cause, as in Salt.
 pub const REACTOR_USER: &str = "Reactor";
 

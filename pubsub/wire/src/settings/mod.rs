@@ -347,6 +347,13 @@ pub struct Settings {
     /// A change takes effect immediately.
     pub minion_event_tags: Vec<String>,
 
+    /// The id of the minion that runs those states of an orchestration that Salt would run on its
+    /// master, such as `cmd.run`. The templates of orchestrations also see its grains. The empty
+    /// string means that such states are refused.
+    ///
+    /// A change applies to the states that begin afterwards.
+    pub orchestration_minion: String,
+
     /// The pillar environment of the minions and jobs that name none. It does not apply if
     /// `pillarenv_from_saltenv` is on. The empty string means that the pillar of all environments
     /// is merged.
@@ -435,6 +442,7 @@ impl Default for Settings {
             state_aggregate: false,
             state_events: false,
             minion_event_tags: Vec::new(),
+            orchestration_minion: String::new(),
             pillarenv: String::new(),
             pillarenv_from_saltenv: false,
             pillar_source_merging_strategy: "smart".into(),
@@ -525,6 +533,14 @@ impl Settings {
         if name == "minion_event_tags"
             && let Some(cause) = crate::minion_event::problem_with_patterns(value)
         {
+            return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
+        }
+
+        if name == "orchestration_minion"
+            && let Some(id) = value.as_str().filter(|id| !id.is_empty())
+            && let Err(error) = crate::MinionId::new(id)
+        {
+            let cause = error.to_string();
             return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
         }
 
@@ -634,6 +650,17 @@ mod tests {
             .expect_err("no number")
             .to_string();
         assert!(wrong.contains("soon"), "{wrong}");
+    }
+
+    #[test]
+    fn orchestration_minion_is_an_id_or_empty() {
+        let check = |id: &str| Settings::check_range("orchestration_minion", &json!(id));
+        assert_eq!([check("admin-1"), check("")], [Ok(()), Ok(())]);
+        assert!(check("web-*").unwrap_err().to_string().contains("invalid minion id"));
+
+        let pushed = crate::automation::parse(&json!({"orchestration_minion": "admin-1"}));
+        let refusal = pushed.unwrap_err().to_string();
+        assert!(refusal.contains("this key is a cluster setting; use `saltern config set"));
     }
 
     #[test]

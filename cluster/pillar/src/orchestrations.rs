@@ -1,0 +1,330 @@
+//! Renders and compiles orchestrations, in the same worker processes as pillar.
+//!
+//! ```text
+//!   pillar of saltern_master ─┐
+//!   the call's pillar= ───────┼─ worker: render, include, extend, order ──▶ Low
+//!   state tree, pinned ───────┘
+//! ```
+//!
+//! Compiling has no effect, so it may be repeated. An error in a file is a result, which the caller
+//! records. A problem of this master is [`Unavailable`], and the caller tries again.
+
+use crate::error::RenderError;
+use crate::handle::Pillars;
+use crate::master::PillarMaster;
+use crate::reactions::{ReactionHost, Reactions, Unavailable};
+use crate::render::RenderRequest;
+use crate::worker::{
+    MasterAccess, MasterResponse, OrchestrationTask, Stage, TaskInputs, TaskOutput, WorkerRequest,
+    WorkerTask, has_secret, perform_without_master,
+};
+use saltern_repository::passes::Pass;
+use saltern_sls::compile::Low;
+use saltern_sls::data::{from_json, pack, unpack, unpack_to_json};
+use saltern_sls::orchestration::UntrustedPillar;
+use saltern_sls::pillar::with_overrides;
+use saltern_sls::secrets::Secrets;
+use saltern_wire::access::{Grant, Role};
+use saltern_wire::automation::MASTER_ID;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::io::draw;
+use saltern_wire::pillar::Pillar;
+use saltern_wire::{Map, MinionId, Value, decode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use saltern_sls::orchestration::Source;
+
+/// The inputs from which an orchestration is rendered.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CompileRequest {
+    /// The files or the data that declare the states.
+    pub source: Source,
+    /// The revisions of the state tree and of the pillar tree, and the cluster's options.
+    pub revisions: Revisions,
+    /// The environment of the files in `source`.
+    pub saltenv: Environment,
+    /// The environment of the masters' pillar. `None` selects the cluster's default.
+    pub pillarenv: Option<Environment>,
+    /// The data that is merged over the masters' pillar.
+    pub pillar: Map,
+    /// The states to leave out: null, SLS names with commas between them, or a list as in an
+    /// `exclude` block.
+    pub exclude: Value,
+    /// Whether the orchestration is a dry run, which templates see as `opts.test`.
+    pub test: bool,
+    /// The permissions of whoever started the orchestration. The runners that templates call see
+    /// what it may read.
+    pub grant: Grant,
+    /// Whether `pillar` may contain free text from an event, which must not become YAML syntax.
+    pub guards_pillar: bool,
+}
+
+/// A rendered orchestration, or the messages of its errors. A message begins with the file and
+/// line, if it has them.
+pub type Rendered<T> = Result<T, Vec<String>>;
+
+/// The files and functions that the templates of one orchestration may use.
+struct OrchestrationHost(ReactionHost);
+
+impl CompileRequest {
+    /// Creates a request for the environment `base`, without any further argument.
+    pub fn new(source: Source, revisions: Revisions, grant: Grant) -> Self {
+        Self {
+            source,
+            revisions,
+            saltenv: Environment::default(),
+            pillarenv: None,
+            pillar: Map::new(),
+            exclude: Value::Null,
+            test: false,
+            grant,
+            guards_pillar: false,
+        }
+    }
+
+    /// Compiles the orchestration in this process, as if the cluster had no files and no pillar.
+    pub fn compile_without_files(&self) -> Rendered<Low> {
+        self.render_without_files(Stage::Low)
+    }
+
+    /// Returns the orchestration's declarations, as if the cluster had no files and no pillar.
+    pub fn show_without_files(&self) -> Rendered<Value> {
+        self.render_without_files(Stage::High)
+    }
+
+    fn render_without_files<T: DeserializeOwned>(&self, stage: Stage) -> Rendered<T> {
+        let mut task = self.task(stage, &Map::new().into());
+        task.inputs.revisions.clear();
+        let output = perform_without_master(WorkerTask::Orchestrate(Box::new(task)));
+        parse(output.map_err(|error| vec![error.cause().to_owned()])?)
+    }
+
+    /// Returns the task for a worker, without the inputs that depend on the master. `packed` is the
+    /// masters' pillar.
+    fn task(&self, stage: Stage, packed: &Value) -> OrchestrationTask {
+        let mut options = self.revisions.options.clone();
+        options.insert("id".into(), MASTER_ID.into());
+        options.insert("__role".into(), "master".into());
+        options.insert("saltenv".into(), self.saltenv.as_str().into());
+        options.insert("test".into(), self.test.into());
+        options.insert("nodegroups".into(), self.revisions.nodegroups.definitions().clone().into());
+        let pillarenv = self.pillar_environment().map(Value::from);
+        let pillarenv = pillarenv.or_else(|| options.get("pillarenv").cloned());
+        options.insert("pillarenv".into(), pillarenv.unwrap_or_default());
+
+        let given = from_json(&self.pillar.clone().into(), false);
+        let merges_lists = options.contains_key("pillar_merge_lists");
+        let inputs = TaskInputs {
+            revisions: self.revisions.files.clone(),
+            pass: Pass::Local,
+            grains: Map::from_iter([("id".to_owned(), MASTER_ID.into())]),
+            pillar: pack(&with_overrides(&unpack(packed), &given, merges_lists)),
+            options,
+            secrets: BTreeMap::new(),
+            host_access: false,
+            bridge: false,
+        };
+        OrchestrationTask {
+            inputs,
+            source: self.source.clone(),
+            environment: self.saltenv.to_string(),
+            exclude: self.exclude.clone(),
+            untrusted: None,
+            hidden: Vec::new(),
+            stage,
+        }
+    }
+
+    /// Returns the pillar environment that the call selects, if it selects one.
+    fn pillar_environment(&self) -> Option<String> {
+        let follows_saltenv = self.revisions.options.contains_key("pillarenv_from_saltenv");
+        let selected = self.pillarenv.as_ref().or(follows_saltenv.then_some(&self.saltenv));
+        selected.map(ToString::to_string)
+    }
+}
+
+impl Reactions {
+    /// Renders an orchestration, and returns its states in the order in which they run. The
+    /// arguments of the states are not checked.
+    ///
+    /// Fails if this master cannot render it right now.
+    pub async fn compile_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Low>, Unavailable> {
+        settle(self.pillars.render_orchestration(request, Stage::Low).await)
+    }
+
+    /// Renders an orchestration, and returns its declarations as `state.show_sls` does.
+    ///
+    /// Fails if this master cannot render it right now.
+    pub async fn show_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Value>, Unavailable> {
+        settle(self.pillars.render_orchestration(request, Stage::High).await)
+    }
+}
+
+impl Pillars {
+    /// Renders the masters' pillar, and with it the orchestration up to `stage`.
+    async fn render_orchestration<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: CompileRequest,
+        stage: Stage,
+    ) -> Result<Rendered<T>, RenderError> {
+        for commit in request.revisions.files.values() {
+            self.master.files.require(TreeKind::Files, *commit).await?;
+        }
+
+        let id = MinionId::new(MASTER_ID)
+            .map_err(|error| RenderError::public_error(error.to_string()))?;
+        let grains = self.master.grains_of(&id)?;
+        let of_pillar = self.pillar_request(&id, &request, grains.clone()).await?;
+        let request_id = u64::from_be_bytes(draw(&*self.master.io.entropy));
+        let encoded = match self.get_or_render(of_pillar, request_id).await {
+            Ok(encoded) => encoded,
+            Err(later @ RenderError::Later(_)) => return Err(later),
+            Err(error) => {
+                return Ok(Err(vec![format!(
+                    "the pillar of {MASTER_ID}, which orchestrations see, does not render: {}; \
+                     if it needs a grain, give that id the grains of a minion with `saltern \
+                     config set orchestration_minion ID`, or leave it out in the top file",
+                    self.message_for_non_admin(&error, &id)
+                )]));
+            }
+        };
+
+        let master = Arc::clone(&self.master);
+        let render = move || {
+            let pillar: Pillar = decode(&encoded.encoded)
+                .map_err(|error| RenderError::public_error(error.to_string()))?;
+            perform(&master, &request, stage, grains, pillar)
+        };
+        let rendered = self.master.on_thread(&self.master.orchestration_permits, render).await;
+        rendered.map_err(RenderError::Later)?
+    }
+
+    /// Returns the request for the masters' pillar. As for a job, only an admin's arguments can add
+    /// to what the pillar's own templates produce.
+    async fn pillar_request(
+        &self,
+        id: &MinionId,
+        request: &CompileRequest,
+        grains: Map,
+    ) -> Result<RenderRequest, RenderError> {
+        let is_admin = request.grant.role == Role::Admin;
+        let is_trusted =
+            (is_admin || self.master.config.trusts_job_pillar) && !request.guards_pillar;
+        Ok(RenderRequest {
+            minion: id.clone(),
+            revisions: self.require(request.revisions.pillar.clone()).await?,
+            environment: request.pillar_environment(),
+            saltenv: Some(request.saltenv.to_string()),
+            is_admin_environment: is_admin,
+            job_pillar: if is_trusted { request.pillar.clone() } else { Map::new() },
+            grains: Some(grains),
+            options: Some(request.revisions.options.clone()),
+        })
+    }
+}
+
+/// Renders the orchestration in a worker, with the masters' `grains` and `pillar`. Blocks until the
+/// worker is done.
+fn perform<T: DeserializeOwned>(
+    master: &Arc<PillarMaster>,
+    request: &CompileRequest,
+    stage: Stage,
+    grains: Map,
+    pillar: Pillar,
+) -> Result<Rendered<T>, RenderError> {
+    let config = &master.config;
+    let mut task = request.task(stage, &pillar.data);
+    task.inputs.grains = grains;
+    task.inputs.bridge = config.bridge.enabled;
+    task.hidden = secrets_in(pillar);
+    task.untrusted = request.guards_pillar.then(|| UntrustedPillar {
+        data: request.pillar.clone().into(),
+        seed: u64::from_be_bytes(draw(&*master.io.entropy)),
+    });
+
+    // `salt_options` may hold passwords, so only templates that can read its file see it.
+    if config.host_access {
+        let own = std::mem::replace(&mut task.inputs.options, config.bridge.options.clone());
+        task.inputs.options.extend(own);
+    }
+
+    let files = &request.revisions.files;
+    let host = ReactionHost::of_state_tree(Arc::clone(master), request.grant.clone(), files)?;
+    let host = Arc::new(OrchestrationHost(host));
+    let output = master.workers.perform(WorkerTask::Orchestrate(Box::new(task)), host.clone());
+    host.0.require_intact()?;
+
+    match output {
+        Ok(output) => Ok(parse(output)),
+        Err(later @ RenderError::Later(_)) => Err(later),
+        Err(RenderError::Broken { place, .. }) => Ok(Err(vec![format!(
+            "{}the orchestration's templates exceed the limit of {} s or {} MiB; check their \
+             loops and the functions that they call, or raise pillar_timeout_seconds or \
+             pillar_memory_mib",
+            place.map(|place| place + ": ").unwrap_or_default(),
+            config.worker.timeout_seconds,
+            config.worker.memory_mib
+        )])),
+    }
+}
+
+/// Returns the secret strings of `pillar`, or none if its data contains no secret. A secret that is
+/// given to every minion must not stop an orchestration that happens to have the same text.
+fn secrets_in(pillar: Pillar) -> Vec<String> {
+    let secrets = Secrets::default();
+    secrets.set_named(pillar.secrets);
+    secrets.hide(pillar.derived);
+    if has_secret(&unpack_to_json(pillar.data), &secrets) { secrets.hidden() } else { Vec::new() }
+}
+
+/// Decodes the orchestration that a worker has returned.
+fn parse<T: DeserializeOwned>(output: TaskOutput) -> Rendered<T> {
+    let text = output.orchestration.transpose()?.unwrap_or_default();
+    serde_json::from_str(&text).map_err(|error| {
+        vec![format!(
+            "the orchestration cannot be stored ({error}); nest the arguments of its states less \
+             deeply"
+        )]
+    })
+}
+
+/// Separates the errors that stay, which become the result, from those that may pass.
+fn settle<T>(result: Result<Rendered<T>, RenderError>) -> Result<Rendered<T>, Unavailable> {
+    result.or_else(|error| match error {
+        RenderError::Later(cause) => Err(Unavailable(cause)),
+        RenderError::Broken { cause, .. } => Ok(Err(vec![cause])),
+    })
+}
+
+impl MasterAccess for OrchestrationHost {
+    fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
+        match request {
+            WorkerRequest::Foreign { .. } => self.0.handle_as_pillar(request),
+
+            // Otherwise whoever may push states could have any pillar value decrypted.
+            WorkerRequest::Gpg(_) | WorkerRequest::Sops(_) => {
+                Err("an orchestration cannot decrypt values, because its jobs are stored and \
+                     shown; put the value into the pillar of the minions that need it"
+                    .into())
+            }
+            WorkerRequest::Read { .. }
+            | WorkerRequest::List { .. }
+            | WorkerRequest::Has(_)
+            | WorkerRequest::Call(_)
+            | WorkerRequest::Now
+            | WorkerRequest::Random
+            | WorkerRequest::Log { .. }
+            | WorkerRequest::Hide(_) => self.0.handle(request),
+        }
+    }
+}

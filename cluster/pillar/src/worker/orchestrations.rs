@@ -1,0 +1,121 @@
+//! Renders and compiles an orchestration inside a worker process.
+
+use super::protocol::{MasterAccess, TaskInputs};
+use super::remote::{CachedFiles, MasterProxy};
+use crate::error::sanitize_message;
+use saltern_sls::compile::High;
+use saltern_sls::data::{from_json, to_json, unpack};
+use saltern_sls::orchestration::{self, Source, UntrustedPillar};
+use saltern_sls::secrets::Secrets;
+use saltern_sls::{Error, Minion, Renderer};
+use saltern_wire::Value;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The maximum size of a compiled orchestration as JSON, in bytes. It is stored in the Raft log.
+const COMPILED_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum number of errors that are reported for one orchestration.
+const ERRORS_MAX: usize = 20;
+
+/// A task that renders one orchestration.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OrchestrationTask {
+    /// The revisions of the state tree, and the data that templates see.
+    pub inputs: TaskInputs,
+    pub source: Source,
+    pub environment: String,
+    /// The `exclude` argument of the call.
+    pub exclude: Value,
+    pub untrusted: Option<UntrustedPillar>,
+    /// The secret strings in the pillar, which must not end up in a state.
+    pub hidden: Vec<String>,
+    pub stage: Stage,
+}
+
+/// The form in which a worker returns an orchestration.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// The declarations, as `state.show_sls` returns them.
+    High,
+    /// The ordered states.
+    Low,
+}
+
+/// Returns the orchestration of `task` as JSON text, or the messages of its errors.
+pub(super) fn perform(
+    master: Arc<dyn MasterAccess>,
+    task: OrchestrationTask,
+) -> Result<String, Vec<String>> {
+    let OrchestrationTask { inputs, source, environment, exclude, untrusted, hidden, stage } = task;
+    let files = Arc::new(CachedFiles::new(master, inputs.revisions.clone()));
+    let proxy = Arc::new(MasterProxy::new(files, &inputs));
+    proxy.secrets.hide(hidden);
+
+    let [grains, options] =
+        [inputs.grains, inputs.options].map(|map| from_json(&map.into(), false));
+    let minion = Minion { grains, pillar: unpack(&inputs.pillar), options };
+    let renderer = Renderer::new(proxy.clone(), proxy.clone(), &minion);
+
+    let gathered = orchestration::gather(&renderer, &environment, &source, untrusted.as_ref());
+    let encoded = gathered.and_then(|mut high| {
+        high.exclude_argument(&exclude);
+        encode(high, stage, &proxy.secrets)
+    });
+    encoded.map_err(|errors| messages(&errors, &proxy.secrets))
+}
+
+/// Brings `high` to `stage`, and returns it as JSON text.
+///
+/// Fails if it does not compile, contains one of the `secrets` or is too large.
+fn encode(high: High, stage: Stage, secrets: &Secrets) -> Result<String, Vec<Error>> {
+    let text = match stage {
+        Stage::High => {
+            let mut shown = to_json(&high.show()?);
+            secrets.mask_json(&mut shown);
+            shown.to_string()
+        }
+        Stage::Low => {
+            let low = high.compile()?;
+            for state in low.states() {
+                if state.chunk.values().any(|value| has_secret(&to_json(value), secrets)) {
+                    return Err(vec![state.location.error(format!(
+                        "the state '{}' contains a secret from the pillar, but the jobs of an \
+                         orchestration are stored and shown; read the secret in a state that the \
+                         orchestration applies",
+                        state.id
+                    ))]);
+                }
+            }
+            serde_json::to_string(&low).map_err(|error| vec![Error::other(error)])?
+        }
+    };
+
+    if text.len() > COMPILED_BYTES_MAX {
+        return Err(vec![Error::other(format!(
+            "the compiled orchestration has {} bytes, which exceeds the limit of \
+             {COMPILED_BYTES_MAX}; reach several minions with one state, or split it into \
+             orchestrations that `salt.runner` starts",
+            text.len()
+        ))]);
+    }
+    Ok(text)
+}
+
+/// Returns whether `value` contains one of the `secrets`.
+pub(crate) fn has_secret(value: &Value, secrets: &Secrets) -> bool {
+    let mut masked = value.clone();
+    secrets.mask_json(&mut masked);
+    masked != *value
+}
+
+/// Returns one short line for each of the first `errors`, with the `secrets` masked.
+fn messages(errors: &[Error], secrets: &Secrets) -> Vec<String> {
+    let (shown, omitted) = errors.split_at(errors.len().min(ERRORS_MAX));
+    let mut messages: Vec<String> =
+        shown.iter().map(|error| sanitize_message(&error.to_string(), secrets)).collect();
+    if !omitted.is_empty() {
+        messages.push(format!("{} further errors are not shown", omitted.len()));
+    }
+    messages
+}
