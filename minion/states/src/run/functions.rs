@@ -4,7 +4,7 @@
 use super::engine::{Engine, RunWarnings, failed};
 use super::lock::RunLock;
 use super::reboot::PendingReboot;
-use super::test_mode::reject_ambiguous_test;
+use super::test_mode::{must_really_apply, reject_ambiguous_test};
 use saltern_modules::validate::parse_umask;
 use saltern_modules::{
     self as modules, Args, ArgumentError, FunctionError, FunctionOutput, FunctionResult, Invocation,
@@ -15,7 +15,6 @@ use saltern_sls::run::mask;
 use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
-use saltern_wire::plan::STARTUP_KEYWORD;
 use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -194,11 +193,14 @@ impl Engine {
         };
 
         // Rendering fails in some obscure way if the time limit stops one of its commands.
-        let result = result.map_err(|error| match self.reason_to_end() {
+        let mut result = result.map_err(|error| match self.reason_to_end() {
             Some(reason) => refuse(format!("No further state was run, because {reason}")),
             None => error,
         });
         self.clear_time_limit();
+        if let Ok(returned) = &mut result {
+            self.add_health(args, returned);
+        }
 
         result.or_else(|error| match error {
             StateRunError::Messages(messages, retcode) => {
@@ -214,8 +216,7 @@ impl Engine {
     /// Fails if an SLS that the call names is disabled. Also fails for a disabled highstate that is
     /// a plan, a deployment or `startup_states`, whose job must not be recorded as a success.
     fn check_disabled(&self, verb: &str, args: &Args) -> Result<Option<Value>, StateRunError> {
-        let is_unattended = matches!(verb, "plan" | "apply_plan" | "deploy")
-            || args.internal(STARTUP_KEYWORD).is_some();
+        let is_unattended = verb == "plan" || must_really_apply(verb, args);
         let is_checked = matches!(
             verb,
             "apply"

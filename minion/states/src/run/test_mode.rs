@@ -9,6 +9,7 @@
 use super::engine::{Engine, RunContext};
 use saltern_modules::{Args, ArgumentError};
 use saltern_sls::data::from_json;
+use saltern_wire::automation::rollout::HEALTH_KEYWORD;
 use saltern_wire::pillar::PillarControls;
 use saltern_wire::plan::STARTUP_KEYWORD;
 
@@ -34,7 +35,7 @@ impl Engine {
         }
 
         let Some(source) = self.run_context.test_mode_source(controls) else { return Ok(()) };
-        if matches!(verb, "apply_plan" | "deploy") || args.internal(STARTUP_KEYWORD).is_some() {
+        if must_really_apply(verb, args) {
             return Err(format!(
                 "Refused: no state was applied, because `test: true` in this minion's {source} \
                  allows only dry runs; remove that setting, or run state.apply with test=False"
@@ -63,6 +64,13 @@ impl RunContext {
 
         controls.test.then_some("pillar")
     }
+}
+
+/// Returns whether the masters take a success of `state.<verb>` as proof that the states have been
+/// applied, as they do for a plan, a deployment, `startup_states` and a rollout's rollback.
+pub(super) fn must_really_apply(verb: &str, args: &Args) -> bool {
+    matches!(verb, "apply_plan" | "deploy")
+        || [STARTUP_KEYWORD, HEALTH_KEYWORD].iter().any(|key| args.internal(key).is_some())
 }
 
 /// Rejects a `test` argument such as `0` or the string `false`. It reads as a request to apply the

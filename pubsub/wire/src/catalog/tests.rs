@@ -251,7 +251,7 @@ fn these_parameters_need_the_grant_for_any_command() {
         state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
         state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
         state.sls_id:pillar state.template:pillar state.template_str:pillar state.test:pillar
-        state.top:pillar
+        state.top:pillar state.check:pillar
     ";
     let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
     assert_eq!(marked, names(expected));

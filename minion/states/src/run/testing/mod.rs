@@ -7,6 +7,7 @@
 //! case that is not run is reported as skipped.
 
 mod checks;
+mod health;
 mod on_host;
 
 use super::engine::{Engine, RunLocation};

@@ -198,9 +198,11 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "state.check",
-        parameters: parameters!("mods: any=None, saltenv=None, pillarenv=None"),
+        parameters: parameters!(
+            "mods: any=None, saltenv=None, pillarenv=None, pillar: any=None, exclude: any=None"
+        ),
         runner: Runner::Engine,
-        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains],
+        flags: &[Flag::RunsCodeIn("pillar"), Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.apply_plan",

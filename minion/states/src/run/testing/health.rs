@@ -1,0 +1,99 @@
+//! The health checks of a rollout, which are the checks that `state.check` runs.
+//!
+//! They run in the same job as the states, so a minion keeps its place in the rollout's budget
+//! until it has proved healthy.
+//!
+//! **Invariant.** A check that cannot be made has not passed.
+
+use super::on_host::CheckResults;
+use crate::run::engine::Engine;
+use saltern_modules::{Args, FunctionError, FunctionOutput};
+use saltern_sls::Host;
+use saltern_wire::automation::rollout::{HEALTH_KEYWORD, HEALTH_TAG, UNCHECKED_KEY};
+use saltern_wire::text::plural;
+use saltern_wire::time::human;
+use saltern_wire::{Value, cast};
+use serde_json::json;
+use std::time::Duration;
+
+/// The pause between two rounds of checks.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// Salt's return code for a run in which a state has failed.
+const RETCODE_FAILED: i32 = 2;
+
+impl Engine {
+    /// Runs the health checks after a rollout's successful state run, and adds their result to
+    /// `returned` like that of a state. Does nothing for any other call.
+    pub(in crate::run) fn add_health(&self, args: &Args, returned: &mut FunctionOutput) {
+        let Some(seconds) = args.internal(HEALTH_KEYWORD) else { return };
+        let has_succeeded = returned.retcode == 0;
+        let Some(states) = returned.value.as_object_mut().filter(|_| has_succeeded) else { return };
+
+        let period = seconds.as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let period = period.unwrap_or_default();
+        let start_time = self.run_context.templates.now().strftime("%H:%M:%S.%6f").to_string();
+        let started = self.host.context.clock.monotonic();
+        let results = self.check_for(args, period);
+        let elapsed = self.host.context.clock.monotonic().saturating_sub(started);
+
+        let is_healthy = results.as_ref().is_ok_and(|results| results.failed.is_empty());
+        let mut entry = json!({
+            "name": "Health checks",
+            "changes": {},
+            "result": is_healthy,
+            "comment": comment(&results, period),
+            "start_time": start_time,
+            "duration": cast::millis(elapsed),
+            "__id__": "health_checks",
+            "__run_num__": states.len(),
+        });
+        if results.as_ref().is_ok_and(CheckResults::is_empty) {
+            entry[UNCHECKED_KEY] = Value::Bool(true);
+        }
+
+        states.insert(HEALTH_TAG.into(), entry);
+        if !is_healthy {
+            returned.retcode = RETCODE_FAILED;
+        }
+    }
+
+    /// Repeats the checks of the call's SLS files until one fails or `period` has passed, and
+    /// returns the results of the last round. Without checks, it still waits, so that a change that
+    /// soon cuts the host off keeps this result from arriving.
+    ///
+    /// Fails if the checks cannot be loaded, or if the job is killed.
+    fn check_for(&self, args: &Args, period: Duration) -> Result<CheckResults, FunctionError> {
+        let checks = self.load_checks(&self.rendered_sls(args)?, args)?;
+        let clock = &self.host.context.clock;
+        let mut first_passed = None;
+        loop {
+            let results = self.run_round(&checks);
+            let now = clock.monotonic();
+            let remaining = period.saturating_sub(now - *first_passed.get_or_insert(now));
+            if !results.failed.is_empty() || remaining.is_zero() {
+                return Ok(results);
+            }
+
+            // Sleeping inside `change` makes the next round read the host again.
+            self.host.change(|| self.host.sleep(remaining.min(ROUND_PAUSE)))?;
+        }
+    }
+}
+
+/// Describes the `results` of health checks that had to pass for `period`.
+fn comment(results: &Result<CheckResults, FunctionError>, period: Duration) -> String {
+    match results {
+        Err(error) => format!("The health checks could not be made: {error}"),
+        Ok(results) if results.is_empty() => {
+            "The applied SLS files have no health checks".to_owned()
+        }
+        Ok(results) if !results.failed.is_empty() => results.failed.join("\n"),
+        Ok(results) if period.is_zero() => {
+            format!("{} passed", plural(results.passed.len(), "check"))
+        }
+        Ok(results) => {
+            format!("{} passed for {}", plural(results.passed.len(), "check"), human(period))
+        }
+    }
+}
