@@ -60,15 +60,20 @@ pub(super) fn perform(
     let gathered = orchestration::gather(&renderer, &environment, &source, untrusted.as_ref());
     let encoded = gathered.and_then(|mut high| {
         high.exclude_argument(&exclude);
-        encode(high, stage, &proxy.secrets)
+        encode(high, stage, &minion.pillar, &proxy.secrets)
     });
     encoded.map_err(|errors| messages(&errors, &proxy.secrets))
 }
 
-/// Brings `high` to `stage`, and returns it as JSON text.
+/// Brings `high` to `stage`, and returns it as JSON text. `pillar` is what its templates saw.
 ///
 /// Fails if it does not compile, contains one of the `secrets` or is too large.
-fn encode(high: High, stage: Stage, secrets: &Secrets) -> Result<String, Vec<Error>> {
+fn encode(
+    high: High,
+    stage: Stage,
+    pillar: &saltern_sls::data::Value,
+    secrets: &Secrets,
+) -> Result<String, Vec<Error>> {
     let text = match stage {
         Stage::High => {
             let mut shown = to_json(&high.show()?);
@@ -76,7 +81,8 @@ fn encode(high: High, stage: Stage, secrets: &Secrets) -> Result<String, Vec<Err
             shown.to_string()
         }
         Stage::Low => {
-            let low = high.compile()?;
+            let mut low = high.compile()?;
+            low.record_checked_pillar(pillar);
             for state in low.states() {
                 if state.chunk.values().any(|value| has_secret(&to_json(value), secrets)) {
                     return Err(vec![state.location.error(format!(
