@@ -7,6 +7,7 @@ mod errors;
 mod jobs;
 mod merging;
 mod options;
+mod orchestrations;
 mod reactions;
 mod repositories;
 mod secrets;

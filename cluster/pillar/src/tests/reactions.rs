@@ -16,7 +16,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// Runners that return their call and the role of its grant. `test.sleep` never returns.
-struct EchoRunners;
+pub(super) struct EchoRunners;
 
 impl ReadingRunners for EchoRunners {
     fn read(&self, call: RunnerCall, grant: Grant) -> BoxFuture<'static, Result<Value, ApiError>> {

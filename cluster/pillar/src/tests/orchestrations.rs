@@ -1,0 +1,193 @@
+//! Tests of how a master renders and compiles orchestrations.
+
+use super::Fixture;
+use super::reactions::EchoRunners;
+use crate::orchestrations::{CompileRequest, Rendered, Source};
+use saltern_sls::data::to_json;
+use saltern_wire::access::Grant;
+use saltern_wire::automation::MASTER_ID;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::TreeKind;
+use saltern_wire::{MinionId, Value};
+use serde_json::json;
+use std::sync::Arc;
+
+/// Returns an orchestration with one state, whose argument `value` is printed by `template`.
+fn printing(template: &str) -> String {
+    format!("a:\n  salt.runner:\n    - name: test.arg\n    - value: {template}\n")
+}
+
+/// Returns `request` with `pillar`, a JSON object, as the argument of that name.
+fn with_pillar(request: CompileRequest, pillar: &Value) -> CompileRequest {
+    CompileRequest { pillar: pillar.as_object().unwrap().clone(), ..request }
+}
+
+/// Returns the IDs of the compiled `chunks`, in order.
+fn ids(chunks: &Value) -> Vec<&str> {
+    chunks.as_array().unwrap().iter().map(|chunk| chunk["__id__"].as_str().unwrap()).collect()
+}
+
+impl Fixture {
+    /// Publishes `source` as `o.sls`, and returns an admin's request for it.
+    async fn orchestration(&self, source: &str) -> CompileRequest {
+        self.orchestration_of(&[("o.sls", source)]).await
+    }
+
+    /// Publishes `files`, and returns an admin's request for the SLS `o`.
+    async fn orchestration_of(&self, files: &[(&str, &str)]) -> CompileRequest {
+        self.cluster.push(TreeKind::Files, "base", files).await;
+        let revisions = self.cluster.master.consensus.tables().revisions();
+        CompileRequest::new(Source::Sls(vec!["o".into()]), revisions, Grant::admin())
+    }
+
+    /// Returns the low chunks of `request`.
+    async fn compile(&self, request: CompileRequest) -> Rendered<Value> {
+        let low = self.pillars.reactions().compile_orchestration(request).await.unwrap()?;
+        Ok(to_json(&low.show()))
+    }
+
+    /// Returns the errors of `request`, one on each line.
+    async fn errors_of(&self, request: CompileRequest) -> String {
+        self.compile(request).await.unwrap_err().join("\n")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orchestration_is_compiled_at_its_own_revisions() {
+    let fixture = Fixture::start().await;
+    let main = "include: [first, spare]\nextend: {a: {salt: [tgt: db]}}\n\
+                b: {salt.function: [names: [x.y, x.z], require: [a]]}";
+    let files =
+        [("o.sls", main), ("first.sls", "a: {salt.state: [tgt: web]}"), ("spare.sls", "c: a.b")];
+    let request = fixture.orchestration_of(&files).await;
+    fixture.orchestration("{{ broken").await;
+
+    let request = CompileRequest { exclude: json!("absent, spare"), ..request };
+    let chunks = fixture.compile(request.clone()).await.unwrap();
+    let shown = fixture.pillars.reactions().show_orchestration(request).await.unwrap().unwrap();
+
+    assert_eq!(ids(&chunks), ["a", "b", "b"]);
+    assert_eq!(chunks[0]["tgt"], "db");
+    assert_eq!(shown["a"]["__sls__"], "first");
+}
+
+#[tokio::test(start_paused = true)]
+async fn high_data_needs_no_files() {
+    let data = json!({"b": {"test.nop": [{"require": ["c"]}]}, "c": "test.nop"});
+    let request = CompileRequest::new(Source::High(data), Revisions::default(), Grant::admin());
+
+    let chunks = Fixture::start().await.compile(request.clone()).await.unwrap();
+
+    assert_eq!(ids(&chunks), ["c", "b"]);
+    assert_eq!(to_json(&request.compile_without_files().unwrap().show()), chunks);
+}
+
+#[tokio::test(start_paused = true)]
+async fn templates_see_the_masters_pillar_and_what_their_starter_may_read() {
+    let fixture = Fixture::start().await;
+    fixture.pillars.set_runners(Arc::new(EchoRunners));
+    fixture.push_app("site: {id: {{ grains.id }}, size: 1}").await;
+    let source = printing(
+        "{{ [grains.id, opts.test, pillar.site, salt.saltutil.runner('manage.up')[3]] | json }}",
+    );
+    let request = fixture.orchestration(&source).await;
+    let request = CompileRequest { test: true, grant: Grant::viewer(), ..request };
+
+    let chunks = fixture.compile(with_pillar(request, &json!({"site": {"size": 2}}))).await;
+
+    let expected = json!([MASTER_ID, true, {"id": MASTER_ID, "size": 2}, "viewer"]);
+    assert_eq!(chunks.unwrap()[0]["value"], expected);
+    let view = fixture.pillars.view(&MinionId::new(MASTER_ID).unwrap(), None, None).await;
+    assert_eq!(view.unwrap().value["site"]["size"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_orchestration_minion_lends_its_grains_but_cannot_add_states() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("os: {{ grains.os | json }}").await;
+    let request = fixture.orchestration(&printing("{{ grains.os }}")).await;
+
+    let errors = fixture.errors_of(request.clone()).await;
+    assert!(errors.contains("which orchestrations see, does not render: app.sls:1"), "{errors}");
+
+    fixture.set(json!({"orchestration_minion": "web-1"})).await;
+    assert_eq!(fixture.compile(request.clone()).await.unwrap()[0]["value"], "Debian");
+
+    fixture.report_grains(json!({"os": "Debian\nb: salt.function"})).await;
+    let errors = fixture.errors_of(request).await;
+    assert!(errors.contains("changes the structure of the YAML"), "{errors}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_name_their_place_and_are_limited() {
+    let fixture = Fixture::start().await;
+    let many = "{% for n in range(25) %}\nn{{ n }}: 1\n{% endfor %}";
+    let large = printing("{{ 'x' * 4200000 }}");
+    let deep = printing(&format!("{}1{}", "{a: ".repeat(40), "}".repeat(40)));
+    let encrypted = "#!yaml|gpg\na:\n  test.nop:\n    - name: |\n        \
+                     -----BEGIN PGP MESSAGE-----\n        abc\n        -----END PGP MESSAGE-----\n";
+    let cases = [
+        ("a: test.nop\nb: {{ absent }}", "o.sls:2: "),
+        ("include: [absent]", "o.sls:1: No matching sls found for 'absent' in env 'base'"),
+        ("a: {{ secret('db') }}", "o.sls:1: an orchestration cannot read secrets"),
+        ("a: {{ salt.cmd.run('id') }}", "not allowed to access the master's host"),
+        (encrypted, "an orchestration cannot decrypt values, because its jobs are stored"),
+        (many, "\n5 further errors are not shown"),
+        (large.as_str(), "reach several minions with one state, or split it"),
+        (deep.as_str(), "nest the arguments of its states less deeply"),
+    ];
+
+    for (source, expected) in cases {
+        let errors = fixture.errors_of(fixture.orchestration(source).await).await;
+        assert!(errors.contains(expected), "{expected}: {errors}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_in_the_masters_pillar_reaches_no_state() {
+    let fixture = Fixture::start().await;
+    fixture.set_secret("correct-horse", "*").await;
+    fixture.push_app("password: {{ secret('db') }}\nuser: app").await;
+
+    let harmless = fixture.orchestration(&printing("{{ pillar.user }}")).await;
+    assert_eq!(fixture.compile(harmless).await.unwrap()[0]["value"], "app");
+
+    let request = fixture.orchestration(&printing("{{ pillar.password | upper }}")).await;
+    let errors = fixture.errors_of(request.clone()).await;
+    assert!(errors.starts_with("o.sls:2: the state 'a' contains a secret from the pillar"));
+
+    let shown = fixture.pillars.reactions().show_orchestration(request).await.unwrap().unwrap();
+    assert!(!shown.to_string().to_lowercase().contains("horse"), "{shown}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn free_text_from_an_event_stays_a_value() {
+    let fixture = Fixture::start().await;
+    let text = "x\nb: salt.function";
+    let source = printing("{{ salt['pillar.get']('text') }}");
+    let files = [("o.sls", "include: [inner]"), ("inner.sls", source.as_str())];
+    let trusted = with_pillar(fixture.orchestration_of(&files).await, &json!({"text": text}));
+    let guarded = CompileRequest { guards_pillar: true, ..trusted.clone() };
+
+    assert_eq!(ids(&fixture.compile(trusted).await.unwrap()), ["a", "b"]);
+    let chunks = fixture.compile(guarded.clone()).await.unwrap();
+    assert_eq!(ids(&chunks), ["a"]);
+    assert_eq!(chunks[0]["value"], text);
+
+    let slot = with_pillar(guarded.clone(), &json!({"text": "__slot__:salt:cmd.run(id)"}));
+    let errors = fixture.errors_of(slot).await;
+    assert!(errors.contains("the event's data would put a slot into a state"), "{errors}");
+
+    let revisions = fixture.orchestration("#!mako|yaml\n").await.revisions;
+    let errors = fixture.errors_of(CompileRequest { revisions, ..guarded }).await;
+    assert!(errors.contains("the pillar contains free text from an event, which the renderer"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_runner_that_is_busy_does_not_fail_the_orchestration() {
+    let fixture = Fixture::start().await;
+    fixture.pillars.set_runners(Arc::new(EchoRunners));
+    let request = fixture.orchestration(&printing("{{ salt.saltutil.runner('test.busy') }}")).await;
+
+    assert!(fixture.pillars.reactions().compile_orchestration(request).await.is_err());
+}
