@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer
+//!     returner · peer · rollout
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -47,6 +47,7 @@ mod minion;
 mod pillar;
 mod plan;
 pub mod progress;
+mod rollout;
 pub(crate) mod run;
 pub(crate) mod runner;
 mod schema;
@@ -201,6 +202,9 @@ enum ApiCommand {
     Runner(runner::RunnerArguments),
     #[command(flatten)]
     Plan(plan::PlanCommand),
+    /// Apply a plan in waves, with health checks and a failure budget
+    #[command(subcommand)]
+    Rollout(rollout::RolloutCommand),
     /// Make minions forget an owed reaction or a leftover
     Dismiss(dismiss::DismissArguments),
     #[command(flatten)]
@@ -425,6 +429,7 @@ impl Command {
             || matches!(
                 command,
                 ApiCommand::Top(_)
+                    | ApiCommand::Rollout(rollout::RolloutCommand::Follow(_))
                     | ApiCommand::Event(event::EventCommand::Watch { .. })
                     | ApiCommand::Pillar(_)
                     | ApiCommand::Secret(secret::SecretCommand::List)
@@ -466,6 +471,7 @@ impl ApiCommand {
             Self::Run(arguments) => run::run(arguments, session).await,
             Self::Runner(arguments) => runner::run(arguments, session).await,
             Self::Plan(command) => plan::run(command, session).await,
+            Self::Rollout(command) => rollout::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
             Self::Freeze(command) => freeze::run(command, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,

@@ -35,6 +35,9 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     if let ApiCommand::Files(command) = command {
         return command.is_read_only();
     }
+    if let ApiCommand::Rollout(command) = command {
+        return command.is_read_only();
+    }
     if let ApiCommand::Automation(command) = command {
         return command.is_read_only();
     }

@@ -12,6 +12,7 @@
 
 pub mod record;
 pub mod view;
+mod wording;
 
 pub use record::{Rollout, RolloutAction, RolloutSpec};
 pub use view::{

@@ -1,0 +1,360 @@
+//! The output of `saltern rollout`: the preview, the list, and one rollout with its waves.
+
+use crate::cli::progress::Followed;
+use crate::output::progress::{Frame, Mark, Row};
+use crate::output::style::sanitize;
+use crate::output::table::Table;
+use crate::output::{Printable, document};
+use saltern_wire::automation::rollout::{
+    MinionState, RolloutMinion, RolloutPreview, RolloutSummary, RolloutView, RolloutWait,
+    WaveStatus, WaveView,
+};
+use saltern_wire::freeze::name_some;
+use saltern_wire::text::plural;
+use saltern_wire::time::human_millis;
+use saltern_wire::{LogicalTime, MinionId, Value};
+use std::collections::BTreeMap;
+
+/// The most rows below one wave. In a wave with more minions, those in the same state share a row.
+const ROWS_MAX: usize = 12;
+
+/// Describes a rollout's status and its minions in one line.
+pub(super) fn headline(summary: &RolloutSummary) -> String {
+    let status = summary.status_text();
+    let counts = summary.counts_text();
+    sanitize(&format!("Rollout {} {status}: {counts}.", summary.id))
+}
+
+/// Returns the lines that tell an operator how to continue. They are empty if the rollout needs no
+/// operator.
+pub(super) fn advice(summary: &RolloutSummary) -> Vec<String> {
+    let Some(control) = summary.needed_control() else { return Vec::new() };
+    let verb = control.as_str();
+    let command = format!("To {verb} it, run: saltern rollout {verb} {}", summary.id);
+    summary.hold_text().into_iter().chain([command]).collect()
+}
+
+/// Describes the waves that a rollout would have, and what it would do after failures.
+pub(super) fn describe_preview(preview: &RolloutPreview) -> String {
+    let mut text = String::new();
+    for (number, minions) in (1..).zip(&preview.waves) {
+        let count = plural(minions.len(), "minion");
+        text += &format!("Wave {number} has {count}: {}\n", name_some(minions));
+    }
+
+    let budget = plural(preview.budget, "failed minion");
+    let afterwards = match &preview.back_to {
+        Some(target) => sanitize(&format!("rolls back to {target}")),
+        None => "does not roll back".to_owned(),
+    };
+    text + &format!("The rollout stops at {budget}, and {afterwards}.\n")
+}
+
+impl Printable for RolloutPreview {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        describe_preview(self)
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["WAVE", "MINION"]);
+        for (number, minions) in (1_u32..).zip(&self.waves) {
+            for minion in minions {
+                table.row([number.to_string(), minion.to_string()]);
+            }
+        }
+        table
+    }
+}
+
+/// The output of `saltern rollout list`.
+pub(super) struct RolloutList(pub(super) Vec<RolloutSummary>);
+
+impl Printable for RolloutList {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        if self.0.is_empty() { String::new() } else { self.table().text() }
+    }
+
+    fn table(&self) -> Table {
+        summaries_table(&self.0)
+    }
+}
+
+/// The output of the commands that change or follow a rollout. It is one line for a person, and
+/// the whole rollout for a program.
+pub(super) struct Outcome<'a>(pub(super) &'a RolloutView);
+
+impl Printable for Outcome<'_> {
+    fn document(&self) -> Value {
+        document(self.0)
+    }
+
+    fn nested(&self) -> String {
+        headline(&self.0.summary) + "\n"
+    }
+
+    fn table(&self) -> Table {
+        summaries_table(std::slice::from_ref(&self.0.summary))
+    }
+}
+
+/// The output of `saltern rollout show`.
+pub(super) struct RolloutPage<'a> {
+    pub(super) view: &'a RolloutView,
+    /// The cluster time of the view.
+    pub(super) now: LogicalTime,
+}
+
+impl Printable for RolloutPage<'_> {
+    fn document(&self) -> Value {
+        document(self.view)
+    }
+
+    fn nested(&self) -> String {
+        let summary = &self.view.summary;
+        let mut frame = Frame { title: headline(summary), ..self.view.frame(self.now) };
+        frame.notes.splice(0..0, [origin_text(summary), options_text(self.view)]);
+        frame.text()
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["WAVE", "MINION", "STATE", "JOB", "DETAIL"]);
+        for wave in &self.view.waves {
+            for entry in &wave.minions {
+                table.row([
+                    wave.number.to_string(),
+                    entry.minion.to_string(),
+                    state_text(entry),
+                    entry.jid.map(|jid| jid.to_string()).unwrap_or_default(),
+                    entry.detail.clone().unwrap_or_default(),
+                ]);
+            }
+        }
+        table
+    }
+}
+
+impl Followed for RolloutView {
+    fn frame(&self, now: LogicalTime) -> Frame {
+        let summary = &self.summary;
+        let mut notes: Vec<String> =
+            self.notices.iter().map(|notice| format!("WARNING: {notice}")).collect();
+
+        let failures = self.waves.iter().flat_map(|wave| &wave.minions);
+        if let Some(jid) = failures.filter(|entry| entry.failed).find_map(|entry| entry.jid) {
+            notes.push(format!("To see a failure in full, run: saltern job show {jid}"));
+        }
+
+        // The leader's steps take milliseconds, and would only make the display flicker.
+        if let Some(wait) = &summary.waiting_for
+            && (*wait != RolloutWait::Leader || now.since(summary.since).as_secs() > 2)
+        {
+            notes.push(format!("Waiting for {wait}."));
+        }
+        notes.extend(advice(summary));
+
+        Frame {
+            title: format!("Rollout {} of plan {}", summary.id, summary.plan),
+            rows: self.waves.iter().map(|wave| wave_row(wave, summary, now)).collect(),
+            notes,
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.summary.status.has_ended()
+    }
+}
+
+/// Builds the row of one wave, with rows for its minions once it has begun.
+fn wave_row(wave: &WaveView, summary: &RolloutSummary, now: LogicalTime) -> Row {
+    let name = format!("wave {}", wave.number);
+    let awaits_approval = summary.waiting_for == Some(RolloutWait::Approval { wave: wave.number });
+    let not_begun =
+        |mark, reason| Row::new(mark, &name, format!("{reason}{}", wave.minions_text()));
+
+    let mark = match wave.status {
+        WaveStatus::Pending if summary.stop.is_some() => {
+            return not_begun(Mark::Skipped, "not begun: ");
+        }
+        WaveStatus::Pending if awaits_approval => {
+            return not_begun(Mark::Waiting, "needs approval: ");
+        }
+        WaveStatus::Pending => return not_begun(Mark::Pending, ""),
+        WaveStatus::Applying | WaveStatus::Checking => Mark::Running,
+        WaveStatus::Soaking => Mark::Waiting,
+        WaveStatus::Done => Mark::Succeeded,
+        WaveStatus::Stopped => Mark::Failed,
+    };
+
+    let mut detail = format!("{}, {}", plural(wave.minions.len(), "minion"), wave.status);
+    if let Some(user) = &wave.approved_by {
+        detail += &format!(", approved by {user}");
+    }
+    Row {
+        elapsed: wave.started.map(|started| wave.ended.unwrap_or(now).since(started)),
+        children: minion_rows(&wave.minions, summary.stop.is_some()),
+        ..Row::new(mark, name, detail)
+    }
+}
+
+/// Builds at most [`ROWS_MAX`] rows for the minions of one wave. `has_stopped` says that no further
+/// minion will start.
+fn minion_rows(minions: &[RolloutMinion], has_stopped: bool) -> Vec<Row> {
+    let describe = |entry: &RolloutMinion| {
+        let mark = match entry.state {
+            MinionState::Pending if has_stopped => {
+                return (Mark::Skipped, "not changed".to_owned());
+            }
+            MinionState::Pending => return (Mark::Pending, String::new()),
+            MinionState::Applying | MinionState::RollingBack => Mark::Running,
+            MinionState::Absent | MinionState::Frozen => Mark::Skipped,
+            MinionState::Healthy | MinionState::RolledBack if !entry.failed => Mark::Succeeded,
+            MinionState::Healthy
+            | MinionState::RolledBack
+            | MinionState::Failed
+            | MinionState::Lost
+            | MinionState::NotRolledBack => Mark::Failed,
+        };
+        match &entry.detail {
+            Some(detail) if entry.state == MinionState::Failed => (mark, detail.clone()),
+            Some(detail) => (mark, format!("{}; {detail}", entry.state)),
+            None => (mark, entry.state.to_string()),
+        }
+    };
+
+    if minions.len() <= ROWS_MAX {
+        let row = |entry: &RolloutMinion| {
+            let (mark, detail) = describe(entry);
+            Row::new(mark, entry.minion.as_str(), detail)
+        };
+        return minions.iter().map(row).collect();
+    }
+
+    // Each minion's failure may have its own text. The first one stands for its group.
+    let mut groups: BTreeMap<(u8, MinionState), Vec<&RolloutMinion>> = BTreeMap::new();
+    for entry in minions {
+        groups.entry((entry.rank(), entry.state)).or_default().push(entry);
+    }
+
+    let mut rows = Vec::new();
+    for group in groups.values().take(ROWS_MAX) {
+        let (mark, detail) = describe(group[0]);
+        let ids: Vec<&MinionId> = group.iter().map(|entry| &entry.minion).collect();
+        let detail = format!("{}  {detail}", name_some(&ids));
+        rows.push(Row::new(mark, plural(ids.len(), "minion"), detail.trim_end()));
+    }
+    rows
+}
+
+/// Describes a minion's state, and whether it had failed before it was rolled back.
+fn state_text(entry: &RolloutMinion) -> String {
+    let is_obvious = matches!(entry.state, MinionState::Failed | MinionState::Lost);
+    if entry.failed && !is_obvious {
+        format!("failed, {}", entry.state)
+    } else {
+        entry.state.to_string()
+    }
+}
+
+/// Says who has started a rollout, when, and with which plan.
+fn origin_text(summary: &RolloutSummary) -> String {
+    let RolloutSummary { user, plan, target, .. } = summary;
+    format!("Started by {user} at {}, with plan {plan} for {target}.", to_second(summary.started))
+}
+
+/// Lists the options of a rollout that differ from having none.
+fn options_text(view: &RolloutView) -> String {
+    let duration = |name, millis| (millis > 0).then(|| format!("{name} {}", human_millis(millis)));
+    let options = [
+        duration("timeout", view.timeout_ms),
+        duration("healthy for", view.healthy_for_ms),
+        duration("soak", view.soak_ms),
+        view.check_site.as_ref().map(|site| format!("check at {site}")),
+        view.approve.then(|| "with approval".to_owned()),
+        view.window.as_ref().map(|window| format!("window {window}")),
+        view.back_to.as_ref().map(|target| format!("back to {target}")),
+    ];
+    format!("Options: {}.", options.into_iter().flatten().collect::<Vec<_>>().join(", "))
+}
+
+/// Builds a table with one row for each rollout.
+fn summaries_table(rollouts: &[RolloutSummary]) -> Table {
+    let mut table = Table::new(&[
+        "ID", "STATUS", "WAVE", "CHANGED", "FAILED", "BUDGET", "HELD", "TARGET", "USER", "STARTED",
+    ]);
+    for rollout in rollouts {
+        table.row([
+            rollout.id.to_string(),
+            rollout.status.to_string(),
+            format!("{}/{}", rollout.wave, rollout.wave_count),
+            format!("{}/{}", rollout.changed, rollout.minions),
+            rollout.failed.to_string(),
+            rollout.budget.to_string(),
+            rollout.held.to_string(),
+            rollout.target.clone(),
+            rollout.user.clone(),
+            to_second(rollout.started),
+        ]);
+    }
+    table
+}
+
+/// Formats a time without the fraction of its second.
+fn to_second(time: LogicalTime) -> String {
+    format!("{:.19}Z", time.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn minion(number: usize, state: MinionState, detail: Option<&str>) -> RolloutMinion {
+        RolloutMinion {
+            minion: MinionId::new(format!("web-{number}")).expect("an id"),
+            state,
+            failed: detail.is_some(),
+            jid: None,
+            detail: detail.map(str::to_owned),
+        }
+    }
+
+    #[test]
+    fn a_minion_that_failed_is_still_marked_as_failed_after_a_rollback() {
+        let minions = [
+            minion(1, MinionState::RolledBack, None),
+            minion(2, MinionState::RolledBack, Some("port 80 is closed")),
+            minion(3, MinionState::Pending, None),
+        ];
+
+        let expected = [
+            Row::new(Mark::Succeeded, "web-1", "rolled back"),
+            Row::new(Mark::Failed, "web-2", "rolled back; port 80 is closed"),
+            Row::new(Mark::Skipped, "web-3", "not changed"),
+        ];
+        assert_eq!(minion_rows(&minions, true), expected);
+    }
+
+    #[test]
+    fn a_large_wave_groups_its_minions_and_begins_with_the_failures() {
+        let mut minions: Vec<RolloutMinion> =
+            (0..1000).map(|number| minion(number, MinionState::Healthy, None)).collect();
+        minions.push(minion(1000, MinionState::Failed, Some("port 80 is closed")));
+
+        let rows = minion_rows(&minions, false);
+
+        assert_eq!(rows.len(), 2);
+        assert_eq!(rows[0], Row::new(Mark::Failed, "1 minion", "web-1000  port 80 is closed"));
+        assert_eq!(rows[1].name, "1000 minions");
+    }
+}
