@@ -24,6 +24,7 @@ use saltern_consensus::period;
 use saltern_store::AppliedEntry;
 use saltern_store::command::{AutomationCommand, Command, Effect};
 use saltern_wire::automation::step::STEP_ACTIONS_MAX;
+use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
 use saltern_wire::fault_point;
@@ -230,7 +231,9 @@ impl Supervisor {
         self.rows.values().for_each(|wake| wake.notify_one());
         self.lacks_tasks = !self.context.is_leader();
         if !self.lacks_tasks {
-            for row in self.context.tables().automations() {
+            let tables = self.context.tables();
+            let rows = [tables.automations(), tables.workflows()];
+            for row in rows.into_iter().flatten() {
                 self.start_or_wake(&row.definition.id);
             }
         }
@@ -282,6 +285,10 @@ impl Supervisor {
             DefinitionKind::Peers(_) => Box::new(crate::kinds::Passive),
             DefinitionKind::Returner(returner) => Box::new(ReturnerKind::new(row, returner)),
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),
+            DefinitionKind::Workflow(workflow) => match workflow.kind {
+                WorkflowKind::Orchestration => Box::new(crate::kinds::Passive),
+                WorkflowKind::Rollout => Box::new(crate::kinds::Passive),
+            },
         }
     }
 }

@@ -88,7 +88,8 @@ fn why_not(tables: &Tables, row: &Automation, event: &Event) -> Option<(Verdict,
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_) => {
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => {
             return None;
         }
     };

@@ -119,7 +119,7 @@ pub(crate) fn sender_name(event: &Event) -> String {
 
 /// Returns the rules that led to `event`, oldest first.
 fn chain(event: &Event) -> impl Iterator<Item = &AutomationId> {
-    event.cause.iter().flat_map(|cause| cause.earlier_rules.iter().chain([&cause.rule]))
+    event.cause.iter().flat_map(Cause::rules)
 }
 
 /// Returns the cause of everything that `rule` does about `event`.
@@ -131,6 +131,7 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
         earlier_rules: chain(event).cloned().collect(),
         due_ms: None,
         metadata: None,
+        step: None,
     }
 }
 

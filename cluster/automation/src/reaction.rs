@@ -189,7 +189,8 @@ fn trusts_data(definition: &Definition) -> bool {
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_) => false,
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => false,
     }
 }
 

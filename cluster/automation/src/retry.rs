@@ -98,7 +98,8 @@ async fn render_again(
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_) => {
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => {
             return Ok(Vec::new());
         }
     };

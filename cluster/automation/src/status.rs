@@ -118,7 +118,8 @@ pub(crate) fn progress(
         | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
-        | DefinitionKind::Runner(_) => Ok((Backlog::default(), None)),
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => Ok((Backlog::default(), None)),
     };
 
     // Whatever blocks this reading also blocks the rule, and must not hide the other rules.

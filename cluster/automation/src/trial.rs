@@ -52,7 +52,8 @@ pub(crate) async fn try_rule(
             | DefinitionKind::Presence
             | DefinitionKind::Peers(_)
             | DefinitionKind::Returner(_)
-            | DefinitionKind::Runner(_) => {
+            | DefinitionKind::Runner(_)
+            | DefinitionKind::Workflow(_) => {
                 let message = format!(
                     "{} is not a reactor rule, so it cannot be tried; see `saltern reactor list`",
                     definition.id

@@ -3,7 +3,7 @@
 //! An event is derived from an applied Raft log entry. Its cursor consists of the log index and the
 //! event's position among the events of that entry.
 
-use crate::id::{AutomationId, LogIndex, MinionId};
+use crate::id::{AutomationId, JobId, LogIndex, MinionId, WorkflowKind};
 use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
 use crate::time::LogicalTime;
 use crate::value::{TooDeep, check_depth, is_hidden};
@@ -95,6 +95,9 @@ impl Event {
     /// Describes the event's sender, as in `minion web-1` or `schedule nightly`.
     pub fn sender(&self) -> String {
         let Origin::Automation(id) = &self.origin else { return self.origin.to_string() };
+        if let Some((kind, jid)) = id.workflow() {
+            return format!("{} {jid}", kind.noun());
+        }
         format!("{} {id}", self.cause.as_ref().map_or("rule", Cause::noun))
     }
 }
@@ -135,16 +138,17 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The reaction, or the run of a schedule, that caused a job, a runner call or an event.
+/// The reaction, the run of a schedule, or the step of an orchestration or rollout that caused a
+/// job, a runner call or an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cause {
-    /// The rule that reacted, or the schedule that ran.
+    /// The rule that reacted, the schedule that ran, `orchestration/<jid>` or `rollout/<jid>`.
     pub rule: AutomationId,
     /// The id of the event to which the rule reacted.
     pub event: Cursor,
     /// The tag of that event.
     pub tag: String,
-    /// The rules that in turn caused that event, oldest first.
+    /// The rules that in turn caused that event, or led to the orchestration, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_rules: Vec<AutomationId>,
     /// The due time in Unix milliseconds, if the cause is an occurrence of a schedule.
@@ -153,12 +157,66 @@ pub struct Cause {
     /// The `metadata` that the schedule had at the time, if it had any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Box<Map>>,
+    /// The step, if the cause is an orchestration or a rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<Box<WorkflowStep>>,
+}
+
+/// One step of an orchestration or a rollout, as a part of a [`Cause`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkflowStep {
+    /// The ID of the orchestration's state, or the name of the rollout's wave.
+    pub name: String,
+    /// The name of the user for whom the orchestration or rollout runs.
+    pub user: String,
 }
 
 impl Cause {
-    /// Returns the word by which messages refer to the automation: `rule` or `schedule`.
+    /// Creates the cause of something that the automation `rule` does without an event.
+    pub fn of(rule: AutomationId) -> Self {
+        Self {
+            rule,
+            event: Cursor::default(),
+            tag: String::new(),
+            earlier_rules: Vec::new(),
+            due_ms: None,
+            metadata: None,
+            step: None,
+        }
+    }
+
+    /// Returns the word by which messages refer to the automation, such as `rule` or `schedule`.
     pub fn noun(&self) -> &'static str {
-        if self.due_ms.is_some() { "schedule" } else { "rule" }
+        match self.workflow() {
+            Some((kind, _)) => kind.noun(),
+            None if self.due_ms.is_some() => "schedule",
+            None => "rule",
+        }
+    }
+
+    /// Names the automation for a message, as in `rule restart` or `orchestration <jid>`.
+    pub fn subject(&self) -> String {
+        match self.workflow() {
+            Some((kind, jid)) => format!("{} {jid}", kind.noun()),
+            None => format!("{} {}", self.noun(), self.rule),
+        }
+    }
+
+    /// Returns the kind and the jid of the orchestration or rollout that is the cause, if one is.
+    pub fn workflow(&self) -> Option<(WorkflowKind, JobId)> {
+        self.rule.workflow()
+    }
+
+    /// Returns the rules and schedules that led to this cause, oldest first. The list includes the
+    /// cause's own automation, unless that is an orchestration or a rollout.
+    pub fn rules(&self) -> impl Iterator<Item = &AutomationId> {
+        self.earlier_rules.iter().chain(self.step.is_none().then_some(&self.rule))
+    }
+
+    /// Returns whether a rule or a schedule is behind the cause. This is false only for the steps
+    /// of an orchestration or a rollout that an operator has started.
+    pub fn is_automatic(&self) -> bool {
+        self.rules().next().is_some()
     }
 
     /// Returns the fields that the return events of a schedule's run get: `schedule`, `due_ms` and
@@ -183,9 +241,18 @@ impl Cause {
 }
 
 impl fmt::Display for Cause {
-    /// Writes the cause as in `rule restart, after event 4711.0 (shop/alarm)`, or as in
-    /// `schedule nightly, due at 2027-03-01T02:00:00Z`.
+    /// Writes the cause as in `rule restart, after event 4711.0 (shop/alarm)`,
+    /// `schedule nightly, due at 2027-03-01T02:00:00Z` or `orchestration <jid>, step deploy`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.workflow(), &self.step) {
+            (Some((WorkflowKind::Orchestration, jid)), Some(step)) => {
+                return write!(out, "orchestration {jid}, step {}", step.name);
+            }
+            (Some((WorkflowKind::Rollout, jid)), Some(step)) => {
+                return write!(out, "rollout {jid}, {}", step.name);
+            }
+            (None, _) | (_, None) => {}
+        }
         if let Some(due_ms) = self.due_ms {
             let due = LogicalTime::from_unix_micros(due_ms.saturating_mul(1000)).to_string();
             return write!(out, "schedule {}, due at {due:.19}Z", self.rule);

@@ -99,6 +99,42 @@ impl AutomationId {
     pub fn of_runner(jid: JobId) -> Self {
         Self(format!("{}{jid}", Self::RUNNER_PREFIX))
     }
+
+    /// Returns the kind and the jid of the orchestration or rollout that has this name, or `None`
+    /// if it is the name of another automation.
+    pub fn workflow(&self) -> Option<(WorkflowKind, JobId)> {
+        let (noun, jid) = self.0.split_once('/')?;
+        let kind = WorkflowKind::ALL.into_iter().find(|kind| kind.noun() == noun)?;
+        Some((kind, jid.parse().ok()?))
+    }
+}
+
+/// The kind of a workflow, which is an automation that somebody starts and that ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkflowKind {
+    /// A state run on the masters, whose states open jobs and call runners.
+    Orchestration,
+    /// The application of a plan in waves.
+    Rollout,
+}
+
+impl WorkflowKind {
+    /// All kinds of workflows.
+    pub const ALL: [Self; 2] = [Self::Orchestration, Self::Rollout];
+
+    /// Returns the word by which messages and commands refer to this kind.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Orchestration => "orchestration",
+            Self::Rollout => "rollout",
+        }
+    }
+
+    /// Returns the name of the automation that drives the workflow `jid`.
+    pub fn id(self, jid: JobId) -> AutomationId {
+        AutomationId(format!("{}/{jid}", self.noun()))
+    }
 }
 
 impl fmt::Display for AutomationId {

@@ -9,6 +9,7 @@
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
 
+use super::automation::workflow;
 use super::{ApplyError, Transaction, batch};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
@@ -79,6 +80,7 @@ pub(super) fn apply(
 
             delete_token(tx, *id);
             super::automation::cancel_unclaimed(tx, *id)?;
+            workflow::interrupt_denied(tx)?;
             let revoked_by =
                 actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
 
@@ -90,7 +92,7 @@ pub(super) fn apply(
                 .filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
             let token_jobs: Vec<JobId> = token_jobs.map(|(jid, _)| *jid).collect();
             for jid in token_jobs {
-                batch::kill_for_revoked_token(tx, jid, &revoked_by);
+                batch::kill_deferred(tx, jid, &revoked_by);
             }
 
             Ok(Reply::Done)
@@ -167,7 +169,8 @@ fn delete_token(tx: &mut Transaction<'_>, id: TokenId) {
 pub(super) fn expire(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), StoreError> {
     let id = access::parse_id(subject)?;
     delete_token(tx, id);
-    super::automation::cancel_unclaimed(tx, id)
+    super::automation::cancel_unclaimed(tx, id)?;
+    workflow::interrupt_denied(tx)
 }
 
 /// Deletes all API tokens. This happens when a backup is restored as a new cluster.
@@ -207,6 +210,9 @@ pub(crate) fn authorize(
             }
         }
         Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
+            if let Some(open) = workflow::find(index, *jid) {
+                return Ok(workflow::may_control(&granted, actor, open));
+            }
             match load_job(read, *jid)? {
                 Some((job, targets)) => may_run_job(index, &granted, &actor.name, &job, &targets),
                 // Applying the command will report that the job does not exist.

@@ -86,7 +86,20 @@ pub(super) fn record_rule_action(
     let row = tx.index.automations.rows.get(rule);
     let noun = row.map_or("rule", |row| row.automation.definition.noun());
     let actor = Actor { name: format!("{noun} {rule}"), role: Role::Operator, token: None };
-    append(tx, &actor, action.into(), truncate_audit_text(target), truncate_audit_text(outcome))
+    record_action(tx, &actor, action, target, outcome)
+}
+
+/// Appends an audit entry for something that a step did on behalf of `actor`.
+///
+/// Fails only on a storage error.
+pub(super) fn record_action(
+    tx: &mut Transaction<'_>,
+    actor: &Actor,
+    action: &str,
+    target: &str,
+    outcome: &str,
+) -> Result<(), StoreError> {
+    append(tx, actor, action.into(), truncate_audit_text(target), truncate_audit_text(outcome))
 }
 
 /// Returns whether `command` is routine: masters propose it on their own, and it neither grants a
@@ -345,7 +358,8 @@ pub(super) fn describe_keys(keys: &[(MinionId, Fingerprint)]) -> String {
     }
 }
 
-fn describe_job(job: &Signed<Job>) -> String {
+/// Describes a job for the audit log, without its arguments.
+pub(super) fn describe_job(job: &Signed<Job>) -> String {
     match job.decode_unverified() {
         Ok(job) => format!(
             "{} on {} {:?} ({} minions), {}",

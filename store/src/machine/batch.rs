@@ -386,12 +386,12 @@ pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Rep
     Ok(Reply::Done)
 }
 
-/// Kills an open job because the token that started it was revoked. No further minion is offered
-/// the job.
+/// Kills an open job on behalf of the user `by`, as one of many: those of a revoked token, an
+/// orchestration or a rollout. No further minion is offered the job.
 ///
-/// Later `Tick` commands mark the remaining minions as killed, because a token may have thousands
-/// of open jobs. `by` names the user who revoked the token.
-pub(super) fn kill_for_revoked_token(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
+/// Later `Tick` commands mark the remaining minions as killed, because there may be thousands of
+/// such jobs.
+pub(super) fn kill_deferred(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
     set_status(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
     advance_at_next_tick(tx, jid);
 }

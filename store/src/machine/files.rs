@@ -159,10 +159,12 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the revisions of files and pillar that open jobs refer to. These must stay usable
-/// regardless of their age.
+/// Returns the revisions of files and pillar that open jobs, orchestrations and rollouts refer to.
+/// These must stay usable regardless of their age.
 fn revisions_in_use(tx: &Transaction<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
-    Ok(tx.index.open.values().flat_map(|open| &open.revisions).copied().collect())
+    let of_jobs = tx.index.open.values().flat_map(|open| &open.revisions);
+    let of_workflows = super::automation::workflow::all(tx.index).flat_map(|open| &open.revisions);
+    Ok(of_jobs.chain(of_workflows).copied().collect())
 }
 
 /// Checks that all `revisions` of files and pillar are still retained.

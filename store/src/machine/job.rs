@@ -15,6 +15,7 @@
 //! table gives the state. Without a row it is waiting, or queued in a batch or deployment.
 //! `Index::open` mirrors the states in which a return is outstanding.
 
+use super::automation::workflow;
 use super::{ApplyError, Transaction, batch, deployment};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
@@ -46,6 +47,7 @@ pub(super) fn open(
     token: Option<TokenId>,
 ) -> Result<Reply, ApplyError> {
     let decoded_job = validate_job(tx, job)?;
+    workflow::refuse_kill_on_minions(tx.index, &decoded_job)?;
     if let Some(caller) = &decoded_job.peer {
         super::peer::authorize(tx, caller, &decoded_job)?;
     }
@@ -284,6 +286,7 @@ pub(super) fn settle(
     batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
     put_progress(tx, jid, ordinal, progress);
     tx.effects.push(Effect::Settled { jid, ordinal, progress });
+    workflow::wake_owner(tx, jid);
     Ok(())
 }
 
@@ -315,6 +318,7 @@ pub(super) fn put_result(
     progress: Progress,
 ) -> Result<(), StoreError> {
     put_progress(tx, jid, ordinal, progress);
+    workflow::wake_owner(tx, jid);
     if let Some(open) = tx.index.open.get_mut(&jid) {
         batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
         open.returned += 1;
@@ -345,6 +349,7 @@ pub(super) fn replace_result(
     progress: Progress,
 ) -> Result<(), StoreError> {
     put_progress(tx, jid, ordinal, progress);
+    workflow::wake_owner(tx, jid);
     if let Some(open) = tx.index.open.get_mut(&jid) {
         track_failure(&mut open.failed, ordinal, progress);
     } else if let Some(mut end) = job::get_end(&tx.overlay, jid)? {
@@ -379,6 +384,7 @@ pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), 
     }
 
     // Close the job: record its end, cancel its timers and start its retention period.
+    workflow::wake_owner(tx, jid);
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
     let end = JobEndRow {
         done: tx.time,

@@ -62,8 +62,9 @@ use crate::table::request::{RequestRow, StoredResponse};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, meta};
 use roaring::RoaringBitmap;
+use saltern_wire::automation::AutomationId;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,6 +93,8 @@ pub(crate) struct Transaction<'a> {
     pub(crate) effects: Vec<Effect>,
     /// The reactions that caused some of `effects`. The events of those effects name them.
     effect_causes: event::EffectCauses,
+    /// The orchestrations and rollouts whose jobs the current command has changed.
+    woken: BTreeSet<AutomationId>,
     /// The range of jids that retention has purged in this transaction, if any.
     pub(crate) freed: PurgedJobRange,
     /// A cache of the targeted minions of jobs that are no longer open, so that each job's row is
@@ -133,6 +136,7 @@ impl<'a> Transaction<'a> {
             proposer: MasterId(0),
             effects: Vec::new(),
             effect_causes: Vec::new(),
+            woken: BTreeSet::new(),
             freed: None,
             closed_jobs,
         }
@@ -181,6 +185,7 @@ pub(crate) fn apply(
         Err(ApplyError::Store(error)) => return Err(error),
     };
 
+    automation::workflow::announce_woken(tx);
     event::record(tx)?;
     audit::record_proposal(tx, proposal, &applied)?;
     if let Some(request) = proposal.request {
@@ -221,9 +226,17 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
             job::open(tx, job, Some(*policy), token)
         }
         Command::Job(JobCommand::Pause { jid, paused, by }) => {
+            if automation::workflow::has_record(tx, *jid)? {
+                return automation::workflow::set_paused(tx, *jid, *paused, by);
+            }
             batch::set_paused(tx, *jid, *paused, by)
         }
-        Command::Job(JobCommand::End { jid, by }) => batch::kill(tx, *jid, by),
+        Command::Job(JobCommand::End { jid, by }) => {
+            if automation::workflow::has_record(tx, *jid)? {
+                return automation::workflow::kill(tx, *jid, by);
+            }
+            batch::kill(tx, *jid, by)
+        }
         // `Accept` notes that minions have taken jobs, `Record` stores their returns, and `Deliver`
         // does both in one entry.
         Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),

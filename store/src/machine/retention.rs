@@ -98,6 +98,7 @@ pub(super) fn delete_expired_jobs(
     timeline::delete_upto(&mut tx.overlay, TimerKind::Retention, *time, subject);
     let jids =
         due.iter().map(|(_, subject)| super::tick::jid(subject)).collect::<Result<Vec<_>, _>>()?;
+    let jids = super::automation::workflow::retain_jobs(tx, jids)?;
     for jid in &jids {
         tx.closed_jobs.insert(*jid, None);
     }

@@ -124,6 +124,7 @@ fn due_max(kind: TimerKind) -> usize {
         | TimerKind::ApiToken
         | TimerKind::Enrolment
         | TimerKind::Freeze
+        | TimerKind::Workflow
         | TimerKind::Session => DUE_PER_TICK_MAX,
     }
 }
@@ -143,7 +144,9 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         | TimerKind::SlotTimeout
         | TimerKind::SlotCooldown
         | TimerKind::DeferredStep => Duration::ZERO,
-        TimerKind::Retention | TimerKind::Orphan => seconds(index.settings.keep_jobs_seconds),
+        TimerKind::Retention | TimerKind::Orphan | TimerKind::Workflow => {
+            seconds(index.settings.keep_jobs_seconds)
+        }
         TimerKind::Enrolment | TimerKind::Freeze => Duration::ZERO,
         TimerKind::Request => REQUEST_RETENTION,
         TimerKind::Reaction => super::event::lifetime_max(index),
@@ -182,6 +185,7 @@ fn fire_timer(
         }
         TimerKind::Freeze => super::freeze::expire(tx, subject)?,
         TimerKind::Reaction => super::automation::expire_history(tx, subject)?,
+        TimerKind::Workflow => super::automation::workflow::expire(tx, subject)?,
         TimerKind::SlotTimeout => batch::expire_slot(tx, time, subject)?,
         TimerKind::SlotCooldown => batch::end_cooldown(tx, time, subject)?,
         TimerKind::DeferredStep => batch::run_deferred_step(tx, subject)?,

@@ -133,6 +133,9 @@ pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
         }
         [BY_RULE, rest @ ..] => rest.len() > CURSOR_BYTES && row.is_empty(),
         [RESULT, jid @ ..] => decode::<ResultRow>(TABLE, row).map(|_| jid.len() == 16)?,
+        [super::orchestration::RECORD | super::orchestration::DETAIL, ..] => {
+            super::orchestration::check(key_subject, row).map(|()| true)?
+        }
         _ => false,
     };
     if is_valid { Ok(()) } else { Err(bad_key(TABLE)) }

@@ -34,6 +34,7 @@ pub(crate) mod meta;
 pub(crate) mod mine;
 pub(crate) mod minion;
 pub(crate) mod minion_events;
+pub(crate) mod orchestration;
 pub mod overlay;
 pub(crate) mod pillar;
 pub(crate) mod request;

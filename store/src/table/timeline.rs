@@ -59,11 +59,14 @@ pub(crate) enum TimerKind {
     /// The deletion of the record of a reaction or the result of a runner call, counted from when
     /// it was written. The timer is identified by the subject of that row.
     Reaction,
+    /// The deletion of the record of an orchestration or a rollout, counted from its end. The timer
+    /// is identified by the jid.
+    Workflow,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
@@ -79,6 +82,7 @@ impl TimerKind {
         Self::Enrolment,
         Self::Freeze,
         Self::Reaction,
+        Self::Workflow,
     ];
 
     /// Returns the code that represents this kind of timer in row keys.
@@ -99,12 +103,13 @@ impl TimerKind {
             Self::Enrolment => 13,
             Self::Freeze => 14,
             Self::Reaction => 18,
+            Self::Workflow => 27,
         }
     }
 }
 
 /// The highest code of a kind of timer.
-const CODE_MAX: usize = 18;
+const CODE_MAX: usize = 27;
 
 /// A lower bound on the time of the earliest timer, for each kind of timer.
 ///

@@ -1,7 +1,7 @@
 //! Reads automations, their memory, and the history of their reactions and runner calls.
 
 use crate::error::StoreError;
-use crate::machine::automation::{refusal, shares};
+use crate::machine::automation::{refusal, shares, workflow};
 use crate::table::automation;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
@@ -26,9 +26,12 @@ pub struct BusyMinions {
 }
 
 impl Tables {
-    /// Returns all automations, sorted by name. They include the runner calls in progress.
+    /// Returns all automations, sorted by name. They include the runner calls in progress, but
+    /// not the orchestrations and rollouts, which [`Self::workflows`] returns.
     pub fn automations(&self) -> Vec<Automation> {
-        self.live().index.automations.rows.values().map(|row| row.automation.clone()).collect()
+        let live = self.live();
+        let rows = live.index.automations.rows.values().map(|row| &row.automation);
+        rows.filter(|row| row.definition.workflow().is_none()).cloned().collect()
     }
 
     /// Returns the automation `id`, or `None` if there is none.
@@ -76,7 +79,8 @@ impl Tables {
         live.index.automations.rows.get(id)?.last_run.as_deref().cloned()
     }
 
-    /// Returns the number of runner calls in progress that the automation `id` has started.
+    /// Returns the number of runner calls in progress that the automation `id` has started. They
+    /// include its orchestrations.
     pub fn runner_calls_of(&self, id: &AutomationId) -> u64 {
         let live = self.live();
         let rows = live.index.automations.rows.values();
@@ -84,7 +88,10 @@ impl Tables {
             matches!(&row.automation.definition.kind, DefinitionKind::Runner(started)
                 if started.cause.as_ref().is_some_and(|cause| cause.rule == *id))
         });
-        own.count() as u64
+        let orchestrations = workflow::all(&live.index).filter(|each| {
+            each.parent.is_none() && each.starter.cause().is_some_and(|cause| cause.rule == *id)
+        });
+        (own.count() + orchestrations.count()) as u64
     }
 
     /// Returns the minions that have at least `jobs_max` unfinished jobs of the automation `id`.
@@ -165,7 +172,9 @@ impl Tables {
     /// Fails if the tables cannot be read.
     pub fn runner_result(&self, jid: &JobId) -> Result<Option<ActionOutcome>, StoreError> {
         self.read_checked(|live| {
-            if live.index.automations.rows.contains_key(&AutomationId::of_runner(*jid)) {
+            if live.index.automations.rows.contains_key(&AutomationId::of_runner(*jid))
+                || workflow::find(&live.index, *jid).is_some()
+            {
                 return Ok(Some(ActionOutcome::Started(*jid)));
             }
             automation::result(&live.kv, *jid)

@@ -18,6 +18,7 @@ mod jobs;
 mod keys;
 mod minions;
 mod notices;
+mod orchestrations;
 mod peers;
 mod pillar;
 mod targets;
@@ -31,6 +32,7 @@ pub use batch::Offers;
 pub use cluster::{CertificateAuthority, Counts, JoinedMaster, SecretEpochs};
 pub use jobs::{JobRecord, JobSummary, OrphanPart, OutstandingJob};
 pub use minions::FactsRecord;
+pub use orchestrations::StoredOrchestration;
 pub use targets::{MineReader, SelectError};
 
 use crate::tables::Tables;

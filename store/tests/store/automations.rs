@@ -43,6 +43,7 @@ fn cause(revision: u64) -> Cause {
         earlier_rules: Vec::new(),
         due_ms: None,
         metadata: None,
+        step: None,
     }
 }
 
@@ -73,7 +74,7 @@ fn shop_with(allow: &Value) -> Value {
 fn step_of(row: &Automation, decisions: Vec<Decision>) -> Step {
     let cursor = decisions.iter().map(|each| each.cause.event).fold(row.cursor, Cursor::max);
     let id = row.definition.id.clone();
-    Step { id, version: row.version, cursor, memory: Default::default(), decisions }
+    Step { id, version: row.version, cursor, memory: Default::default(), decisions, workflow: None }
 }
 
 fn sent_events(effects: &[Effect]) -> Vec<SentEvent> {

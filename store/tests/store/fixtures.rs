@@ -144,6 +144,7 @@ fn sample_schedule_commands() -> [(&'static str, Command); 3] {
         earlier_rules: Vec::new(),
         due_ms: Some(7),
         metadata: None,
+        step: None,
     };
     let run = Decision {
         cause,
@@ -188,6 +189,7 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         earlier_rules,
         due_ms: None,
         metadata: None,
+        step: None,
     };
     let call = |slot: u64, function: &str, work: RunnerWork| RunnerAction {
         jid: JobId::mint(opened, slot),
@@ -217,6 +219,7 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         version: 25,
         cursor: event,
         memory: [("web1".into(), Some(json!(7))), ("web2".into(), None)].into(),
+        workflow: None,
         decisions: vec![
             Decision {
                 cause: cause.clone(),

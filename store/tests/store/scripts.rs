@@ -456,6 +456,7 @@ impl ScriptRunner {
                     cursor: decision.cause.event,
                     memory: BTreeMap::new(),
                     decisions: vec![decision],
+                    workflow: None,
                 })
             }
             "retry" => {
@@ -484,6 +485,7 @@ impl ScriptRunner {
             earlier_rules: Vec::new(),
             due_ms: None,
             metadata: None,
+            step: None,
         };
 
         let jid = self.named_jid(next_arg(args)?);

@@ -381,7 +381,8 @@ fn pause_form(viewer: &Viewer, view: &AutomationView, request_id: RequestId) -> 
         DefinitionKind::Rule(_)
         | DefinitionKind::Phases(_)
         | DefinitionKind::Presence
-        | DefinitionKind::Runner(_) => (
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => (
             "Events wait while the rule is paused. Its jobs continue.",
             "The rule will react to the events that have waited, unless a restore paused it.",
         ),

@@ -215,6 +215,7 @@ fn job_summary(text: &str) -> JobSummary {
             earlier_rules: Vec::new(),
             due_ms: None,
             metadata: None,
+            step: None,
         }),
     }
 }

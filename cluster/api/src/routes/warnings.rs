@@ -142,7 +142,8 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
         DefinitionKind::Rule(_)
         | DefinitionKind::Phases(_)
         | DefinitionKind::Presence
-        | DefinitionKind::Runner(_) => ("reactor", RESUME_IN_TIME),
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => ("reactor", RESUME_IN_TIME),
     };
 
     let warning = |text: String, remedy: &str, is_error| ClusterWarning {

@@ -89,6 +89,7 @@ pub(super) fn skip_gap(row: &Automation, gap: Cursor) -> Step {
         earlier_rules: Vec::new(),
         due_ms: None,
         metadata: None,
+        step: None,
     };
     let decisions = vec![skip(cause, SkipReason::Gap)];
     Step { cursor: gap.max(row.cursor), decisions, ..step_from(row) }

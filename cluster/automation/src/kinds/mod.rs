@@ -78,7 +78,8 @@ pub(crate) fn awaited_tags(definition: &Definition) -> Vec<TagPattern> {
         | DefinitionKind::Window(_)
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
-        | DefinitionKind::Runner(_) => Vec::new(),
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => Vec::new(),
     }
 }
 
@@ -90,5 +91,6 @@ pub(crate) fn step_from(row: &Automation) -> Step {
         cursor: row.cursor,
         memory: BTreeMap::new(),
         decisions: Vec::new(),
+        workflow: None,
     }
 }

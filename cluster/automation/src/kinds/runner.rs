@@ -266,6 +266,7 @@ fn final_step(
         earlier_rules: Vec::new(),
         due_ms: None,
         metadata: None,
+        step: None,
     };
     actions.push((ActionSource::default(), Action::FinishRunner(storable(result))));
     let decision = Decision { cause, skipped: None, actions, occurrences: None };

@@ -313,6 +313,7 @@ fn cause(id: &AutomationId, due_ms: u64) -> Cause {
         earlier_rules: Vec::new(),
         due_ms: Some(due_ms),
         metadata: None,
+        step: None,
     }
 }
 

@@ -84,6 +84,7 @@ pub(super) fn without_event(row: &Automation, action: Action) -> Decision {
         earlier_rules: Vec::new(),
         due_ms: None,
         metadata: None,
+        step: None,
     };
     Decision {
         cause,

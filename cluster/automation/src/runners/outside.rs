@@ -142,7 +142,7 @@ impl Runners {
         outside: &OutsideCall,
     ) -> Option<Slot> {
         let owner = match (&started.cause, &started.actor) {
-            (Some(cause), _) => format!("{} {}", cause.noun(), cause.rule.0),
+            (Some(cause), _) => cause.subject(),
             (None, actor) => actor.as_ref().map(|actor| actor.name.clone()).unwrap_or_default(),
         };
         let pool = match outside.task {

@@ -18,7 +18,7 @@ mod reaction;
 mod resolve;
 mod scheduled;
 
-pub use reaction::PreparedJob;
+pub use reaction::{PreparedJob, StepOptions};
 
 use crate::target::explain_unmatched;
 use parking_lot::Mutex;

@@ -5,12 +5,14 @@ use super::resolve::Caller;
 use super::{Jobs, Submitter, check, invocation};
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
-use saltern_wire::access::Grant;
+use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::{ApiError, SubmitJobRequest};
 use saltern_wire::automation::user_of;
+use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::batch::BatchPolicy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Cause;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::job::Job;
 use saltern_wire::plan::APPLY_PLAN;
 
@@ -25,7 +27,56 @@ pub struct PreparedJob {
     pub batch: Option<BatchPolicy>,
 }
 
+/// The circumstances of a job that is a step of an orchestration or a rollout.
+#[derive(Debug, Clone)]
+pub struct StepOptions<'a> {
+    /// The current permissions of the starter.
+    pub grant: &'a Grant,
+    /// The revisions of files and pillar that the job uses instead of the current ones.
+    pub revisions: Option<&'a Revisions>,
+    /// The ordinals of the job's minions. If they are given, the target is only displayed.
+    pub minions: Option<RoaringBitmap>,
+    /// The random value that decides which minions a subset selects.
+    pub seed: RequestId,
+}
+
 impl Jobs {
+    /// Builds and signs the job for the state or wave `step_name` of `workflow`. Nothing is
+    /// written.
+    ///
+    /// Fails in the same ways as [`Self::prepare`].
+    pub async fn prepare_step(
+        &self,
+        submit: SubmitJobRequest,
+        workflow: &Workflow,
+        step_name: &str,
+        options: StepOptions<'_>,
+    ) -> Result<PreparedJob, ApiError> {
+        let StepOptions { grant, revisions, minions, seed } = options;
+        let user = workflow.starter.user();
+        check(&submit, user)?;
+        let call = invocation(&submit)?;
+
+        let submitter = Submitter { actor: None, trace: None, user, explicit_targets: minions };
+        let caller = Caller {
+            name: workflow.starter.subject(),
+            grant: grant.clone(),
+            scope: grant.read_scope(),
+        };
+        let (mut job, batch) = self.build(submitter, caller, submit, call, seed).await?;
+
+        // A job that applies a plan takes its arguments and its revisions from the plan.
+        if job.function != APPLY_PLAN {
+            job.by_admin = grant.role == Role::Admin;
+            if job.revisions.is_some() && revisions.is_some() {
+                job.revisions = revisions.cloned();
+            }
+        }
+        job.cause = Some(workflow.cause(step_name));
+        let signed = self.sign(&mut job, 0)?;
+        Ok(PreparedJob { job, signed, batch })
+    }
+
     /// Builds and signs the job that a rule with the permissions `grant` asks for because of
     /// `cause`. Nothing is written. `seed` decides which minions a subset selects.
     ///
@@ -47,11 +98,8 @@ impl Jobs {
         let call = invocation(&submit)?;
 
         let submitter = Submitter { actor: None, trace: None, user, explicit_targets: None };
-        let caller = Caller {
-            name: format!("{} {}", cause.noun(), cause.rule),
-            grant: grant.clone(),
-            scope: grant.read_scope(),
-        };
+        let caller =
+            Caller { name: cause.subject(), grant: grant.clone(), scope: grant.read_scope() };
         let (mut job, batch) = self.build(submitter, caller, submit, call, seed).await?;
 
         // An admin has written a schedule's arguments, and no event can change them. The arguments

@@ -364,7 +364,8 @@ fn templates_of(kind: &DefinitionKind) -> (Vec<String>, Vec<String>) {
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_) => {}
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => {}
     }
 
     files.sort();

@@ -208,7 +208,8 @@ pub fn is_rule(kind: &DefinitionKind) -> bool {
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_) => false,
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => false,
     }
 }
 
@@ -228,6 +229,7 @@ pub fn kind_word(kind: &DefinitionKind) -> &'static str {
         DefinitionKind::Peers(_) => "peers",
         DefinitionKind::Returner(_) => "returner",
         DefinitionKind::Runner(_) => "runner",
+        DefinitionKind::Workflow(workflow) => workflow.kind.noun(),
     }
 }
 

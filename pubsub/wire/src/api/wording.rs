@@ -141,7 +141,8 @@ impl AutomationView {
             DefinitionKind::Rule(_)
             | DefinitionKind::Phases(_)
             | DefinitionKind::Presence
-            | DefinitionKind::Runner(_) => {
+            | DefinitionKind::Runner(_)
+            | DefinitionKind::Workflow(_) => {
                 facts.push(("Lag", self.lag_text()));
                 facts.push(("Actions", counts.acted.to_string()));
             }

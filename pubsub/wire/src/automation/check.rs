@@ -159,7 +159,8 @@ fn tags_of(definition: &Definition) -> Vec<&str> {
         | DefinitionKind::Presence
         | DefinitionKind::Peers(_)
         | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_) => Vec::new(),
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => Vec::new(),
     }
 }
 
@@ -168,10 +169,11 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
     if !is_one_line(name, NAME_BYTES_MAX)
         || [".", ".."].contains(&name)
         || name.starts_with(RUNNER_PREFIX)
+        || definition.id.workflow().is_some()
     {
         return Err(format!(
             "the name is invalid; set `name` to one line of 1 to {NAME_BYTES_MAX} bytes that does \
-             not begin with {RUNNER_PREFIX}"
+             not begin with {RUNNER_PREFIX} or name an orchestration or rollout"
         ));
     }
     if let Some(tag) = tags_of(definition).iter().find(|tag| !is_one_line(tag, NAME_BYTES_MAX)) {
@@ -189,7 +191,9 @@ fn check_definition(definition: &Definition) -> Result<(), String> {
         }
         DefinitionKind::Presence | DefinitionKind::Returner(_) => Ok(()),
         DefinitionKind::Peers(peers) => peers.check(&definition.id),
-        DefinitionKind::Runner(_) => Err("a runner call cannot be pushed; this is a bug".into()),
+        DefinitionKind::Runner(_) | DefinitionKind::Workflow(_) => {
+            Err("a runner call cannot be pushed; this is a bug".into())
+        }
     }
 }
 

@@ -102,7 +102,7 @@ pub fn to_config(definitions: &[Definition]) -> Value {
             DefinitionKind::Returner(returner) => {
                 super::returner::write(&mut returner_keys, &id.0, returner);
             }
-            DefinitionKind::Runner(_) => {}
+            DefinitionKind::Runner(_) | DefinitionKind::Workflow(_) => {}
         }
     }
 

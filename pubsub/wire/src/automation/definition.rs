@@ -4,6 +4,7 @@ use super::AutomationId;
 use super::runner::StartedRunner;
 use super::schedule::Schedule;
 use super::window::Window;
+use super::workflow::Workflow;
 use crate::access::Grant;
 use crate::target::Target;
 use schemars::JsonSchema;
@@ -31,6 +32,7 @@ impl Definition {
             DefinitionKind::Rule(rule) => rule.window.as_ref(),
             DefinitionKind::Phases(rule) => rule.window.as_ref(),
             DefinitionKind::Schedule(schedule) => schedule.window.as_ref(),
+            DefinitionKind::Workflow(workflow) => workflow.window.as_ref(),
             DefinitionKind::Window(_)
             | DefinitionKind::Presence
             | DefinitionKind::Peers(_)
@@ -39,9 +41,20 @@ impl Definition {
         }
     }
 
+    /// Returns the orchestration or rollout that the automation drives, if it drives one.
+    pub fn workflow(&self) -> Option<&Workflow> {
+        if let DefinitionKind::Workflow(workflow) = &self.kind { Some(workflow) } else { None }
+    }
+
+    /// Names the automation for a message, as in `rule restart` or `orchestration <jid>`.
+    pub fn subject(&self) -> String {
+        self.workflow().map_or_else(|| format!("{} {}", self.noun(), self.id), Workflow::to_string)
+    }
+
     /// Returns the word by which messages refer to the automation, such as `rule`.
     pub fn noun(&self) -> &'static str {
-        match self.kind {
+        match &self.kind {
+            DefinitionKind::Workflow(workflow) => workflow.kind.noun(),
             DefinitionKind::Schedule(_) => "schedule",
             DefinitionKind::Window(_) => "window",
             DefinitionKind::Returner(_) => "returner",
@@ -74,6 +87,8 @@ pub enum DefinitionKind {
     Returner(Box<super::returner::Returner>),
     /// Finishes one runner call. The automation is deleted with its result.
     Runner(Box<StartedRunner>),
+    /// Drives one orchestration or rollout. The automation is deleted at its end.
+    Workflow(Box<Workflow>),
 }
 
 /// One entry of Salt's `reactor` map.

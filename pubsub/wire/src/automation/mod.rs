@@ -17,6 +17,7 @@ pub mod catalog;
 mod check;
 mod config;
 pub mod definition;
+pub mod orchestration;
 pub mod peers;
 pub mod reaction;
 pub mod returner;
@@ -25,6 +26,7 @@ pub mod runner;
 pub mod schedule;
 pub mod step;
 pub mod window;
+pub mod workflow;
 
 pub use crate::id::AutomationId;
 pub use check::{DEFINITIONS_MAX, DefinitionError, check_definitions, is_outside_log};
@@ -47,8 +49,12 @@ pub const MASTER_ID: &str = "saltern_master";
 pub const REACTOR_USER: &str = "Reactor";
 
 /// Returns the user name of a job or runner call that has this `cause`.
-pub fn user_of(cause: &crate::event::Cause) -> &'static str {
-    if cause.due_ms.is_some() { schedule::SCHEDULE_USER } else { REACTOR_USER }
+pub fn user_of(cause: &crate::event::Cause) -> &str {
+    match &cause.step {
+        Some(step) => &step.user,
+        None if cause.due_ms.is_some() => schedule::SCHEDULE_USER,
+        None => REACTOR_USER,
+    }
 }
 
 /// An automation as the replicated state stores it, without its memory.

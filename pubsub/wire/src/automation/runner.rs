@@ -1,5 +1,6 @@
 //! Calls of runner and wheel functions, which run on the masters.
 
+use super::orchestration::OrchestrationStart;
 use crate::access::Actor;
 use crate::crypto::Fingerprint;
 use crate::event::Cause;
@@ -66,6 +67,8 @@ pub enum RunnerWork {
     },
     /// Starts an automation that runs the function, so that the caller does not wait for it.
     Start,
+    /// Starts an orchestration.
+    Orchestrate(Box<OrchestrationStart>),
 }
 
 /// A decision on minion keys.

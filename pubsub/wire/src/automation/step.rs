@@ -4,6 +4,7 @@ use super::AutomationId;
 use super::reaction::{ActionSource, SkipReason};
 use super::runner::RunnerAction;
 use super::schedule::Occurrences;
+use super::workflow::WorkflowChange;
 use crate::Value;
 use crate::batch::BatchPolicy;
 use crate::crypto::Signed;
@@ -33,6 +34,9 @@ pub struct Step {
     /// The decisions about the matching events up to `cursor`, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<Decision>,
+    /// The progress that the step makes, if the automation is an orchestration or a rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workflow: Option<Box<WorkflowChange>>,
 }
 
 /// An automation's decision about one event, or about a condition that became true.

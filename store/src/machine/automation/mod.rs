@@ -1,13 +1,15 @@
 //! Automations, and the fence that makes each of them act exactly once (promise P14, ADR 72).
 //!
 //! ```text
-//!   mod        admins push definitions, and pause and resume them
-//!   step       the fenced step of the leader, and an operator's retry
-//!   runner     runner and wheel calls, with their events
-//!   schedule   the records of a schedule's runs, and an operator's extra run and reset
-//!   shares     the limits on open jobs and on runner calls in progress
-//!   history    the records of reactions, and the results of runner calls
-//!   window     the maintenance windows outside of which no work begins
+//!   mod            admins push definitions, and pause and resume them
+//!   step           the fenced step of the leader, and an operator's retry
+//!   runner         runner and wheel calls, with their events
+//!   schedule       the records of a schedule's runs, and an operator's extra run and reset
+//!   shares         the limits on open jobs and on runner calls in progress
+//!   history        the records of reactions, and the results of runner calls
+//!   window         the maintenance windows outside of which no work begins
+//!   workflow       the rules that orchestrations and rollouts share
+//!   orchestration  the start, the progress and the end of an orchestration
 //! ```
 //!
 //! # Invariants
@@ -19,11 +21,13 @@
 //! - Every action is checked against the grant in the row, at the step's position in the log.
 
 mod history;
+mod orchestration;
 mod runner;
 mod schedule;
 pub(crate) mod shares;
 mod step;
 pub(crate) mod window;
+pub(crate) mod workflow;
 
 pub(super) use history::expire as expire_history;
 pub(super) use runner::cancel_unclaimed;
@@ -120,11 +124,13 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
     }
 }
 
-/// Pauses every definition and ends every runner call, after a restore or a recovery. This copy of
-/// the replicated state cannot know what the former masters have done since it was made.
+/// Pauses every definition and ends every workflow and runner call, after a restore or a recovery.
+/// This copy of the replicated state cannot know what the former masters have done since it was
+/// made.
 ///
 /// Fails only on a storage error.
 pub(super) fn stop_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    workflow::interrupt_all(tx)?;
     runner::end_all_as_unknown(tx)?;
 
     let rows: Vec<AutomationRow> = tx.index.automations.rows.values().cloned().collect();
@@ -156,10 +162,10 @@ fn push(
 
     window::check_push(tx.index, definitions)?;
 
-    // Delete the definitions that are gone. Runner calls in progress are not definitions.
+    // Delete the definitions that are gone.
     let pushed: BTreeSet<&AutomationId> = definitions.iter().map(|each| &each.id).collect();
     let removed: Vec<AutomationId> = (tx.index.automations.rows.iter())
-        .filter(|(id, row)| !is_runner(row) && !pushed.contains(id))
+        .filter(|(id, row)| !is_started(row) && !pushed.contains(id))
         .map(|(id, _)| id.clone())
         .collect();
     let mut has_changed = !removed.is_empty();
@@ -189,6 +195,7 @@ fn push(
 
     if has_changed {
         tx.index.automations.head.definitions_version = tx.log_index;
+        workflow::interrupt_denied(tx)?;
     }
     Ok(())
 }
@@ -238,7 +245,7 @@ fn move_cursors(tx: &mut Transaction<'_>, moves: &[(AutomationId, u64, Cursor)])
 
 /// Returns a copy of the row of the definition `id`. Fails if there is no such definition.
 fn defined_row(index: &Index, id: &AutomationId) -> Result<AutomationRow, CommandError> {
-    let row = index.automations.rows.get(id).filter(|row| !is_runner(row));
+    let row = index.automations.rows.get(id).filter(|row| !is_started(row));
     row.cloned().ok_or_else(|| {
         CommandError::NotFound(format!(
             "no automation is defined under the name {:?}; see `saltern automation list`",
@@ -247,8 +254,12 @@ fn defined_row(index: &Index, id: &AutomationId) -> Result<AutomationRow, Comman
     })
 }
 
-fn is_runner(row: &AutomationRow) -> bool {
-    matches!(row.automation.definition.kind, DefinitionKind::Runner(_))
+/// Returns whether `row` is that of a runner call or a workflow, which are not definitions.
+fn is_started(row: &AutomationRow) -> bool {
+    matches!(
+        row.automation.definition.kind,
+        DefinitionKind::Runner(_) | DefinitionKind::Workflow(_)
+    )
 }
 
 /// Returns the row of an automation that begins with the events after the current log entry.

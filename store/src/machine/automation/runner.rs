@@ -5,12 +5,14 @@
 //! the event `salt/run/JID/new` and, exactly once, `salt/run/JID/ret`. The tags of wheel calls
 //! begin with `salt/wheel`.
 
-use super::{history, shares};
+use super::{history, orchestration, shares, workflow};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, access, audit, event, key};
 use crate::table::automation;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
+use saltern_wire::automation::catalog::Runner;
+use saltern_wire::automation::orchestration::{Form, ORCHESTRATE};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::runner::{
     Client, KeyChange, RunnerAction, RunnerWork, StartedRunner,
@@ -27,7 +29,7 @@ const HTTP_QUERY: &str = "http.query";
 
 /// The maximum size of a runner call's arguments in its events, in bytes of JSON. The return value
 /// has the same limit, so that an event with both stays below the maximum size of an event.
-const EVENT_VALUE_BYTES_MAX: usize = 30 * 1024;
+pub(super) const EVENT_VALUE_BYTES_MAX: usize = 30 * 1024;
 
 /// The result of a call that was in progress when the cluster was restored or recovered.
 const UNKNOWN_AFTER_RESTORE: &str = "the result is unknown, because the cluster was restored or \
@@ -37,6 +39,9 @@ const UNKNOWN_AFTER_RESTORE: &str = "the result is unknown, because the cluster 
 /// The result of a call whose token ended before a master had claimed the call.
 const TOKEN_ENDED: &str =
     "the runner was not called, because its token expired or was revoked; use a new token";
+
+/// The result of a call whose orchestration ended before a master had claimed the call.
+const ORCHESTRATION_ENDED: &str = "the runner was not called, because its orchestration has ended";
 
 /// Checks whether `granted`, the permissions of `caller`, allow `action`.
 pub(super) fn authorize(
@@ -60,8 +65,20 @@ pub(super) fn authorize(
             may_request(urls.next())?;
             urls.try_for_each(|url| may_request(Some(url)))
         }
-        RunnerWork::Start => granted.may_start_runner(caller, &action.call.function),
+        // One permission covers `state.orchestrate` under all its names.
+        RunnerWork::Orchestrate(start) if start.form == Form::Sls => {
+            granted.may_start_runner(caller, ORCHESTRATE)
+        }
+        RunnerWork::Start | RunnerWork::Orchestrate(_) => {
+            granted.may_start_runner(caller, &action.call.function)
+        }
     }
+}
+
+/// Returns whether `action` starts a function that only reads.
+pub(super) fn only_reads(action: &RunnerAction) -> bool {
+    action.work == RunnerWork::Start
+        && Runner::find(&action.call.function).is_some_and(|runner| runner.work.only_reads())
 }
 
 /// Returns the action and the target of a call for the audit log. The arguments are left out,
@@ -78,6 +95,9 @@ pub(super) fn describe(action: &RunnerAction) -> (&'static str, String) {
         }
         RunnerWork::SendEvent { tag, .. } => ("event.send", tag.clone()),
         RunnerWork::Start => ("runner.start", format!("{}, {}", action.call.function, action.jid)),
+        RunnerWork::Orchestrate(start) => {
+            ("orchestration.start", format!("{}, {}", start.name, action.jid))
+        }
     }
 }
 
@@ -106,7 +126,8 @@ pub(super) fn run_for(
 /// Runs or starts an authorized call whose jid is free. The caller is `actor`, or the rule in
 /// `cause`, and has the permissions `grant`.
 ///
-/// Fails, and changes nothing, if the event is invalid or the keys cannot be accepted.
+/// Fails, and changes nothing, if the event is invalid, the keys cannot be accepted, or the
+/// orchestration cannot start.
 pub(super) fn run(
     tx: &mut Transaction<'_>,
     action: &RunnerAction,
@@ -114,6 +135,7 @@ pub(super) fn run(
     actor: Option<Actor>,
     cause: Option<Cause>,
 ) -> Result<ActionOutcome, ApplyError> {
+    let started = StartedRunner { jid: action.jid, call: action.call.clone(), actor, cause };
     match &action.work {
         RunnerWork::Keys { change: KeyChange::Accept, keys } => {
             key::check_spellings(tx.index, keys.iter().map(|(minion, _)| minion))?;
@@ -122,10 +144,10 @@ pub(super) fn run(
             check_custom_tag(tag).map_err(|error| CommandError::Invalid(error.to_string()))?;
             event::check(tag, data)?;
         }
+        RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
         RunnerWork::Keys { .. } | RunnerWork::Start => {}
     }
 
-    let started = StartedRunner { jid: action.jid, call: action.call.clone(), actor, cause };
     send(tx, &started, tag_of(&started, "new"), event_data(&started).into());
 
     let value = match &action.work {
@@ -152,20 +174,46 @@ pub(super) fn run(
             super::store_new_version(tx, row);
             return Ok(ActionOutcome::Started(action.jid));
         }
+        RunnerWork::Orchestrate(_) => return Ok(ActionOutcome::Started(action.jid)),
     };
-    Ok(report(tx, &started, Ok(value))?)
+
+    let outcome = ActionOutcome::Returned { jid: started.jid, value: value.clone() };
+    report(tx, &started, value, &outcome)?;
+    Ok(outcome)
 }
 
-/// Ends a call in progress with `result`, and deletes its automation. If a rule started the call,
-/// the rule's record and counts get the result, too.
+/// Ends a call in progress with `result`, and deletes its automation.
 pub(super) fn finish(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
     result: Result<Value, String>,
 ) -> Result<(), StoreError> {
     super::delete(tx, &AutomationId::of_runner(started.jid))?;
-    let outcome = history::shorten(report(tx, started, result)?);
+    let returned = result.clone().unwrap_or_else(Value::String);
+    let outcome = match result {
+        Ok(value) => ActionOutcome::Returned { jid: started.jid, value },
+        Err(message) => ActionOutcome::Failed(message),
+    };
+    conclude(tx, started, returned, outcome)
+}
+
+/// Reports the `outcome` of a call that was in progress, with `returned` as the value in its event.
+/// If a rule started the call, the rule's record and counts get the outcome, too. If an
+/// orchestration did, it is woken.
+pub(super) fn conclude(
+    tx: &mut Transaction<'_>,
+    started: &StartedRunner,
+    returned: Value,
+    outcome: ActionOutcome,
+) -> Result<(), StoreError> {
+    report(tx, started, returned, &outcome)?;
+    let outcome = history::shorten(outcome);
     let Some(cause) = &started.cause else { return Ok(()) };
+
+    if cause.workflow().is_some() {
+        tx.woken.insert(cause.rule.clone());
+        return Ok(());
+    }
 
     let complete = |record: &mut ReactionRecord| {
         for action in &mut record.actions {
@@ -205,15 +253,31 @@ pub(in crate::machine) fn cancel_unclaimed(
     id: TokenId,
 ) -> Result<(), StoreError> {
     fail_calls(tx, TOKEN_ENDED, |automation, started| {
-        let has_taken_a_step = automation.version != automation.began.revision;
-        !has_taken_a_step && started.actor.as_ref().is_some_and(|actor| actor.token == Some(id))
+        is_unclaimed(automation)
+            && started.actor.as_ref().is_some_and(|actor| actor.token == Some(id))
     })
+}
+
+/// Ends the calls of the orchestration `id` that no master has claimed yet.
+pub(super) fn cancel_unclaimed_of(
+    tx: &mut Transaction<'_>,
+    id: &AutomationId,
+) -> Result<(), StoreError> {
+    fail_calls(tx, ORCHESTRATION_ENDED, |automation, started| {
+        is_unclaimed(automation) && started.cause.as_ref().is_some_and(|cause| cause.rule == *id)
+    })
+}
+
+/// Returns whether the automation of a call has taken no step yet.
+fn is_unclaimed(automation: &Automation) -> bool {
+    automation.version == automation.began.revision
 }
 
 /// Returns whether another call, in progress or finished, has the id `jid`.
 pub(super) fn is_taken(tx: &Transaction<'_>, jid: JobId) -> Result<bool, StoreError> {
     Ok(tx.index.automations.rows.contains_key(&AutomationId::of_runner(jid))
-        || automation::result(&tx.overlay, jid)?.is_some())
+        || automation::result(&tx.overlay, jid)?.is_some()
+        || workflow::has_record(tx, jid)?)
 }
 
 /// Returns the refusal of a job or a call whose id is taken.
@@ -277,25 +341,19 @@ fn change_keys(
     Ok(lists.into())
 }
 
-/// Sends the `ret` event of a call and stores its result.
+/// Sends the `ret` event of a call with the value `returned`, and stores the call's `outcome`.
 fn report(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    result: Result<Value, String>,
-) -> Result<ActionOutcome, StoreError> {
-    let returned = result.clone().unwrap_or_else(Value::String);
+    returned: Value,
+    outcome: &ActionOutcome,
+) -> Result<(), StoreError> {
     let mut data = event_data(started);
     data.insert("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX));
-    data.insert("success".into(), result.is_ok().into());
+    data.insert("success".into(), (!matches!(outcome, ActionOutcome::Failed(_))).into());
     data.extend(started.cause.iter().flat_map(Cause::schedule_fields));
     send(tx, started, tag_of(started, "ret"), data.into());
-
-    let outcome = match result {
-        Ok(value) => ActionOutcome::Returned { jid: started.jid, value },
-        Err(message) => ActionOutcome::Failed(message),
-    };
-    history::put_result(tx, started.jid, &outcome)?;
-    Ok(outcome)
+    history::put_result(tx, started.jid, outcome)
 }
 
 /// Returns the fields that both events of a call have, as in Salt.

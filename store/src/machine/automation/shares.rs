@@ -4,7 +4,9 @@
 //! follow the rule of [`crate::fair_limit`]: one may take a slot only while it holds fewer than are
 //! free. A rule that is flooded with events therefore cannot stop the others.
 
+use super::workflow;
 use crate::index::Index;
+use saltern_wire::automation::workflow::{Starter, WORKFLOWS_MAX};
 use saltern_wire::automation::{AutomationId, DefinitionKind};
 
 /// The maximum number of runner calls in progress. All are held in memory, and the leader runs a
@@ -18,7 +20,35 @@ pub(crate) fn free_job_slots(index: &Index, id: &AutomationId) -> u64 {
         by_rules: (index.open_jobs_by_rule.taken() + index.open_jobs_by_peer.taken()).into(),
         own: index.open_jobs_by_rule.held_by(id).into(),
     };
-    usage.free_for_rule(index.settings.open_jobs_max.into())
+    let max = u64::from(index.settings.open_jobs_max);
+
+    // The jobs of an operator's workflow also count against the share of the operator's token.
+    let free_for_token = workflow::token_of(index, id).map_or(max, |token| {
+        let held = u64::from(index.open_jobs_by_token.held_by(&token));
+        max.saturating_sub(usage.total + held).div_ceil(2)
+    });
+    usage.free_for_rule(max).min(free_for_token)
+}
+
+/// Returns the number of workflows that `starter` may open now. The children of an orchestration
+/// count against its starter.
+pub(super) fn free_workflow_slots(index: &Index, starter: &Starter) -> u64 {
+    let mut usage = Usage::default();
+    for open in workflow::all(index) {
+        let is_own = match (open.starter.cause(), starter.cause()) {
+            (Some(theirs), Some(ours)) => theirs.rule == ours.rule,
+            (None, None) => open.starter.user() == starter.user(),
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        usage.total += 1;
+        usage.by_rules += u64::from(open.starter.cause().is_some());
+        usage.own += u64::from(is_own);
+    }
+
+    match starter {
+        Starter::Automation(_) => usage.free_for_rule(WORKFLOWS_MAX),
+        Starter::Operator(_) => WORKFLOWS_MAX.saturating_sub(usage.total + usage.own).div_ceil(2),
+    }
 }
 
 /// Returns the number of jobs that one automation may open while no job is open.

@@ -8,7 +8,7 @@
 //! - A problem that stays, such as a missing permission, is recorded as the action's outcome. The
 //!   other actions run and the cursor moves, so that one bad event cannot block a rule.
 
-use super::{history, runner, schedule, shares, window};
+use super::{history, runner, schedule, shares, window, workflow};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -22,6 +22,7 @@ use saltern_wire::automation::reaction::{
 };
 use saltern_wire::automation::runner::{RunnerAction, RunnerWork};
 use saltern_wire::automation::step::{Action, Decision, STEP_ACTIONS_MAX};
+use saltern_wire::automation::workflow::Starter;
 use saltern_wire::automation::{
     AutomationId, Definition, DefinitionKind, LastError, Pause, PauseReason, Step,
 };
@@ -55,6 +56,9 @@ type Actions = [(ActionSource, Action)];
 /// the step may succeed later.
 pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyError> {
     let mut row = fenced_row(tx, step)?;
+    if let Some(open) = row.automation.definition.workflow() {
+        return workflow::step(tx, open, step);
+    }
     window::check_step(tx, &row, step)?;
 
     // A runner call ends with its result. Its other steps only change its memory.
@@ -195,6 +199,18 @@ pub(super) fn check_resources(
     if runners > 0 && runners > shares::free_runner_slots(tx.index, id) {
         return Err(runner::too_many_runners(&caller(tx.index, id)).into());
     }
+
+    // A rule waits for a slot. An orchestration does not, because the slots may all be held by
+    // orchestrations that wait for their children.
+    let starts_orchestration = |(_, action): &&(ActionSource, Action)| matches!(action, Action::Runner(call) if matches!(call.work, RunnerWork::Orchestrate(_)));
+    let actions = reactions.iter().flat_map(|actions| actions.iter());
+    let orchestrations = actions.filter(starts_orchestration).count() as u64;
+    if orchestrations > 0 && id.workflow().is_none() {
+        let starter = Starter::Automation(Box::new(Cause::of(id.clone())));
+        if orchestrations > shares::free_workflow_slots(tx.index, &starter) {
+            return Err(workflow::too_many(&caller(tx.index, id)).into());
+        }
+    }
     Ok(())
 }
 
@@ -266,7 +282,7 @@ fn check_jobs_and_ids(
 /// Names the automation `id` for a message, as in `rule restart` or `schedule nightly`.
 fn caller(index: &Index, id: &AutomationId) -> String {
     let row = index.automations.rows.get(id);
-    format!("{} {id}", row.map_or("rule", |row| row.automation.definition.noun()))
+    row.map_or_else(|| format!("rule {id}"), |row| row.automation.definition.subject())
 }
 
 /// Returns whether the leader would get the same `error` if it built `job` again. A job gets the
@@ -391,7 +407,7 @@ pub(super) fn perform_all(
 }
 
 /// Performs one action under the grant of `definition`. A refused action has changed nothing.
-fn perform(
+pub(super) fn perform(
     tx: &mut Transaction<'_>,
     definition: &Definition,
     cause: &Cause,
@@ -411,7 +427,7 @@ fn perform(
         ))),
         Action::Runner(call) => runner::run(tx, call, &definition.grant, None, Some(cause.clone())),
         Action::SendEvent { tag, data } => {
-            let cause = has_event(cause).then(|| cause.clone());
+            let cause = (has_event(cause) || cause.step.is_some()).then(|| cause.clone());
             let origin = Origin::Automation(definition.id.clone());
             let event =
                 SentEvent { tag: tag.clone(), data: data.clone(), origin, cause, age_ms: 0 };
@@ -430,7 +446,8 @@ pub(crate) fn refusal(
     definition: &Definition,
     action: &Action,
 ) -> Result<Option<CommandError>, StoreError> {
-    let caller = format!("{} {}", definition.noun(), definition.id);
+    let starter = definition.workflow().map(|open| &open.starter);
+    let caller = starter.map_or_else(|| definition.subject(), Starter::subject);
     let allowed = match action {
         // A job that is malformed or has no targets is refused when it is opened.
         Action::OpenJob { job, .. } => match job.decode_unverified() {
@@ -439,6 +456,8 @@ pub(crate) fn refusal(
             }
             Ok(_) | Err(_) => Ok(()),
         },
+        // A step of an orchestration may read what its starter could read with `salt-run`.
+        Action::Runner(call) if starter.is_some() && runner::only_reads(call) => Ok(()),
         Action::Runner(call) => runner::authorize(&definition.grant, &caller, call),
         Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => Ok(()),
     };
@@ -460,7 +479,8 @@ fn open_job(
         return Err(CommandError::NoTargets.into());
     }
 
-    job::open(tx, signed, batch, None)?;
+    let token = definition.workflow().and_then(|open| open.starter.token());
+    job::open(tx, signed, batch, token)?;
     Ok(ActionOutcome::Opened(job.jid))
 }
 
@@ -519,6 +539,14 @@ fn has_event(cause: &Cause) -> bool {
 fn denied(definition: &Definition, denied: Denied) -> CommandError {
     let message = denied.to_string();
     let problem = message.rsplit_once("; ").map_or(message.as_str(), |(problem, _)| problem);
+    match definition.workflow().map(|open| &open.starter) {
+        Some(Starter::Operator(_)) => return CommandError::Denied(message),
+        Some(Starter::Automation(cause)) => {
+            let remedy = format!("change the step, or the `allow` of {}", cause.subject());
+            return CommandError::Denied(format!("{problem}; {remedy}"));
+        }
+        None => {}
+    }
     if matches!(definition.kind, DefinitionKind::Schedule(_)) {
         return CommandError::Denied(format!("{problem}; change the schedule, or its `allow`"));
     }

@@ -64,7 +64,10 @@ pub(crate) async fn automation_statuses(
         }
         DefinitionKind::Window(_) => false,
         DefinitionKind::Schedule(_) | DefinitionKind::Returner(_) => true,
-        DefinitionKind::Presence | DefinitionKind::Peers(_) | DefinitionKind::Runner(_) => false,
+        DefinitionKind::Presence
+        | DefinitionKind::Peers(_)
+        | DefinitionKind::Runner(_)
+        | DefinitionKind::Workflow(_) => false,
     });
     if rows.is_empty() {
         api.metrics.drift.clear();

@@ -1,0 +1,439 @@
+//! Starts orchestrations, stores their progress, and ends them (ADR 83).
+//!
+//! The leader runs the states. This module only stores what the leader reports, and performs the
+//! actions with which the steps start.
+//!
+//! # Invariants
+//!
+//! - A job or runner call starts in the log entry that records it in its step. A new leader
+//!   therefore finds it there, and never starts it again.
+//! - An orchestration sends `salt/run/JID/new` when it starts and `salt/run/JID/ret` when it ends,
+//!   once each, however it ends.
+//! - No orchestration outlives its parent.
+
+use super::workflow::{self, CLUSTER_USER};
+use super::{history, runner};
+use crate::command::{CommandError, Effect};
+use crate::error::StoreError;
+use crate::machine::{ApplyError, Transaction, batch, files};
+use crate::table::orchestration as table;
+use saltern_wire::automation::orchestration::{
+    DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
+    OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
+    StepRecord, StepStatus, StepUpdate,
+};
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::runner::StartedRunner;
+use saltern_wire::automation::step::Action;
+use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
+use saltern_wire::event::{Cursor, Origin, SentEvent, check_event};
+use saltern_wire::{JobId, Value};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// The maximum number of running steps that a summary names.
+const CURRENT_STEPS_MAX: usize = 8;
+
+/// Starts the orchestration that the runner call `started` asks for.
+///
+/// Fails, and changes nothing, if it is nested too deeply, if its revisions are no longer usable,
+/// or if its starter has too many open workflows.
+pub(super) fn start(
+    tx: &mut Transaction<'_>,
+    started: &StartedRunner,
+    start: &OrchestrationStart,
+) -> Result<(), ApplyError> {
+    let jid = started.jid;
+    let parent = started.cause.as_ref().and_then(|cause| cause.workflow());
+    let parent = parent.and_then(|(_, parent)| workflow::find(tx.index, parent));
+    let (starter, depth) = match (parent, &started.actor, &started.cause) {
+        (Some(parent), _, _) => (parent.starter.clone(), load(tx, parent.jid)?.depth + 1),
+        (None, Some(actor), _) => (Starter::Operator(actor.clone()), 1),
+        (None, None, Some(cause)) => (Starter::Automation(Box::new(cause.clone())), 1),
+        (None, None, None) => return Err(malformed(jid)),
+    };
+    if depth > DEPTH_MAX {
+        return Err(CommandError::Invalid(format!(
+            "cannot start {}, because orchestrations may be nested only {DEPTH_MAX} deep; check \
+             whether one starts itself",
+            start.name
+        ))
+        .into());
+    }
+    files::require_usable(tx.index, &start.revisions)?;
+
+    let summary = OrchestrationSummary {
+        jid,
+        function: started.call.function.clone(),
+        name: start.name.clone(),
+        test: start.test,
+        user: starter.user().to_owned(),
+        token: starter.token(),
+        cause: started.cause.clone(),
+        parent: parent.map(|parent| parent.jid),
+        status: OrchestrationStatus::Starting,
+        started: tx.time,
+        updated: tx.time,
+        ended: None,
+        paused_by: None,
+        reason: None,
+        blocked: None,
+        total_steps: 0,
+        finished_steps: 0,
+        failed_steps: 0,
+        current_steps: Vec::new(),
+    };
+    let commits = start.revisions.files.values().chain(start.revisions.pillar.values());
+    let opened = Workflow {
+        jid,
+        kind: WorkflowKind::Orchestration,
+        starter,
+        parent: summary.parent,
+        revisions: commits.copied().collect(),
+        plan: None,
+        window: None,
+    };
+    workflow::open(tx, opened)?;
+
+    let record = OrchestrationRecord {
+        summary,
+        form: start.form,
+        depth,
+        began: Cursor::after_entry(tx.log_index),
+        errors: Vec::new(),
+        stamp: 0,
+        key: None,
+        parts: 0,
+        is_compiled: false,
+        journal_len: 0,
+        results: 0,
+        result_bytes: 0,
+        running: BTreeSet::new(),
+        paused_with: Vec::new(),
+    };
+    table::put_record(&mut tx.overlay, &record);
+    let request =
+        OrchestrationRequest { call: started.call.clone(), revisions: start.revisions.clone() };
+    table::put(&mut tx.overlay, jid, 0, &request);
+    Ok(())
+}
+
+/// Applies all of `change`, or nothing.
+///
+/// Fails with `Limit` if its actions may succeed later.
+pub(super) fn step(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    change: &OrchestrationChange,
+) -> Result<(), ApplyError> {
+    let jid = workflow.jid;
+    let record = table::record(&tx.overlay, jid)?;
+    let mut record = record.ok_or_else(|| malformed(jid))?;
+    let actions = change.steps.iter().flat_map(|update| &update.actions);
+    let actions: Vec<&Action> = actions.map(|(_, action)| action).collect();
+    workflow::check_resources(tx, workflow, &actions)?;
+
+    // Nothing is refused from here on.
+    store_compiled_states(tx, &mut record, change);
+    for entry in &change.journal {
+        table::put(&mut tx.overlay, jid, record.journal_len, entry);
+        record.journal_len += 1;
+    }
+    for result in &change.results {
+        store_result(tx, workflow, &mut record, result);
+    }
+    for abandoned in &change.abandoned {
+        if tx.index.open.get(abandoned).is_some_and(|open| !open.is_killed()) {
+            batch::kill_deferred(tx, *abandoned, CLUSTER_USER);
+        }
+    }
+    for update in &change.steps {
+        update_step(tx, workflow, &mut record, update)?;
+    }
+    record.stamp = change.stamp;
+    record.summary.blocked.clone_from(&change.blocked);
+
+    let (status, reason) = match &change.ending {
+        None => return Ok(store(tx, &mut record)?),
+        Some(Ending::Succeeded) => (OrchestrationStatus::Succeeded, None),
+        Some(Ending::Failed(reason)) => (OrchestrationStatus::Failed, Some(reason.clone())),
+        Some(Ending::Invalid(errors)) => {
+            record.errors.clone_from(errors);
+            (OrchestrationStatus::Failed, errors.first().cloned())
+        }
+        Some(Ending::Stopped(reason)) => {
+            table::put_record(&mut tx.overlay, &record);
+            return Ok(interrupt(tx, workflow, &Interruption::Denied(reason.clone()))?);
+        }
+    };
+    Ok(end(tx, workflow, record, status, reason)?)
+}
+
+/// Stores the parts of the compiled states that `change` carries.
+fn store_compiled_states(
+    tx: &mut Transaction<'_>,
+    record: &mut OrchestrationRecord,
+    change: &OrchestrationChange,
+) {
+    let jid = record.summary.jid;
+    if change.key.is_some() {
+        table::delete_list::<SealedPart>(&mut tx.overlay, jid, record.parts);
+        table::delete_list::<StepRecord>(&mut tx.overlay, jid, record.summary.total_steps);
+        record.key = change.key;
+        record.parts = 0;
+        record.summary.total_steps = 0;
+    }
+
+    for part in &change.parts {
+        table::put(&mut tx.overlay, jid, record.parts, part);
+        record.parts += 1;
+    }
+    record.is_compiled |= change.is_compiled;
+}
+
+/// Stores the result of a state, and sends the event that its `fire_event` asks for.
+fn store_result(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    record: &mut OrchestrationRecord,
+    result: &StateEntry,
+) {
+    table::put(&mut tx.overlay, workflow.jid, record.results, result);
+    record.results += 1;
+    record.result_bytes += result.entry.to_string().len() as u64;
+
+    let Some(tag) = &result.event else { return };
+    let mut data = json!({
+        "id": saltern_wire::automation::MASTER_ID,
+        "jid": workflow.jid,
+        "tag": tag,
+        "data": { "ret": result.entry },
+    });
+    if check_event(tag, &data).is_err() {
+        let entry = &result.entry;
+        data["data"]["ret"] = json!({
+            "result": entry["result"],
+            "comment": "The details are too large for an event.",
+            "changes": {},
+            "__run_num__": entry["__run_num__"],
+        });
+    }
+
+    let step_name = format!("{:.200}", result.entry["__id__"].as_str().unwrap_or_default());
+    let origin = Origin::Automation(workflow.id());
+    let cause = Some(workflow.cause(&step_name));
+    let event = SentEvent { tag: tag.clone(), data, origin, cause, age_ms: 0 };
+    tx.effects.push(Effect::Event(Box::new(event)));
+}
+
+/// Stores one step, and performs the actions with which its next call starts.
+fn update_step(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    record: &mut OrchestrationRecord,
+    update: &StepUpdate,
+) -> Result<(), StoreError> {
+    let mut stored = update.record.clone();
+    for (jid, action) in &update.actions {
+        if let ActionOutcome::Failed(reason) =
+            workflow::perform(tx, workflow, &stored.step.id, action)?
+        {
+            stored.step.jids.retain(|started| started != jid);
+            stored.refusals.push((*jid, reason));
+        }
+    }
+
+    // The leader never updates a step that has a result, so each is counted once.
+    let status = stored.step.status;
+    let summary = &mut record.summary;
+    summary.total_steps = summary.total_steps.max(update.position.saturating_add(1));
+    summary.finished_steps += u32::from(status.has_result());
+    summary.failed_steps += u32::from(status == StepStatus::Failed);
+    if status == StepStatus::Running {
+        record.running.insert(update.position);
+    } else {
+        record.running.remove(&update.position);
+    }
+
+    table::put(&mut tx.overlay, workflow.jid, update.position, &stored);
+    Ok(())
+}
+
+/// Pauses or resumes an orchestration on behalf of the operator `by`, together with its batch jobs
+/// and its children. Repeating this changes nothing.
+pub(super) fn set_paused(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    paused: bool,
+    by: &str,
+) -> Result<(), StoreError> {
+    let mut record = load(tx, workflow.jid)?;
+    if record.summary.paused_by.is_some() == paused {
+        return Ok(());
+    }
+
+    // Resuming leaves alone what was already paused, such as a batch that has lost a minion.
+    let affected = if paused {
+        let mut active = workflow::open_jobs(tx.index, workflow);
+        active.retain(|jid| tx.index.open.get(jid).is_some_and(|open| !open.status.paused));
+        for child in children(tx, workflow) {
+            if load(tx, child.jid)?.summary.paused_by.is_none() {
+                active.push(child.jid);
+            }
+        }
+        record.paused_with.clone_from(&active);
+        active
+    } else {
+        std::mem::take(&mut record.paused_with)
+    };
+
+    for jid in affected {
+        if let Some(child) = workflow::find(tx.index, jid).cloned() {
+            set_paused(tx, &child, paused, by)?;
+        } else if let Err(ApplyError::Store(error)) = batch::set_paused(tx, jid, paused, by) {
+            // A refusal only means that the job is no batch, or has ended.
+            return Err(error);
+        }
+    }
+
+    record.summary.paused_by = paused.then(|| by.to_owned());
+    workflow::touch(tx, workflow);
+    store(tx, &mut record)
+}
+
+/// Ends an orchestration before its run is over, together with its children. No further minion
+/// starts one of its jobs, and its runner calls that no master has claimed are not made.
+pub(super) fn interrupt(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    interruption: &Interruption,
+) -> Result<(), StoreError> {
+    let (status, by) = match interruption {
+        Interruption::Killed { by } => (OrchestrationStatus::Killed, by.as_str()),
+        Interruption::Denied(_) | Interruption::Restored => {
+            (OrchestrationStatus::Stopped, CLUSTER_USER)
+        }
+    };
+    for child in children(tx, workflow) {
+        interrupt(tx, &child, interruption)?;
+    }
+    workflow::kill_jobs(tx, workflow, by);
+
+    // After a restore, a former master may have claimed a call since the backup was made.
+    if *interruption != Interruption::Restored {
+        runner::cancel_unclaimed_of(tx, &workflow.id())?;
+    }
+
+    let jid = workflow.jid;
+    let record = load(tx, jid)?;
+    let (preposition, position) = match record.running.first() {
+        Some(position) => ("at", *position),
+        None => ("before", record.summary.finished_steps),
+    };
+    let place = match table::get::<StepRecord>(&tx.overlay, jid, position)? {
+        Some(stored) => format!("{preposition} {}", stored.step.place()),
+        None => "before its first step".to_owned(),
+    };
+
+    let reason = format!("stopped {place}: {interruption}");
+    end(tx, workflow, record, status, Some(reason))
+}
+
+/// Ends an orchestration with `status`, and reports its result to whoever started it.
+fn end(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    mut record: OrchestrationRecord,
+    status: OrchestrationStatus,
+    reason: Option<String>,
+) -> Result<(), StoreError> {
+    let jid = workflow.jid;
+    for position in std::mem::take(&mut record.running) {
+        if let Some(mut stored) = table::get::<StepRecord>(&tx.overlay, jid, position)? {
+            stored.step.status = StepStatus::Interrupted;
+            stored.step.finished = Some(tx.time);
+            stored.wait = None;
+            table::put(&mut tx.overlay, jid, position, &stored);
+        }
+    }
+
+    let request = table::get::<OrchestrationRequest>(&tx.overlay, jid, 0)?;
+    let request = request.ok_or_else(|| missing(jid))?;
+    table::delete_list::<OrchestrationRequest>(&mut tx.overlay, jid, 1);
+    table::delete_list::<SealedPart>(&mut tx.overlay, jid, std::mem::take(&mut record.parts));
+    table::delete_list::<String>(&mut tx.overlay, jid, std::mem::take(&mut record.journal_len));
+    record.key = None;
+    record.paused_with.clear();
+
+    let summary = &mut record.summary;
+    summary.status = status;
+    summary.ended = Some(tx.time);
+    summary.reason = reason;
+    summary.paused_by = None;
+    summary.blocked = None;
+    store(tx, &mut record)?;
+    workflow::close(tx, workflow)?;
+
+    // The record has the whole result. An event and the history of a rule get it only if it fits.
+    let returned = if record.result_bytes > runner::EVENT_VALUE_BYTES_MAX as u64 {
+        Value::from(format!("<{} bytes omitted>", record.result_bytes))
+    } else {
+        table::return_value(&tx.overlay, &record)?
+    };
+    let outcome = match &record.summary.reason {
+        None => ActionOutcome::Returned { jid, value: returned.clone() },
+        Some(reason) => ActionOutcome::Failed(format!("{workflow} did not succeed: {reason}")),
+    };
+
+    let actor = match &workflow.starter {
+        Starter::Operator(actor) if workflow.parent.is_none() => Some(actor.clone()),
+        Starter::Operator(_) | Starter::Automation(_) => None,
+    };
+    let started = StartedRunner { jid, call: request.call, actor, cause: record.summary.cause };
+    runner::conclude(tx, &started, returned, outcome)?;
+    history::store_head(tx)
+}
+
+/// Stores `record`, after updating the parts of its summary that follow from the others.
+fn store(tx: &mut Transaction<'_>, record: &mut OrchestrationRecord) -> Result<(), StoreError> {
+    let summary = &mut record.summary;
+    summary.updated = tx.time;
+    if summary.ended.is_none() {
+        summary.status = match (&summary.paused_by, record.is_compiled) {
+            (Some(_), _) => OrchestrationStatus::Paused,
+            (None, true) => OrchestrationStatus::Running,
+            (None, false) => OrchestrationStatus::Starting,
+        };
+    }
+
+    summary.current_steps.clear();
+    for position in record.running.iter().take(CURRENT_STEPS_MAX) {
+        let stored = table::get::<StepRecord>(&tx.overlay, summary.jid, *position)?;
+        summary.current_steps.extend(stored.map(|stored| stored.step.id));
+    }
+
+    table::put_record(&mut tx.overlay, record);
+    Ok(())
+}
+
+/// Returns the open orchestrations that are steps of `parent`.
+fn children(tx: &Transaction<'_>, parent: &Workflow) -> Vec<Workflow> {
+    workflow::all(tx.index).filter(|each| each.parent == Some(parent.jid)).cloned().collect()
+}
+
+/// Returns the record of the open orchestration `jid`.
+fn load(tx: &Transaction<'_>, jid: JobId) -> Result<OrchestrationRecord, StoreError> {
+    table::record(&tx.overlay, jid)?.ok_or_else(|| missing(jid))
+}
+
+fn missing(jid: JobId) -> StoreError {
+    StoreError::corrupt(
+        format!("open orchestration {jid}"),
+        "its record is missing from the cluster state",
+    )
+}
+
+fn malformed(jid: JobId) -> ApplyError {
+    CommandError::Invalid(format!("a command for orchestration {jid} is malformed; this is a bug"))
+        .into()
+}

@@ -1,0 +1,206 @@
+//! The rows of orchestrations. They are in the table of automations, under tags of their own.
+//!
+//! ```text
+//!   o  jid              the record
+//!   p  jid c 0          the request                       ┐
+//!   p  jid k number     a part of the compiled states     │ deleted at the end
+//!   p  jid j number     an entry of the journal           ┘
+//!   p  jid s position   a step
+//!   p  jid e number     the result of a state
+//! ```
+
+use super::{bad_key, decode, key};
+use crate::error::StoreError;
+use crate::kv::{Direction, Key, KeyRange, Table};
+use crate::table::overlay::{Overlay, Read};
+use saltern_wire::automation::MASTER_ID;
+use saltern_wire::automation::orchestration::{
+    Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, SealedPart, StateEntry,
+    StepRecord,
+};
+use saltern_wire::codec::{Encoded, encode_as};
+use saltern_wire::{JobId, Map, Value};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+const TABLE: Table = Table::Automations;
+
+/// The tag of the records.
+pub(crate) const RECORD: u8 = b'o';
+/// The tag of all other rows.
+pub(crate) const DETAIL: u8 = b'p';
+
+/// The length of a jid in a row key, in bytes.
+const JID_BYTES: usize = 16;
+
+/// The largest number of rows that are deleted one by one. A range deletion slows later reads, so
+/// a short orchestration must not cause one.
+const SINGLE_DELETIONS_MAX: usize = 256;
+
+/// A value of which an orchestration has a numbered list.
+pub(crate) trait Detail: Serialize + DeserializeOwned {
+    /// The byte that follows the jid in the keys of these rows.
+    const TAG: u8;
+    /// The kind of their encoding.
+    const KIND: u8;
+}
+
+impl Detail for OrchestrationRequest {
+    const TAG: u8 = b'c';
+    const KIND: u8 = 186;
+}
+
+impl Detail for SealedPart {
+    const TAG: u8 = b'k';
+    const KIND: u8 = 187;
+}
+
+/// An entry of the journal.
+impl Detail for String {
+    const TAG: u8 = b'j';
+    const KIND: u8 = 188;
+}
+
+impl Detail for StepRecord {
+    const TAG: u8 = b's';
+    const KIND: u8 = 189;
+}
+
+impl Detail for StateEntry {
+    const TAG: u8 = b'e';
+    const KIND: u8 = 190;
+}
+
+#[derive(Serialize, Deserialize)]
+struct RecordRow(OrchestrationRecord);
+
+impl Encoded for RecordRow {
+    const KIND: u8 = 185;
+}
+
+#[derive(Serialize, Deserialize)]
+struct DetailRow<T>(T);
+
+impl<T: Detail> Encoded for DetailRow<T> {
+    const KIND: u8 = <T as Detail>::KIND;
+}
+
+/// Checks that `row` is a valid value for `key_subject`, a row key without its shard prefix.
+pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
+    fn is_valid<T: Detail>(tag: u8, row: &[u8]) -> Result<bool, StoreError> {
+        if tag == T::TAG { decode::<DetailRow<T>>(TABLE, row).map(|_| true) } else { Ok(false) }
+    }
+
+    let is_valid = match key_subject {
+        [RECORD, jid @ ..] => decode::<RecordRow>(TABLE, row)?.0.summary.jid.to_bytes() == jid,
+        [DETAIL, jid @ .., tag, _, _, _, _] if jid.len() == JID_BYTES => {
+            is_valid::<OrchestrationRequest>(*tag, row)?
+                || is_valid::<SealedPart>(*tag, row)?
+                || is_valid::<String>(*tag, row)?
+                || is_valid::<StepRecord>(*tag, row)?
+                || is_valid::<StateEntry>(*tag, row)?
+        }
+        _ => false,
+    };
+    if is_valid { Ok(()) } else { Err(bad_key(TABLE)) }
+}
+
+/// Returns the record of the orchestration `jid`, if there is one.
+pub(crate) fn record(
+    read: &impl Read,
+    jid: JobId,
+) -> Result<Option<OrchestrationRecord>, StoreError> {
+    Ok(super::get::<RecordRow>(read, TABLE, &record_key(jid))?.map(|row| row.0))
+}
+
+/// Returns up to `limit` records whose jid is below `before`, newest first.
+pub(crate) fn records_before(
+    read: &impl Read,
+    before: Option<JobId>,
+    limit: usize,
+) -> Result<Vec<OrchestrationRecord>, StoreError> {
+    let first = key(&[&[RECORD]]);
+    let range = match before {
+        Some(before) => KeyRange::between(first, record_key(before)),
+        None => KeyRange::prefix(first),
+    };
+    let rows = read.scan(TABLE, &range, Direction::Backward, limit)?;
+    rows.iter().map(|(_, row)| Ok(decode::<RecordRow>(TABLE, row)?.0)).collect()
+}
+
+pub(crate) fn put_record(overlay: &mut Overlay, record: &OrchestrationRecord) {
+    overlay.put(TABLE, record_key(record.summary.jid), encode_as::<RecordRow>(record));
+}
+
+/// Returns the item `number` of one of the lists of the orchestration `jid`.
+pub(crate) fn get<T: Detail>(
+    read: &impl Read,
+    jid: JobId,
+    number: u32,
+) -> Result<Option<T>, StoreError> {
+    Ok(super::get::<DetailRow<T>>(read, TABLE, &detail_key::<T>(jid, number))?.map(|row| row.0))
+}
+
+/// Returns one of the lists of the orchestration `jid`.
+pub(crate) fn all<T: Detail>(read: &impl Read, jid: JobId) -> Result<Vec<T>, StoreError> {
+    let rows = read.scan(TABLE, &list_range::<T>(jid), Direction::Forward, usize::MAX)?;
+    rows.iter().map(|(_, row)| Ok(decode::<DetailRow<T>>(TABLE, row)?.0)).collect()
+}
+
+/// Stores `item` as the item `number` of its list.
+pub(crate) fn put<T: Detail>(overlay: &mut Overlay, jid: JobId, number: u32, item: &T) {
+    overlay.put(TABLE, detail_key::<T>(jid, number), encode_as::<DetailRow<T>>(item));
+}
+
+/// Deletes one of the lists of the orchestration `jid`, which has `len` items.
+pub(crate) fn delete_list<T: Detail>(overlay: &mut Overlay, jid: JobId, len: u32) {
+    if len as usize > SINGLE_DELETIONS_MAX {
+        overlay.delete_range(TABLE, list_range::<T>(jid));
+        return;
+    }
+    for number in 0..len {
+        overlay.delete(TABLE, detail_key::<T>(jid, number));
+    }
+}
+
+/// Deletes all that is left of an orchestration that has ended.
+pub(crate) fn delete(overlay: &mut Overlay, record: &OrchestrationRecord) {
+    let jid = record.summary.jid;
+    delete_list::<StepRecord>(overlay, jid, record.summary.total_steps);
+    delete_list::<StateEntry>(overlay, jid, record.results);
+    overlay.delete(TABLE, record_key(jid));
+}
+
+/// Returns the value that Salt's runner returns for the orchestration in `record`, with the states
+/// that have finished so far.
+pub(crate) fn return_value(
+    read: &impl Read,
+    record: &OrchestrationRecord,
+) -> Result<Value, StoreError> {
+    let states: Value = if record.errors.is_empty() {
+        let results = all::<StateEntry>(read, record.summary.jid)?.into_iter();
+        results.map(|result| (result.tag, result.entry)).collect::<Map>().into()
+    } else {
+        record.errors.clone().into()
+    };
+    let data = Value::from(Map::from_iter([(MASTER_ID.to_owned(), states)]));
+
+    let retcode = u8::from(record.summary.status != OrchestrationStatus::Succeeded);
+    Ok(match record.form {
+        Form::Sls => json!({ "data": data, "outputter": "highstate", "retcode": retcode }),
+        Form::Single | Form::High => data,
+    })
+}
+
+fn record_key(jid: JobId) -> Key {
+    key(&[&[RECORD], &jid.to_bytes()])
+}
+
+fn detail_key<T: Detail>(jid: JobId, number: u32) -> Key {
+    key(&[&[DETAIL], &jid.to_bytes(), &[T::TAG], &number.to_be_bytes()])
+}
+
+fn list_range<T: Detail>(jid: JobId) -> KeyRange {
+    KeyRange::prefix(key(&[&[DETAIL], &jid.to_bytes(), &[T::TAG]]))
+}
