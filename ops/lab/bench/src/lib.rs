@@ -8,7 +8,7 @@
 //!   idle   ── `ops/bench idle`: masters with nothing to do
 //!   fleet  ── `ops/bench fleet`: three masters and thousands of minions
 //!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
-//!   automation ── `ops/bench automation`: the reactor, returners and schedules
+//!   automation ── `ops/bench automation`: the reactor, schedules, orchestrations and more
 //! ```
 //!
 //! Every figure is measured in the current run and printed with the machine's load average. The
@@ -65,7 +65,7 @@ pub enum Benchmark {
     Runs(runs::Arguments),
     /// Downloads over a long and lossy link, and over a slow one; needs root
     Links(links::Arguments),
-    /// The reactor, a returner that writes to PostgreSQL, and busy and idle schedules
+    /// The reactor, a returner, busy and idle schedules, an orchestration and a rollout
     Automation(automation::Arguments),
 }
 

@@ -1,4 +1,5 @@
-//! `ops/bench automation`: measures the reactor, a returner and schedules on three masters.
+//! `ops/bench automation`: measures the reactor, a returner, schedules, an orchestration and a
+//! rollout, each on three masters.
 //!
 //! Every rule opens one `test.echo` job for each event. A reaction counts as opened when the job's
 //! `new` event arrives on the event stream of a follower. With `--peers`, stock Salt gets the same
@@ -6,6 +7,7 @@
 
 mod returner;
 mod schedules;
+mod workflows;
 
 use super::figure::{Figure, Goal, LimitKind};
 use super::fleet::testbed::{FLEET_TIMEOUT, MASTERS, Testbed};
@@ -92,6 +94,10 @@ enum Part {
     Lateness,
     /// The cost of 1,000 idle schedules
     Idle,
+    /// The duration of an orchestration of ten steps
+    Orchestration,
+    /// The time from the failure that uses up a rollout's budget until the rollout has stopped
+    Rollout,
 }
 
 /// Runs `ops/bench automation`, and prints each measurement as soon as it is known.
@@ -101,8 +107,12 @@ enum Part {
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let wants = |part| arguments.only.is_empty() || arguments.only.contains(&part);
     ensure!(
-        wants(Part::Reactor) || (!arguments.peers && arguments.minions.is_none()),
-        "--peers and --minions apply only to the reactor; add `reactor` to --only"
+        wants(Part::Reactor) || arguments.minions.is_none(),
+        "--minions applies only to the reactor; add `reactor` to --only"
+    );
+    ensure!(
+        wants(Part::Reactor) || wants(Part::Orchestration) || !arguments.peers,
+        "--peers applies only to `reactor` and `orchestration`; add one of them to --only"
     );
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let print = |figure: Figure| figure.print(arguments.output);
@@ -119,6 +129,21 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let cluster = small_cluster(dir.path().join("idle")).await?;
         schedules::idle(&cluster, arguments).await?.into_iter().for_each(print);
     }
+    if wants(Part::Orchestration) {
+        let dir = dir.path().join("orchestration");
+        let cluster = small_cluster(dir.clone()).await?;
+        let ours = workflows::orchestration(&cluster, arguments, &dir)?;
+        ours.print(arguments.output);
+        drop(cluster);
+        if arguments.peers {
+            print(workflows::orchestration_on_salt(&dir, ours.value)?);
+        }
+    }
+    if wants(Part::Rollout) {
+        let dir = dir.path().join("rollout");
+        let cluster = cluster_with(dir.clone(), workflows::ROLLOUT_MINIONS).await?;
+        print(workflows::rollout(&cluster, arguments, &dir).await?);
+    }
     if wants(Part::Reactor) {
         reactor(arguments, dir.path()).await?;
     }
@@ -127,9 +152,14 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 /// Starts three masters and one minion process in `dir`.
 async fn small_cluster(dir: PathBuf) -> anyhow::Result<Cluster> {
+    cluster_with(dir, 1).await
+}
+
+/// Starts three masters and this number of minion processes in `dir`.
+async fn cluster_with(dir: PathBuf, minions: usize) -> anyhow::Result<Cluster> {
     let plan = FleetPlan {
         masters: MASTERS,
-        minions: 1,
+        minions,
         dir,
         // All minions connect from one address.
         master_extra: format!("connections_per_address_max: {}\n", 100 + BURST_MINIONS * 4),
@@ -169,14 +199,19 @@ async fn reactor(arguments: &Arguments, dir: &Path) -> anyhow::Result<()> {
 /// Pushes the directory `tree`, and a rule that renders its reaction file for events that match
 /// `tag`.
 async fn push_rule(cluster: &Cluster, tree: &Path, tag: &str) -> anyhow::Result<()> {
+    push_tree(cluster, tree)?;
+    push_config(cluster, json!({"reactor": [{tag: ["salt://echo.sls"]}]})).await
+}
+
+/// Pushes the directory `tree` as the state tree.
+fn push_tree(cluster: &Cluster, tree: &Path) -> anyhow::Result<()> {
     let pushed = Command::new(&cluster.fleet.binaries().cli)
         .args(["files", "push"])
         .arg(tree)
         .env("SALTERN_SERVER", format!("unix://{}", cluster.fleet.masters[0].socket().display()))
         .output()?;
     ensure!(pushed.status.success(), "{}", String::from_utf8_lossy(&pushed.stderr));
-
-    push_config(cluster, json!({"reactor": [{tag: ["salt://echo.sls"]}]})).await
+    Ok(())
 }
 
 /// Replaces the cluster's automations by those that `config` defines.
