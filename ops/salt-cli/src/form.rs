@@ -80,8 +80,13 @@ impl SaltFormat {
         }
     }
 
-    /// Formats a complete value with the selected outputter.
+    /// Formats a complete value with the selected outputter. The return of an orchestration is
+    /// shown as a state run.
     pub fn value(self, value: &Value) -> String {
+        if let Some(run) = self.states.and_then(|states| states.format_orchestration(value)) {
+            return run;
+        }
+
         match self.outputter {
             Outputter::Nested | Outputter::Highstate => match value.as_object() {
                 Some(map) => BTreeMap::from_iter(map)

@@ -8,14 +8,21 @@ use super::nested;
 use super::style::{self, BAD, KEY, SCALAR, TEXT};
 use anstyle::Style;
 use clap::builder::BoolishValueParser;
-use saltern_wire::Value;
 use saltern_wire::catalog;
 use saltern_wire::stale::STALE_KEY;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The column at which the values of a state's fields begin.
 const INDENT: usize = 14;
+
+/// The runners whose return a state's changes show as a nested orchestration.
+const ORCHESTRATION_RUNNERS: [&str; 3] = ["state.orchestrate", "state.orch", "state.sls"];
+
+/// The maximum depth of orchestrations that is shown as state runs. Masters allow no deeper ones,
+/// and a minion that forges them must not make the indentation grow further.
+const NESTING_MAX: usize = 8;
 
 /// The level of detail that is shown for each state. The `_id` modes show a state's ID in place of
 /// its name.
@@ -85,6 +92,9 @@ pub struct Highstate {
     /// Whether to print each state's file, line and revision, which Salt does not print.
     #[arg(skip)]
     sources: bool,
+    /// The number of orchestrations whose changes enclose the run that is being formatted.
+    #[arg(skip)]
+    nesting: usize,
 }
 
 /// A subset of the three results that a Salt state can have. The array has one element each for
@@ -162,6 +172,56 @@ impl Highstate {
         Some(heading + &body + &self.summary(minion, &states))
     }
 
+    /// Formats the return of `state.orchestrate`, which wraps the masters' state run in `data` and
+    /// asks for this outputter. Returns `None` for any other value.
+    pub fn format_orchestration(self, value: &Value) -> Option<String> {
+        let runs = value["data"].as_object().filter(|_| value["outputter"] == "highstate")?;
+        Some(self.format_runs(runs))
+    }
+
+    /// Formats the state run of each host in `runs`. A host that has returned something else, such
+    /// as compile errors or `False`, is shown with that value.
+    fn format_runs(self, runs: &Map) -> String {
+        let options = Self { compiles: true, ..self };
+        let format_run = |(host, value): (&String, &Value)| {
+            let failed = true;
+            options
+                .format_return(host, value, failed)
+                .unwrap_or_else(|| nested::entry(host, value, nested::FAILED))
+        };
+        runs.iter().map(format_run).collect()
+    }
+
+    /// Formats the changes of `state`, beginning with the end of the line that says `Changes:`.
+    /// The changes of an orchestration's state may be state runs themselves.
+    fn format_changes(self, state: &ParsedState<'_>) -> String {
+        let changes = &state.data["changes"];
+        let indented = |text: &str, width: usize| -> String {
+            text.lines().map(|line| format!("{:width$}{line}\n", "")).collect()
+        };
+
+        if let Some(runs) = nested_runs(changes) {
+            let runs = Self { nesting: 0, ..self }.format_runs(runs);
+            let omitted = value_to_text(&changes["omitted"]["comment"]);
+            return format!("\n{}", indented(&(runs + &paint_lines(SCALAR, &omitted)), INDENT));
+        }
+
+        // Salt indents each further level of orchestrations by more than the one before.
+        let inner = Self { nesting: self.nesting + 1, ..self };
+        if ORCHESTRATION_RUNNERS.contains(&state.name)
+            && inner.nesting <= NESTING_MAX
+            && let Some(child) = inner.format_orchestration(&changes["return"])
+        {
+            return indented(&format!("\n{child}"), INDENT * inner.nesting);
+        }
+
+        if state.changed {
+            format!("\n{}", nested::indented(changes, INDENT))
+        } else {
+            "\n".into()
+        }
+    }
+
     /// Formats one state in full or as one line, depending on the options. Returns an empty string
     /// if the options hide the state.
     fn format_state(self, state: &ParsedState<'_>) -> String {
@@ -199,7 +259,7 @@ impl Highstate {
         let mut text = if terse || result_is_in(self.state_output_terse) {
             state.terse(name)
         } else {
-            state.full(name, self.sources)
+            state.full(name, self.sources) + &self.format_changes(state)
         };
 
         // Append warnings, and the commands that the state or its template ran. The terse modes
@@ -263,7 +323,14 @@ impl Highstate {
         }
 
         // End with the totals. The widths reproduce Salt's alignment of these two lines.
-        let total_ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
+        // Of the states that ran in parallel, only the longest counts.
+        let durations = |is_parallel: bool| {
+            let states = states.iter();
+            states
+                .filter(move |state| state.data.get("__parallel__").is_some() == is_parallel)
+                .filter_map(|state| state.data["duration"].as_f64())
+        };
+        let total_ms = durations(false).sum::<f64>() + durations(true).fold(0.0, f64::max);
         let total = states.len();
         let (time, unit) =
             if total_ms > 999.0 { (total_ms / 1000.0, "s") } else { (total_ms, "ms") };
@@ -301,7 +368,7 @@ impl<'a> ParsedState<'a> {
             .get("result")?
             .as_bool()
             .map_or("None", |succeeded| if succeeded { "True" } else { "False" });
-        let changed = data["changes"].as_object().is_some_and(|changes| !changes.is_empty());
+        let changed = has_changes(&data["changes"]);
         Some(Self {
             tag,
             id,
@@ -342,9 +409,9 @@ impl<'a> ParsedState<'a> {
         )
     }
 
-    /// Formats the state as Salt's block of fields, followed by its changes. `name` is shown only
-    /// if it differs from the ID. `with_source` adds the SLS file and line that define the state,
-    /// and the revision of the state tree.
+    /// Formats the state as Salt's block of fields, up to `Changes:` and without a final newline.
+    /// `name` is shown only if it differs from the ID. `with_source` adds the SLS file and line
+    /// that define the state, and the revision of the state tree.
     fn full(&self, name: &str, with_source: bool) -> String {
         let [comment, started, duration_ms] =
             ["comment", "start_time", "duration"].map(|key| value_to_text(&self.data[key]));
@@ -374,13 +441,30 @@ impl<'a> ParsedState<'a> {
         ]);
         rows.extend([field("Duration", &format!("{duration_ms} ms")), field("Changes", "  ")]);
 
-        let changes = if self.changed {
-            nested::indented(&self.data["changes"], INDENT)
-        } else {
-            String::new()
-        };
-        paint_lines(self.style(), &rows.join("\n")) + &changes
+        let mut text = paint_lines(self.style(), &rows.join("\n"));
+        text.pop();
+        text
     }
+}
+
+/// Returns the state run of each minion, if `changes` are those of `salt.state`.
+fn nested_runs(changes: &Value) -> Option<&Map> {
+    changes["ret"].as_object().filter(|_| changes["out"] == "highstate")
+}
+
+/// Returns whether a state with these `changes` counts as changed. As in Salt, `salt.state` does so
+/// only if a state on one of its minions does, or if a minion has returned a plain value.
+fn has_changes(changes: &Value) -> bool {
+    let Some(runs) = nested_runs(changes) else {
+        return changes.as_object().is_some_and(|changes| !changes.is_empty());
+    };
+
+    changes.get("omitted").is_some()
+        || runs.values().any(|run| match run {
+            Value::Object(states) => states.values().any(|state| has_changes(&state["changes"])),
+            Value::Bool(_) | Value::Number(_) | Value::String(_) => true,
+            Value::Null | Value::Array(_) => false,
+        })
 }
 
 /// Merges the `states` that have the same module, ID, SLS and result. Returns the tag and the data

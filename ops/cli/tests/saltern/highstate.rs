@@ -89,6 +89,33 @@ fn the_states_of_one_id_are_merged_but_counted_separately() {
 }
 
 #[test]
+fn an_orchestration_shows_what_its_minions_returned_instead_of_states() {
+    let state = |changes: Value| -> Value {
+        json!({"result": false, "changes": changes, "duration": 2.0, "__parallel__": true})
+    };
+    let returns = json!({"web-1": false, "web-2": ["no such SLS"]});
+    let omitted = json!({"comment": "This result lacks 1 return"});
+    let run = json!({
+        "salt_|-a_|-a_|-state": state(json!({"out": "highstate", "ret": returns})),
+        "salt_|-b_|-b_|-state": state(json!({"out": "highstate", "ret": {}, "omitted": omitted})),
+    });
+
+    let returned = json!({"data": {"m": run}, "outputter": "highstate", "retcode": 1});
+    let printed = Highstate::default().format_orchestration(&returned).expect("an orchestration");
+    let printed = strip_colors(&printed);
+
+    for part in [
+        "Changes:   \n              web-1:\n                  False\n",
+        "\n              web-2:\n                  Data failed to compile:\n",
+        "\n              This result lacks 1 return\n",
+        " 2.000 ms\n",
+    ] {
+        assert!(printed.contains(part), "{part}:\n{printed}");
+    }
+    assert_eq!(Highstate::default().format_orchestration(&json!({"data": {}})), None);
+}
+
+#[test]
 fn control_characters_in_state_results_are_not_printed() {
     let bell = "\u{7}";
     let run = json!({
