@@ -215,11 +215,7 @@ impl Highstate {
             return indented(&format!("\n{child}"), INDENT * inner.nesting);
         }
 
-        if state.changed {
-            format!("\n{}", nested::indented(changes, INDENT))
-        } else {
-            "\n".into()
-        }
+        if state.changed { format!("\n{}", nested::indented(changes, INDENT)) } else { "\n".into() }
     }
 
     /// Formats one state in full or as one line, depending on the options. Returns an empty string

@@ -14,6 +14,7 @@ use saltern_lab::postgres::Postgres;
 use saltern_sls::data;
 use saltern_wire::api::JobPage;
 use saltern_wire::api::reactor::AutomationList;
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::event::Event;
 use saltern_wire::target::Glob;
 use serde_json::{Value, json};
@@ -30,8 +31,8 @@ const FREE_FIELDS: [&str; 7] = ["command", "ts", "pid", "pub", "user", "duration
 /// The fields of beacon events that hold a measurement, of which only the type has to match.
 const MEASURED_FIELDS: [&str; 5] = ["memusage", "diskusage", "1m", "5m", "15m"];
 
-/// The events of Salt that Saltern does not send.
-const UNSENT_TAGS: [&str; 2] = ["minion_start", "salt/presence/present"];
+/// The globs of the events of Salt that Saltern does not send.
+const UNSENT_TAGS: [&str; 3] = ["minion_start", "salt/presence/present", "salt/run/*/args"];
 
 /// The cases that need a PostgreSQL server.
 const POSTGRESQL_CASES: [&str; 2] = ["returner-pgjsonb", "returner-postgres"];
@@ -39,14 +40,23 @@ const POSTGRESQL_CASES: [&str; 2] = ["returner-pgjsonb", "returner-postgres"];
 /// The case that needs a MariaDB server, and Salt's extension for it on the master.
 const MYSQL_CASE: &str = "returner-mysql";
 
-/// The only case that has to wait for a timer of the masters.
+/// The case that has to wait for the timer of presence events.
 const SLOW_CASE: &str = "event-presence";
+
+/// The case in which four jobs have to expire for a minion that is stopped.
+const ABSENT_CASE: &str = "orchestrate-absent";
+
+/// The case of a schedule that starts orchestrations. It leaves the schedule behind, so it must be
+/// the last one on its cluster.
+const SCHEDULE_CASE: &str = "schedule-master";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
     play_all(|name| {
         let has_own_test = |prefix: &&str| name.starts_with(*prefix);
-        !["beacon-", "reaction-", "returner-", SLOW_CASE].iter().any(has_own_test)
+        !["beacon-", "orchestrate-", "reaction-", "returner-", SCHEDULE_CASE, SLOW_CASE]
+            .iter()
+            .any(has_own_test)
     })
     .await
 }
@@ -54,6 +64,19 @@ async fn events_and_node_groups_are_as_in_salt() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reactions_are_as_in_salt() -> anyhow::Result<()> {
     play_all(|name| name.starts_with("reaction-")).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn orchestrations_are_as_in_salt() -> anyhow::Result<()> {
+    play_all(|name| {
+        (name.starts_with("orchestrate-") && name != ABSENT_CASE) || name == SCHEDULE_CASE
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn absent_minions_affect_an_orchestration_as_in_salt() -> anyhow::Result<()> {
+    play_all(|name| name == ABSENT_CASE).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,8 +180,12 @@ impl Case {
 
     /// Fails unless the answer describes `commands`, and exactly the watched events of `seen`.
     fn compare(&self, commands: &Value, seen: &[Event]) -> anyhow::Result<()> {
-        let mut answer =
-            self.section("answer").replace(r#""act": "accepted""#, r#""act": "accept""#);
+        // The lines are joined, so that an edit can span several of them.
+        let lines: Vec<&str> = self.section("answer").lines().map(str::trim).collect();
+        let mut answer = lines
+            .join(" ")
+            .replace(r#""act": "accepted""#, r#""act": "accept""#)
+            .replace(r#""master": {"#, &format!(r#""{MASTER_ID}": {{"#));
         for edit in self.section("edits").lines().filter(|line| !line.is_empty()) {
             let (old, new) = edit.split_once(" => ").context("an edit needs an arrow")?;
             ensure!(answer.contains(old), "the answer no longer contains {old}");
@@ -170,7 +197,8 @@ impl Case {
         for command in answer["commands"].as_array_mut().into_iter().flatten() {
             if let Some(number) = command["text"].as_u64() {
                 let text = self.section(&format!("text {number}")).trim();
-                command["text"] = text.replace(" 1 ms", " {text} ms").into();
+                let text = Regex::new(r"\bmaster\b")?.replace_all(text, MASTER_ID);
+                command["text"] = text.replace(" 1 ms", " {text}s").into();
             }
         }
         ensure!(
@@ -187,7 +215,7 @@ impl Case {
 
         for mut expected in answer["events"].as_array().context("a list of events")?.clone() {
             let tag = expected["tag"].as_str().context("a tag")?.to_owned();
-            if UNSENT_TAGS.contains(&tag.as_str()) {
+            if UNSENT_TAGS.iter().any(|unsent| Glob::new(unsent).matches(&tag)) {
                 continue;
             }
             if tag.starts_with("salt/run/") || tag.starts_with("salt/wheel/") {
