@@ -10,7 +10,7 @@ use anstyle::Style;
 use clap::builder::BoolishValueParser;
 use saltern_wire::catalog;
 use saltern_wire::stale::STALE_KEY;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, OMITTED, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -202,7 +202,7 @@ impl Highstate {
 
         if let Some(runs) = nested_runs(changes) {
             let runs = Self { nesting: 0, ..self }.format_runs(runs);
-            let omitted = value_to_text(&changes["omitted"]["comment"]);
+            let omitted = value_to_text(&changes[OMITTED]["comment"]);
             return format!("\n{}", indented(&(runs + &paint_lines(SCALAR, &omitted)), INDENT));
         }
 
@@ -455,7 +455,7 @@ fn has_changes(changes: &Value) -> bool {
         return changes.as_object().is_some_and(|changes| !changes.is_empty());
     };
 
-    changes.get("omitted").is_some()
+    changes.get(OMITTED).is_some()
         || runs.values().any(|run| match run {
             Value::Object(states) => states.values().any(|state| has_changes(&state["changes"])),
             Value::Bool(_) | Value::Number(_) | Value::String(_) => true,

@@ -119,7 +119,10 @@ mod word;
 pub use codec::{CodecError, decode, encode};
 pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
 pub use settings::master_options;
-pub use state_result::{StateResult, shorten_details};
+pub use state_result::{
+    LEFT_OUT, OMITTED, StateResult, has_changed_state, has_no_failed_state, omitted_returns,
+    shorten_details,
+};
 pub use time::LogicalTime;
 
 /// A JSON value, such as a job argument, a minion's return or a grain. Objects preserve the order

@@ -1,9 +1,18 @@
 //! The result of one Salt state. State functions return it, and requisites are evaluated against
 //! it.
 
-use crate::Value;
+use crate::text::plural;
+use crate::{JobId, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+
+/// The key in the changes of an orchestration's state that says what they lack because of their
+/// size, and which job or runner call has it.
+pub const OMITTED: &str = "omitted";
+
+/// The beginning of the text that a minion returns instead of a state run that a rollout's hold has
+/// left out.
+pub const LEFT_OUT: &str = "Left out: ";
 
 /// The result of one state, with the fields of Salt's state return.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -71,6 +80,31 @@ impl StateResult {
             None => !self.changes.is_null(),
         }
     }
+}
+
+/// Returns whether `value` is a mapping of results of which none is `False`. As in Salt, an entry
+/// without a result must itself be such a mapping, and an empty mapping is a failure.
+pub fn has_no_failed_state(value: &Value) -> bool {
+    let Some(entries) = value.as_object().filter(|entries| !entries.is_empty()) else {
+        return false;
+    };
+    entries.values().filter(|entry| entry.is_object()).all(|entry| match entry.get("result") {
+        Some(result) => *result != false,
+        None => has_no_failed_state(entry),
+    })
+}
+
+/// Returns whether `value` is the return of a state run in which a state has changes.
+pub fn has_changed_state(value: &Value) -> bool {
+    let mut entries = value.as_object().into_iter().flat_map(|entries| entries.values());
+    entries.any(|entry| entry["changes"].as_object().is_some_and(|changes| !changes.is_empty()))
+}
+
+/// Returns the value of [`OMITTED`] for changes that lack `count` returns of the job `jid`.
+pub fn omitted_returns(jid: JobId, count: u64) -> Value {
+    let comment =
+        format!("This result lacks {}; see `saltern job show {jid}`", plural(count, "return"));
+    json!({"jid": jid, "returns": count, "comment": comment})
 }
 
 /// Shortens the comments and changes in `results`, the return of a state run, and returns whether

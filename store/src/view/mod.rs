@@ -18,6 +18,7 @@ mod jobs;
 mod keys;
 mod minions;
 mod notices;
+mod omitted;
 mod orchestrations;
 mod peers;
 mod pillar;

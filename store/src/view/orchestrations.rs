@@ -1,5 +1,6 @@
 //! Reads workflows, and the steps and results of orchestrations.
 
+use super::omitted::RESTORED_BYTES_MAX;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::automation::workflow;
@@ -127,6 +128,22 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn orchestration_result(&self, jid: JobId) -> Result<Option<RunnerResponse>, StoreError> {
+        let mut response = self.stored_orchestration_result(jid)?;
+        if let Some(response) = &mut response {
+            let mut free_bytes = RESTORED_BYTES_MAX;
+            self.restore_omitted(&mut response.value, &mut free_bytes)?;
+        }
+        Ok(response)
+    }
+
+    /// Does the same as [`Self::orchestration_result`], but leaves out what the results of the
+    /// states have omitted because of its size.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn stored_orchestration_result(
+        &self,
+        jid: JobId,
+    ) -> Result<Option<RunnerResponse>, StoreError> {
         self.read_checked(|live| {
             let Some(record) = table::record(&live.kv, jid)? else { return Ok(None) };
             let status = record.summary.status;

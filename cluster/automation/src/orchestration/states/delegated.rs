@@ -3,7 +3,7 @@
 //! setting `orchestration_minion` names.
 
 use super::job::plain_request;
-use super::results::{MinionResult, Returned};
+use super::results::{Absence, MinionResult, Returned};
 use super::size::{CHANGES_BYTES_MAX, changes_or_note};
 use super::{Finished, OTHER_WORK, Surroundings, declared_function};
 use saltern_sls::compile::{State, is_requisite};
@@ -201,6 +201,9 @@ fn only_return(
         Some((_, MinionResult::Returned(mut returned))) => {
             let value = returned.value.take().ok_or_else(|| too_large(jid))?;
             Ok((jid, returned, value))
+        }
+        Some((minion, MinionResult::Missing(Absence::Held))) => {
+            Err(Absence::Held.explain(&minion, jid))
         }
         Some((minion, MinionResult::Missing(_))) => Err(format!(
             "the orchestration minion {minion} has not returned for the job {jid}; see why with \

@@ -1,7 +1,7 @@
 //! `salt.state` and `salt.function`, each of which is one job.
 
 use super::results::{Absence, JobResults, MinionResult};
-use super::size::{CHANGES_BYTES_MAX, OMITTED, list};
+use super::size::{CHANGES_BYTES_MAX, list};
 use super::{Task, would};
 use saltern_sls::compile::State;
 use saltern_sls::run::StateCall;
@@ -12,9 +12,8 @@ use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::text::plural;
 use saltern_wire::value::repr;
-use saltern_wire::{JobId, Map, StateResult, Value, cast, parameters};
+use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, cast, omitted_returns, parameters};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -321,7 +320,7 @@ impl JobStep {
                 MinionResult::Missing(absence) => {
                     tally.missing.entry(absence).or_default().push(minion.clone());
                     let is_tolerated = absence == Absence::Offline && !self.expect_minions;
-                    if is_tolerated || absence == Absence::Skipped {
+                    if is_tolerated || [Absence::Skipped, Absence::Held].contains(&absence) {
                         continue;
                     }
                     (true, Some(Value::Bool(false)), Some("did not return a state result.".into()))
@@ -354,6 +353,14 @@ impl JobStep {
         let has_failed = is_cut_short || tally.failed.len() > self.allow_fail;
         let failed = list(&tally.failed);
 
+        // A held minion has not failed, but later states must not rely on its state run.
+        let held = tally.missing.get(&Absence::Held).into_iter().flatten();
+        let held: Vec<&String> = held.filter(|id| !self.fail_minions.contains(*id)).collect();
+        if self.expect_minions && !has_failed && !held.is_empty() {
+            let held = list(&held);
+            return StateResult::failure(format!("Left out, because a rollout holds: {held}"));
+        }
+
         if !self.runs_states {
             let function = &self.request.function;
             let ran = format!("Function {function} ran on {}.", list(&reported));
@@ -373,7 +380,8 @@ impl JobStep {
             let details: String = details.flat_map(|detail| ["\n", detail.as_str()]).collect();
             return StateResult::failure(format!("Run failed on minions: {failed}{details}"));
         }
-        if reported.is_empty() && tally.unchanged.is_empty() && self.expect_minions {
+        let has_minions = !(reported.is_empty() && tally.unchanged.is_empty());
+        if self.expect_minions && !has_minions && tally.missing.is_empty() {
             return StateResult::failure("No minions returned");
         }
 
@@ -413,11 +421,7 @@ fn changes_of(
     let mut changes = if runs_states { json!({"out": "highstate"}) } else { json!({}) };
     changes["ret"] = returns.into_iter().collect();
     if omitted > 0 {
-        let comment = format!(
-            "This result lacks {}; see `saltern job show {jid}`",
-            plural(omitted, "return")
-        );
-        changes[OMITTED] = json!({"jid": jid, "returns": omitted, "comment": comment});
+        changes[OMITTED] = omitted_returns(jid, omitted as u64);
     }
     changes
 }

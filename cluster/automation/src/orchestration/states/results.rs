@@ -4,7 +4,7 @@ use super::size::{CHANGES_BYTES_MAX, cut};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress};
 use saltern_wire::value::{check_depth, repr};
-use saltern_wire::{JobId, Value};
+use saltern_wire::{JobId, LEFT_OUT, Value, catalog, has_changed_state, has_no_failed_state};
 use std::collections::BTreeMap;
 
 /// The maximum length of the description of one minion's failure, in bytes.
@@ -50,8 +50,10 @@ pub(super) struct Returned {
 pub(super) enum Absence {
     /// A list target names the minion, but it has no accepted key.
     Unknown,
-    /// The minion never accepted the job. Only this absence is tolerated without `expect_minions`.
+    /// The minion never accepted the job. This is tolerated without `expect_minions`.
     Offline,
+    /// The minion applied no state, because a rollout holds it. This is tolerated likewise.
+    Held,
     /// The minion's key was deleted or rejected.
     KeyRemoved,
     /// The minion was still running the job at the state's deadline.
@@ -72,8 +74,15 @@ impl JobResults {
         let mut results = Self::new(jid);
         let Some(record) = tables.job(&jid)? else { return Ok(results) };
 
+        let is_held = |outcome: &Outcome| {
+            catalog::is_in_state_module(&record.job.function)
+                && outcome.value.as_str().is_some_and(|note| note.starts_with(LEFT_OUT))
+        };
         for (ordinal, minion, progress) in tables.progress(&jid)? {
             match tables.return_of(&jid, ordinal)? {
+                Some(returned) if is_held(&returned.outcome) => {
+                    results.add_missing(minion.as_str(), Absence::Held);
+                }
                 Some(returned) => results.add_return(minion.as_str(), returned.outcome),
                 None => results.add_missing(minion.as_str(), Absence::of(progress)),
             }
@@ -142,6 +151,11 @@ impl Absence {
                 "{minions} did not accept the job {jid} in time; check the connection with \
                  `saltern minion list`, or raise `timeout`"
             ),
+            Self::Held => format!(
+                "a rollout holds {minions}, so the job {jid} applied no state there; start the \
+                 orchestration again once `saltern rollout list` shows that it has succeeded or is \
+                 dismissed"
+            ),
             Self::KeyRemoved => {
                 format!("the key of {minions} was deleted or rejected during the job {jid}")
             }
@@ -160,24 +174,6 @@ impl Absence {
             Self::Stopped => format!("the job {jid} was stopped before it ran on {minions}"),
         }
     }
-}
-
-/// Returns whether `value` is a mapping of results of which none is `False`. As in Salt, an entry
-/// without a result must itself be such a mapping, and an empty mapping is a failure.
-fn has_no_failed_state(value: &Value) -> bool {
-    let Some(entries) = value.as_object().filter(|entries| !entries.is_empty()) else {
-        return false;
-    };
-    entries.values().filter(|entry| entry.is_object()).all(|entry| match entry.get("result") {
-        Some(result) => *result != false,
-        None => has_no_failed_state(entry),
-    })
-}
-
-/// Returns whether `value` is the return of a state run in which a state has changes.
-fn has_changed_state(value: &Value) -> bool {
-    let mut entries = value.as_object().into_iter().flat_map(|entries| entries.values());
-    entries.any(|entry| entry["changes"].as_object().is_some_and(|changes| !changes.is_empty()))
 }
 
 /// Describes a `value` that is not the return of a state run, in Salt's words.

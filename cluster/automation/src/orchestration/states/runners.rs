@@ -10,7 +10,7 @@ use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::function::Invocation;
-use saltern_wire::{JobId, Map, StateResult, Value, parameters};
+use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, parameters};
 use serde_json::json;
 
 pub(super) const PARAMETERS: &[Parameter] = parameters!("name, arg=None, kwarg=None, **kwargs");
@@ -211,7 +211,7 @@ fn is_nonzero(code: &Value) -> bool {
 fn changes_in(results: &Value) -> Option<Value> {
     let entries = results.as_object()?;
     let found: Value = match entries.get("changes") {
-        Some(changes) if changes["out"] == "highstate" && changes.get("omitted").is_none() => {
+        Some(changes) if changes["out"] == "highstate" && changes.get(OMITTED).is_none() => {
             changes["ret"].clone()
         }
         Some(changes) => changes.clone(),

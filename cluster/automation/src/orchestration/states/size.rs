@@ -1,7 +1,7 @@
 //! Keeps the result of a state small enough for one log entry.
 
 use saltern_wire::value::check_return_depth;
-use saltern_wire::{JobId, StateResult, Value};
+use saltern_wire::{JobId, OMITTED, StateResult, Value};
 use serde_json::json;
 
 /// The maximum size of a state's result, in bytes of JSON. It leaves room in a log entry for the
@@ -13,9 +13,6 @@ pub(super) const CHANGES_BYTES_MAX: usize = RESULT_BYTES_MAX / 4 * 3;
 
 /// The maximum length of a list of names in a comment, in bytes.
 const NAMES_BYTES_MAX: usize = 4000;
-
-/// The key in a state's changes that says what they lack, and which job or call has it.
-pub(super) const OMITTED: &str = "omitted";
 
 /// Returns `result` with at most [`RESULT_BYTES_MAX`] bytes. Whether it has changes stays visible.
 pub(super) fn bounded(mut result: StateResult) -> StateResult {
