@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use saltern_states::{PendingReboot, RunLocation, StateSettings};
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::hold::RunSource;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ScheduledRun};
 use saltern_wire::live::{OutputPage, OutputRequest};
@@ -85,6 +86,9 @@ pub struct JobSpec {
     /// Whether the start of the agent has caused this run, through a schedule's `run_on_start`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_startup: bool,
+    /// The source of the job, which decides whether a rollout's hold stops its state runs.
+    #[serde(default, skip_serializing_if = "RunSource::is_operator")]
+    pub source: RunSource,
 }
 
 impl Encoded for JobSpec {
@@ -118,6 +122,7 @@ impl JobSpec {
             host: None,
             scheduled: None,
             is_startup: false,
+            source: RunSource::of(job),
         }
     }
 

@@ -209,6 +209,7 @@ fn fuzz_dir_files() {
         pid: 7,
         runs_after: None,
         is_startup: false,
+        source: saltern_wire::hold::RunSource::Operator,
         pillar_version: None,
         revisions: None,
         host: None,

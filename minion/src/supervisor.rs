@@ -34,6 +34,7 @@ use saltern_states::live::{self, Recorder};
 use saltern_states::masters::SocketMasters;
 use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
 use saltern_wire::cast;
+use saltern_wire::hold::RunSource;
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::limits::JOB_BYTES_MAX;
@@ -104,7 +105,7 @@ impl Executor for SupervisedExecutor {
 
     fn location(&self) -> Option<RunLocation> {
         let masters = Arc::new(SocketMasters::new(self.dir.root()));
-        Some(RunLocation { masters: Some(masters), ..RunLocation::local(self.dir.root().into()) })
+        Some(RunLocation { masters: Some(masters), source: RunSource::Automatic, ..RunLocation::local(self.dir.root().into()) })
     }
 
     fn time_zone(&self) -> saltern_wire::schedule::TimeZone {
@@ -198,8 +199,7 @@ impl Executor for SupervisedExecutor {
     }
 
     fn started_job(&self, jid: JobId) -> Option<JobSpec> {
-        let read = self.dir.disk().read(&self.dir.job_started(jid), JOB_SPEC_BYTES_MAX as u64);
-        decode(&read.ok()??).ok()
+        read_start_marker(&self.dir, jid)
     }
 
     fn kill_leftover_processes(&self, jid: JobId) -> io::Result<usize> {
@@ -232,6 +232,20 @@ impl Executor for SupervisedExecutor {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Returns the description of the job `jid` from its start marker, if that can be read.
+fn read_start_marker(dir: &MinionDataDir, jid: JobId) -> Option<JobSpec> {
+    let read = dir.disk().read(&dir.job_started(jid), JOB_SPEC_BYTES_MAX as u64);
+    decode(&read.ok()??).ok()
+}
+
+/// Returns the source of the running job whose command has started this process, as a schedule
+/// does with `cmd.run 'salt-call state.apply'`. Outside a job, the source is an operator.
+pub(crate) fn source_of_enclosing_job(dir: &MinionDataDir) -> RunSource {
+    let jid = std::env::var(JOB_VARIABLE).ok().and_then(|jid| jid.parse::<JobId>().ok());
+    let spec = jid.and_then(|jid| read_start_marker(dir, jid));
+    spec.map(|spec| spec.source).unwrap_or_default()
 }
 
 /// Takes the lock of job `jid`, creating the lock file if necessary. Returns `None` if another
@@ -339,6 +353,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         pillar_version: spec.pillar_version,
         runs_after: spec.runs_after.clone(),
         is_startup: spec.is_startup,
+        source: spec.source,
         ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");

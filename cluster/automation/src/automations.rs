@@ -107,6 +107,12 @@ impl Automations {
         definitions.iter().try_for_each(|each| crate::schedules::check(&self.context, each))
     }
 
+    /// Returns one message for each maintenance window in `definitions` that stays closed for so
+    /// long that a rule would lose the events that wait for it.
+    pub fn window_problems(&self, definitions: &[Definition]) -> Vec<String> {
+        crate::windows::problems(&self.context, definitions)
+    }
+
     /// Checks that this master's configuration allows each returner in `definitions`.
     ///
     /// Fails with `Invalid` for a returner that needs Python or a path that this master denies it.

@@ -31,6 +31,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod trial;
+mod windows;
 
 pub use automations::Automations;
 pub use context::{Blocked, Context, Renderer};

@@ -90,6 +90,7 @@ fn run_engine(mut work: JobSpec, context: Context, masters: Lockstep) -> Functio
         pillar_version: None,
         runs_after: None,
         is_startup: false,
+        source: work.source,
         live: None,
     };
 

@@ -472,6 +472,7 @@ impl AgentCore {
             host: None,
             scheduled: Some(scheduled),
             is_startup: false,
+            source: saltern_wire::hold::RunSource::Automatic,
         }
     }
 

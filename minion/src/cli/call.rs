@@ -130,6 +130,7 @@ pub(super) fn run_function(
     // Take files and pillar from this host, or from the masters through the running minion.
     let mut settings = config.states;
     let mut location = RunLocation::local(config.data_dir);
+    location.source = crate::supervisor::source_of_enclosing_job(&dir);
     if trees.local
         || config.masters.is_empty()
         || !trees.file_root.is_empty()

@@ -1,9 +1,10 @@
-//! Tests of what a state run does with the masters' answers about a freeze.
+//! Tests of what a state run does with the masters' answers about a freeze or a hold.
 
 use saltern_minion::modules::{Context, Invocation};
 use saltern_states::masters::{MasterResult, Masters, Pending, Request, Response};
 use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_wire::freeze::Freeze;
+use saltern_wire::hold::{Hold, RunSource};
 use saltern_wire::io::Clock;
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
@@ -53,9 +54,15 @@ fn answer(is_frozen: bool) -> MasterResult {
 /// Runs a job of two states that each create a file. Returns the files that exist afterwards, the
 /// return code and the return value.
 fn apply(answers: Vec<MasterResult>) -> ([bool; 2], i32, Value) {
+    apply_from(RunSource::Operator, answers)
+}
+
+/// Does the same as [`apply`], for a job from `source`.
+fn apply_from(source: RunSource, answers: Vec<MasterResult>) -> ([bool; 2], i32, Value) {
     let root = tempfile::tempdir().expect("a directory");
     let location = RunLocation {
         root: root.path().into(),
+        source,
         masters: Some(Arc::new(ScriptedMasters { answers, asked: AtomicUsize::new(0) })),
         ..RunLocation::local(root.path().join("data"))
     };
@@ -98,4 +105,26 @@ fn a_run_in_progress_stops_at_a_freeze_but_not_at_an_outage() {
 
     let (files, retcode, value) = apply(vec![answer(false), Err("timed out".into())]);
     assert_eq!((files, retcode), ([true, true], 0), "{value}");
+}
+
+#[test]
+fn a_hold_leaves_out_only_automatic_runs_that_have_not_started() {
+    let since = LogicalTime::from_unix_micros(1_795_392_390_000_000);
+    let hold = Hold { rollout: JobId::mint(since, 2), by: "ann".into(), since };
+    let held = || Ok(CallResponse::Held(hold.clone(), since));
+
+    let (files, retcode, value) = apply_from(RunSource::Automatic, vec![held()]);
+    assert_eq!((files, retcode), ([false, false], 0));
+    let expected = format!(
+        "Left out: no state was applied, because this minion is {hold}; automatic runs apply \
+         states again once that rollout has succeeded or is dismissed"
+    );
+    assert_eq!(value, expected);
+
+    for (source, answers) in
+        [(RunSource::Operator, vec![held()]), (RunSource::Automatic, vec![answer(false), held()])]
+    {
+        let (files, retcode, value) = apply_from(source, answers);
+        assert_eq!((files, retcode), ([true, true], 0), "{value}");
+    }
 }

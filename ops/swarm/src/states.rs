@@ -57,6 +57,7 @@ impl RootedStateRunner {
             masters: Some(Arc::new(InProcessMasters { relay, runtime: Handle::current() })),
             revisions: work.revisions.clone(),
             root: self.root.clone(),
+            source: work.source,
             ..RunLocation::local(self.root.join("var/lib/saltern-minion"))
         };
 

@@ -111,6 +111,7 @@ fn check_key(key: &str) -> Result<(), String> {
     let remedy = match key {
         "job_args" => "write `args` in a configuration file or the pillar",
         "job_kwargs" => "write `kwargs` in a configuration file or the pillar",
+        "window" => "use `range`, or a schedule of the cluster, which can have a window",
         "return_config" | "return_kwargs" => {
             "the masters write to returners, so define another returner with \
              `saltern automation push` and name it in `returner`"
@@ -216,6 +217,7 @@ mod tests {
             ("huors", json!(1), "is not supported in a minion's schedule; check its spelling"),
             ("job_args", json!([]), "write `args` in a configuration file or the pillar"),
             ("job_kwargs", json!({}), "write `kwargs` in a configuration file or the pillar"),
+            ("window", json!("night"), "or a schedule of the cluster, which can have a window"),
             ("return_config", json!("b"), "the masters write to returners, so define another"),
         ] {
             let reason = parse_with(key, value).expect_err(key);

@@ -228,7 +228,8 @@ pub enum Call {
     /// Calls other minions or a runner, or reads the result of such a call. The response is
     /// [`CallResponse::Peer`].
     Peer(Box<crate::peer::PeerRequest>),
-    /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`].
+    /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`], or
+    /// [`CallResponse::Held`].
     Freeze {
         /// Whether a run is about to start. If so, a master that may be out of date first tries to
         /// catch up. If not, the minion waits only briefly for a master.
@@ -268,6 +269,8 @@ pub enum CallResponse {
     Plan(Vec<String>),
     /// The oldest few freezes that cover the minion. The list is empty if it is not frozen.
     Freezes(Vec<crate::freeze::Freeze>),
+    /// The minion is not frozen, but a rollout holds it. The time is the current cluster time.
+    Held(crate::hold::Hold, crate::LogicalTime),
     /// The response to one request of a peer call.
     Peer(crate::peer::PeerResponse),
     /// Whether the minion may start a batched job.

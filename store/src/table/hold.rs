@@ -30,7 +30,7 @@ pub(crate) struct HoldRow {
 }
 
 impl Encoded for HoldRow {
-    const KIND: u8 = 205;
+    const KIND: u8 = 206;
 }
 
 /// Returns whether `subject`, a row key without its shard prefix, belongs to a hold.

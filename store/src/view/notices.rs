@@ -4,15 +4,18 @@
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::Value;
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::files::TreeKind;
 use saltern_wire::freeze::NAMED_MAX;
+use saltern_wire::hold::RunSource;
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
 use saltern_wire::rollback::{AT_KEYWORD, hold_notice};
 
 impl Tables {
-    /// Returns one line for each condition that affects `job` now: freezes of its minions, and
-    /// environments that are not at the newest state of their sources.
+    /// Returns one line for each condition that affects `job` now: freezes and holds of its
+    /// minions, a closed window, and environments that are not at the newest state of their
+    /// sources.
     ///
     /// Only the minions in `readable` are named. `None` stands for all minions.
     pub fn job_notices(&self, job: &Job, readable: Option<&RoaringBitmap>) -> Vec<String> {
@@ -24,6 +27,11 @@ impl Tables {
             notices.push("more minions are frozen; list them with `saltern freezes`".into());
         }
 
+        notices.extend(self.hold_notices(job, &minions));
+        if let Some(window) = self.window_awaited_by(job.jid) {
+            notices.push(format!("the rest of the batch waits for {}", window.waiting_text()));
+        }
+
         let Some(revisions) = &job.revisions else { return notices };
         notices.extend(selected_revision_notice(job));
 
@@ -32,6 +40,30 @@ impl Tables {
             let used = revisions.for_tree(row.tree).get(&row.name);
             let current = row.current().filter(|current| used == Some(&current.commit));
             notices.extend(current.map(|current| hold_notice(row.tree, &row.name, current)));
+        }
+        notices
+    }
+
+    /// Returns one line for each rollout that holds some of `minions`, if `job` runs states and is
+    /// not a part of that rollout.
+    fn hold_notices(&self, job: &Job, minions: &RoaringBitmap) -> Vec<String> {
+        if !catalog::has(&job.function, Flag::ReturnsStates) {
+            return Vec::new();
+        }
+
+        let effect = match RunSource::of(job) {
+            RunSource::Operator => "the hold stops only automatic runs, and not this job",
+            RunSource::Deployment(_) => "a held minion leaves out a deployment that it gets late",
+            RunSource::Automatic => "a held minion leaves out this job, unless it is a dry run",
+        };
+        let workflow = job.cause.as_ref().and_then(|cause| cause.workflow());
+        let mut holds = self.holds(Some(minions));
+        holds.retain(|view| workflow.is_none_or(|(_, jid)| jid != view.hold.rollout));
+
+        let mut notices: Vec<String> =
+            holds.iter().take(NAMED_MAX).map(|view| format!("{view}; {effect}")).collect();
+        if holds.len() > NAMED_MAX {
+            notices.push("more minions are held; list them with `saltern holds`".into());
         }
         notices
     }

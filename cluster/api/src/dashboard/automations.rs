@@ -20,6 +20,7 @@ use saltern_wire::api::wording::{
     PeerPermissionView, due_text, run_outcome_text, selection_text, target_text,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::freeze::name_some;
 use std::sync::Arc;
 
 /// A function that renders the automations of one kind among all automations.
@@ -33,6 +34,16 @@ pub async fn schedules(
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
     respond(api, &viewer, operator, fresh, "Schedules", schedules_body).await
+}
+
+/// Serves `GET /ui/windows`. Fails if the user may not read all minions.
+pub async fn windows(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    operator: Extension<Operator>,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    respond(api, &viewer, operator, fresh, "Windows", windows_body).await
 }
 
 /// Serves `GET /ui/returners`. Fails if the user may not read all minions.
@@ -104,6 +115,26 @@ pub(super) fn schedules_body(automations: &[AutomationView], now: LogicalTime) -
         }
     };
     table("Schedules of the cluster", &columns, rows)
+}
+
+/// Renders the table of the maintenance windows.
+fn windows_body(automations: &[AutomationView], _: LogicalTime) -> Markup {
+    let windows: Vec<_> = automations.iter().filter_map(AutomationView::as_window).collect();
+    if windows.is_empty() {
+        return none_defined("There are no maintenance windows.");
+    }
+
+    let rows = html! {
+        @for window in windows {
+            tr {
+                th scope="row" { (automation_link(&window.name)) }
+                td { (window.times) }
+                td { (window.state_text()) }
+                td class="wide" { (name_some(&window.used_by)) }
+            }
+        }
+    };
+    table("Maintenance windows", &["Name", "When", "State", "~Used by"], rows)
 }
 
 /// Renders the table of the returners.

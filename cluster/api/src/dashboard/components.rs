@@ -165,6 +165,7 @@ pub fn automation_menu(current: &str) -> Markup {
     let lists = [
         ("/ui/reactor", "Reactor"),
         ("/ui/schedules", "Schedules"),
+        ("/ui/windows", "Windows"),
         ("/ui/returners", "Returners"),
         ("/ui/peers", "Peers"),
     ];
@@ -186,7 +187,10 @@ pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
             Tone::Warn
         } else if view.status.waiting_for.is_some() {
             Tone::Busy
-        } else if schedule.is_some_and(|schedule| schedule.next_run_ms.is_none()) {
+        } else if schedule.is_some_and(|schedule| schedule.next_run_ms.is_none())
+            || view.waits_for_window()
+            || view.as_window().is_some_and(|window| !window.open)
+        {
             Tone::Plain
         } else {
             Tone::Good

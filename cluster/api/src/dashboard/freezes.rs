@@ -1,4 +1,5 @@
-//! The page that lists the freezes, with the forms that freeze and unfreeze minions.
+//! The page that lists the freezes and the holds of rollouts, with the forms that freeze and
+//! unfreeze minions.
 
 use super::components::{
     form_key_field, hidden_field, labelled, live_section, select_field, table, timestamp,
@@ -17,7 +18,8 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::freeze::{FreezeRequest, FreezeView, REASON_BYTES_MAX, UnfreezeRequest};
+use saltern_wire::freeze::{FreezeRequest, FreezeView, REASON_BYTES_MAX, UnfreezeRequest, name_some};
+use saltern_wire::hold::HoldView;
 use saltern_wire::io::draw;
 use saltern_wire::target::Target;
 use saltern_wire::text::plural;
@@ -51,6 +53,8 @@ pub async fn show(
     Query(parameters): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
+    let tables = api.consensus.tables();
+    let holds = tables.holds(operator.readable_ordinals(tables).as_ref());
     let answer = freeze::list(State(Arc::clone(&api)), operator, fresh).await?;
     let (freshness, freezes) = Freshness::split(answer);
     let now = freshness.now(&api);
@@ -59,6 +63,7 @@ pub async fn show(
     let request_id = || RequestId::from_bytes(draw(&*api.io.entropy));
     let body = html! {
         (live_section("freezes", freezes_table(&freezes, now)))
+        (live_section("holds", holds_table(&holds, now)))
         @if viewer.has_role(Role::Operator) {
             (freeze_form(&viewer, &parameters.target, request_id()))
             (unfreeze_form(&viewer, &parameters.target, request_id()))
@@ -135,6 +140,30 @@ fn freezes_table(freezes: &[FreezeView], now: LogicalTime) -> Markup {
     };
     let columns = ["Minions", "Frozen by", "Reason", "~Since", "Until"];
     table(&plural(freezes.len(), "freeze"), &columns, rows)
+}
+
+/// Renders the minions that rollouts hold, or nothing if there are none.
+fn holds_table(holds: &[HoldView], now: LogicalTime) -> Markup {
+    let rows = html! {
+        @for view in holds {
+            @let hold = &view.hold;
+            tr {
+                th scope="row" { (name_some(&view.minions)) }
+                td { a href=(Path::new("/ui/rollouts").segment(hold.rollout)) { (hold.rollout) } }
+                td { (hold.by) }
+                td class="wide" { (timestamp_with_age(hold.since, now)) }
+            }
+        }
+    };
+
+    let columns = ["Minions", "Rollout", "Started by", "~Since"];
+    html! {
+        @if !holds.is_empty() {
+            h2 { "Held by rollouts" }
+            p { "A held minion leaves out automatic state runs. An operator's runs still work." }
+            (table(&plural(holds.len(), "hold"), &columns, rows))
+        }
+    }
 }
 
 fn freeze_form(viewer: &Viewer, target: &str, request_id: RequestId) -> Markup {

@@ -230,6 +230,9 @@ fn status(minion: &MinionView) -> Markup {
         @for freeze in &minion.freezes {
             p class="alert warn" { (freeze.to_string()) }
         }
+        @if let Some(hold) = &minion.hold {
+            p class="alert warn" { (hold.to_string()) }
+        }
     }
 }
 

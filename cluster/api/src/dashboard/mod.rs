@@ -111,6 +111,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/events/{id}", get(reactor::show_event))
         .route("/ui/reactor", get(reactor::list))
         .route("/ui/schedules", get(automations::schedules))
+        .route("/ui/windows", get(automations::windows))
         .route("/ui/returners", get(automations::returners))
         .route("/ui/peers", get(automations::peers))
         .route("/ui/automations/{id}", get(reactor::show))

@@ -177,6 +177,7 @@ fn minion_view(text: &str) -> MinionView {
         coverage: PARTIAL_COVERAGE,
         cloned: None,
         freezes: Vec::new(),
+        hold: None,
         storage_error: None,
         fanout_error: None,
         problems: saltern_wire::agent::MinionProblems::default(),

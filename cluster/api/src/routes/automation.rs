@@ -21,6 +21,7 @@ use saltern_wire::api::reactor::{
     PushAutomationsRequest, REACTIONS_PAGE_MAX, RetryReactionRequest, TryRuleRequest, is_rule,
 };
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
+use saltern_wire::automation::window::WindowView;
 use saltern_wire::automation::{self, Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
 use saltern_wire::value::MASK;
@@ -71,6 +72,23 @@ pub async fn show(
     Ok(api.answer(view(status, row, &operator)))
 }
 
+/// Handles `GET /v1/windows`: returns the maintenance windows, sorted by name. Every viewer may see
+/// their times, because an operator needs them to start a rollout.
+pub async fn windows(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<Vec<WindowView>> {
+    api.read(move |_, tables| {
+        let mut windows = tables.windows();
+        if !operator.scope.is_unrestricted() {
+            windows.iter_mut().for_each(|window| window.used_by.clear());
+        }
+        Ok(windows)
+    })
+    .await
+}
+
 /// Handles `GET /v1/reactor/config`: returns the definitions in the format of a push.
 pub async fn export(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Value> {
     api.read(|_, tables| Ok(automation::to_config(&pushed_definitions(tables)))).await
@@ -78,8 +96,9 @@ pub async fn export(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Value> {
 
 /// Handles `POST /v1/automations`: replaces all definitions, and returns the changes.
 ///
-/// Fails if a definition is invalid, if a reaction file is missing or broken and `force` is not
-/// set, if the definitions are no longer at `based_on`, or if the command cannot be committed.
+/// Fails if a definition is invalid, if the definitions are no longer at `based_on`, or if the
+/// command cannot be committed. Without `force`, it also fails if a reaction file is missing or
+/// broken, or if a rule's window stays closed for longer than events are kept.
 pub async fn push(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -94,7 +113,7 @@ pub async fn push(
     // The check and the difference must take the files and definitions that were just pushed at
     // another master into account.
     api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
-    let problems = api.pillar.reactions().check(&definitions).await;
+    let mut problems = api.pillar.reactions().check(&definitions).await;
     if !problems.is_empty() && !request.force {
         let message = format!(
             "the rules would fail: {}; fix and push the reaction files first, or use --force",
@@ -102,6 +121,13 @@ pub async fn push(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
+    let window_problems = api.automations.window_problems(&definitions);
+    if let Some(problem) = window_problems.first().filter(|_| !request.force) {
+        let message = format!("{problem}, or use --force");
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
+    }
+    problems.extend(window_problems);
 
     let tables = api.consensus.tables();
     let (_, (version, current)) =

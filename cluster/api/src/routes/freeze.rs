@@ -1,4 +1,4 @@
-//! Routes that freeze and unfreeze minions, and list the freezes.
+//! Routes that freeze and unfreeze minions, and list the freezes and the holds of rollouts.
 
 use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
@@ -16,6 +16,7 @@ use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::freeze::{
     FreezeRequest, FreezeView, UnfreezeRequest, UnfreezeResult, name_some, permission,
 };
+use saltern_wire::hold::HoldView;
 use saltern_wire::target::Target;
 use std::sync::Arc;
 
@@ -48,6 +49,16 @@ impl FromRequestParts<Arc<Api>> for MayFreeze {
         api.consensus.audit_denied_request(operator.actor(), action, path, message.into()).await;
         Err(forbidden())
     }
+}
+
+/// Handles `GET /v1/holds`: returns the holds of rollouts, oldest first, with those of their
+/// minions that the operator may read.
+pub async fn holds(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<Vec<HoldView>> {
+    api.read(move |_, tables| Ok(tables.holds(operator.readable_ordinals(tables).as_ref()))).await
 }
 
 /// Handles `GET /v1/freezes`: returns the freezes, oldest first, with those of their minions that

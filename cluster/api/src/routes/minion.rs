@@ -110,6 +110,7 @@ fn minion_view(
     MinionView {
         cloned: api.consensus.tables().cloned_since(&id),
         freezes: api.consensus.tables().freezes_of(ordinal),
+        hold: api.consensus.tables().hold_of(ordinal),
         // An unreadable row makes the store report itself as broken, so it is not hidden here.
         events_throttled: api.consensus.tables().events_throttled(ordinal).unwrap_or_default(),
         storage_error: whereabouts.trouble,

@@ -93,6 +93,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/freezes", freeze::freeze, "Stop state runs on minions").role(Operator),
         Route::post("/v1/freezes/lift", freeze::unfreeze, "Allow state runs on minions again")
             .role(Operator),
+        Route::get("/v1/holds", freeze::holds, "List the minions that rollouts hold").role(Viewer),
+        Route::get("/v1/windows", automation::windows, "List the maintenance windows").role(Viewer),
         Route::post("/v1/minions/{id}/labels", pillar::label, "Set or remove a minion's labels"),
         Route::get(
             "/v1/minions/{id}/pillar",

@@ -43,6 +43,7 @@ impl Outbound {
                         | CallResponse::Plan(_)
                         | CallResponse::Peer(_)
                         | CallResponse::Freezes(_)
+                        | CallResponse::Held(..)
                         | CallResponse::Files(_)
                         | CallResponse::Run(_)
                         | CallResponse::Slot(_),

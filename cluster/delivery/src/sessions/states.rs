@@ -69,11 +69,12 @@ impl Sessions {
     }
 }
 
-/// Returns the oldest few freezes that cover the calling minion. `at_start` is whether a run
-/// is about to start.
+/// Returns the oldest few freezes that cover the calling minion or, if there are none, a rollout's
+/// hold on it. `at_start` is whether a run is about to start.
 ///
 /// The answer comes from this master's tables, so that a committed job needs no quorum to run. It
-/// includes every freeze that is older than a job which this master has delivered (ADR 71).
+/// includes every freeze and hold that is older than a job which this master has delivered (ADR
+/// 71).
 pub(super) async fn freezes(
     shared: &SessionsState,
     caller: &Caller<'_>,
@@ -85,6 +86,12 @@ pub(super) async fn freezes(
 
     let revision = shared.replica.revision();
     let mut freezes = shared.replica.tables().freezes_of(caller.ordinal);
+    if freezes.is_empty()
+        && let Some(hold) = shared.replica.tables().hold_of(caller.ordinal)
+    {
+        return (CallResponse::Held(hold, shared.replica.now()), revision);
+    }
+
     freezes.truncate(NAMED_MAX);
     (CallResponse::Freezes(freezes), revision)
 }

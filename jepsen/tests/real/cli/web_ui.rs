@@ -32,6 +32,7 @@ const PAGES: [&str; 13] = [
     "/ui/reactor",
     "/ui/schedules",
     "/ui/returners",
+    "/ui/windows",
     "/ui/peers",
     "/ui/drills",
 ];

@@ -28,6 +28,7 @@ use saltern_sls::data::{self, from_json, is_binary, pairs, to_json};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
+use saltern_wire::hold::RunSource;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::{Map, Value, master_options};
@@ -66,6 +67,8 @@ pub struct RunLocation {
     pub runs_after: Option<Vec<saltern_wire::JobId>>,
     /// Whether every start of the agent causes this run, so that a reboot in it could loop.
     pub is_startup: bool,
+    /// The source of the call, which decides whether a rollout's hold stops its state runs.
+    pub source: RunSource,
 }
 
 impl RunLocation {
@@ -80,6 +83,7 @@ impl RunLocation {
             live: None,
             runs_after: None,
             is_startup: false,
+            source: RunSource::Operator,
         }
     }
 }

@@ -315,7 +315,10 @@ impl Engine {
             RunLock::wait_for_jobs(&self.data_dir, &self.host, earlier).map_err(refuse)?;
         }
         let lock = if exclusive {
-            Some(RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
+            match RunLock::acquire(&self.data_dir, &self.host, verb, queue) {
+                Ok(lock) => Some(lock),
+                Err(busy) => return self.left_out_while_busy(verb).ok_or_else(|| refuse(busy)),
+            }
         } else {
             None
         };
@@ -328,7 +331,9 @@ impl Engine {
         };
         let controls = self.run_context.controls_of_run(verb, queue).map_err(pillar_error)?;
         self.inherit_test_mode(verb, args, &controls.map_err(refuse)?).map_err(refuse)?;
-        self.check_freeze(verb).map_err(refuse)?;
+        if let Some(left_out) = self.check_freeze(verb).map_err(refuse)? {
+            return Ok(left_out);
+        }
 
         let renderer = self.renderer().map_err(pillar_error)?;
         if verb == "show_top" {
@@ -376,7 +381,7 @@ impl Engine {
                 if is_terse {
                     remove_unchanged_states(&mut returned.value);
                 }
-                self.warn_if_frozen(&mut returned);
+                self.warn_if_frozen_or_held(&mut returned);
                 Ok(returned)
             }
         }

@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · rollout
+//!     returner · peer · rollout · window · holds
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -209,6 +209,12 @@ enum ApiCommand {
     Dismiss(dismiss::DismissArguments),
     #[command(flatten)]
     Freeze(freeze::FreezeCommand),
+    /// List the minions on which a rollout stops automatic state runs
+    ///
+    /// A rollout holds its minions until it succeeds or is dismissed. A held minion leaves out the
+    /// state runs of schedules, rules and peers, but still does those of operators.
+    #[command(after_help = "Example:\n  saltern holds")]
+    Holds,
     /// Inspect, pause, resume and kill jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -253,6 +259,9 @@ enum ApiCommand {
     /// List the calls that minions may make to each other
     #[command(subcommand)]
     Peer(automation::peer::PeerCommand),
+    /// List the maintenance windows of rollouts, schedules and rules
+    #[command(subcommand)]
+    Window(automation::window::WindowCommand),
     /// Manage API tokens and their permissions
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -474,6 +483,8 @@ impl ApiCommand {
             Self::Rollout(command) => rollout::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
             Self::Freeze(command) => freeze::run(command, session).await,
+            Self::Holds => automation::holds::run(session).await,
+            Self::Window(command) => automation::window::run(command, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
             Self::Files(command) => files::run(command, session).await,

@@ -67,6 +67,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("files-log", list::<FileRevision>()),
         ("files-push", single::<PushResult>()),
         ("freezes", list::<saltern_wire::freeze::FreezeView>()),
+        ("holds", list::<saltern_wire::hold::HoldView>()),
         ("import", list::<saltern_salt_config::ImportReport>()),
         ("job-active", with_lines::<JobPage, JobSummary>()),
         ("job-list", with_lines::<JobPage, JobSummary>()),
@@ -100,6 +101,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", single::<WhoAmI>()),
         ("unfreeze", single::<saltern_wire::freeze::UnfreezeResult>()),
+        ("window-list", list::<saltern_wire::automation::window::WindowView>()),
     ];
 
     std::fs::create_dir_all(dir)?;

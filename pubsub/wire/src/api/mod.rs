@@ -460,6 +460,9 @@ pub struct MinionView {
     /// The freezes that stop state runs on the minion, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub freezes: Vec<crate::freeze::Freeze>,
+    /// The hold with which a rollout stops automatic state runs on the minion, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<crate::hold::Hold>,
     /// The time at which the minion last exceeded the rate limit for events. Present only if that
     /// was within the last ten minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

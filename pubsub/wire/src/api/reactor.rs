@@ -36,7 +36,8 @@ pub struct PushAutomationsRequest {
     /// The `version` of an earlier response. The push fails if the definitions have changed since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub based_on: Option<u64>,
-    /// Whether to push even if a reaction file is missing or a template has a syntax error.
+    /// Whether to push even if a reaction file is missing, a template has a syntax error, or a
+    /// rule's window stays closed for longer than events are kept.
     #[serde(default)]
     pub force: bool,
 }
@@ -50,7 +51,7 @@ pub struct AutomationChanges {
     pub changes: Vec<AutomationChange>,
     /// The number of definitions that stay as they are.
     pub unchanged: usize,
-    /// The problems with reaction files and conditions that `force` has overridden.
+    /// The problems with reaction files, conditions and windows that `force` has overridden.
     pub problems: Vec<String>,
 }
 
@@ -158,8 +159,7 @@ impl AutomationView {
             return pause_text(&pause.reason);
         }
 
-        if let Some(window) = self.status.window.as_ref().filter(|window| window.name == *self.id())
-        {
+        if let Some(window) = self.as_window() {
             return window.state_word().to_owned();
         }
 

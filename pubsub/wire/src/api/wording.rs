@@ -8,7 +8,7 @@ use crate::automation::peers::Peers;
 use crate::automation::reaction::ReactionRecord;
 use crate::automation::returner::Returner;
 use crate::automation::schedule::Schedule;
-use crate::automation::window::seconds_text;
+use crate::automation::window::{WindowView, seconds_text};
 use crate::text::plural;
 use crate::time::human_millis;
 use schemars::JsonSchema;
@@ -66,6 +66,11 @@ impl AutomationView {
             return None;
         };
         Some(returner)
+    }
+
+    /// Returns the state of the maintenance window, or `None` if the automation is of another kind.
+    pub fn as_window(&self) -> Option<&WindowView> {
+        self.status.window.as_ref().filter(|window| window.name == *self.id())
     }
 
     /// Returns the permissions of peers, or `None` if the automation is of another kind.

@@ -78,7 +78,8 @@ pub struct WindowView {
     pub closes: Option<LogicalTime>,
     /// The time at which the window opens next. Null if no further opening is known.
     pub next_opening: Option<LogicalTime>,
-    /// The rules, schedules and rollouts that use the window, sorted.
+    /// The rules, schedules and rollouts that use the window, sorted. It is empty for a caller who
+    /// may not read all minions.
     pub used_by: Vec<AutomationId>,
 }
 

@@ -57,6 +57,28 @@ pub(super) fn register(
     register_returners(Group { registry, kind: "returner", rows, statuses });
 }
 
+/// Registers whether each maintenance window is open, and when it opens next.
+pub(super) fn register_windows(registry: &mut Registry, api: &Api) {
+    let open = Family::<Labels, Gauge>::default();
+    let next_opening = Family::<Labels, Gauge<f64, AtomicU64>>::default();
+    for window in api.consensus.tables().windows() {
+        let labels = vec![("window", window.name.to_string())];
+        open.get_or_create(&labels).set(i64::from(window.open));
+        if let Some(time) = window.next_opening.filter(|_| !window.paused) {
+            next_opening.get_or_create(&labels).set(seconds(time.unix_micros() / 1000));
+        }
+    }
+
+    let help = "Whether a maintenance window is open (1) or not (0)";
+    registry.register("window_open", help, open);
+    registry.register(
+        "window_next_opening_timestamp_seconds",
+        "The Unix time at which a maintenance window opens next. A window that is paused, or \
+         that has no further opening, has no series",
+        next_opening,
+    );
+}
+
 /// Registers the number of connected minions whose own schedules or beacons do not work.
 pub(super) fn register_minion_problems(registry: &mut Registry, api: &Api) {
     let mut totals: [(&str, i64); 3] =

@@ -134,6 +134,7 @@ impl Metrics {
         reactor::register(&mut registry, &rows, statuses, api.consensus.now());
         automations::register(&mut registry, &rows, statuses, api.consensus.now());
         automations::register_minion_problems(&mut registry, api);
+        automations::register_windows(&mut registry, api);
         self.drift.register(&mut registry);
 
         register_counter(

@@ -226,7 +226,7 @@ impl Peer for SaltCallbacks<'_> {
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
         if call.function == super::freeze::BRIDGE_CALL {
-            return self.run_context.require_unfrozen().map(|()| Value::Null);
+            return self.run_context.check_bridged_run().map(|()| Value::Null);
         }
 
         let host = HOST

@@ -4,11 +4,13 @@
 //! `automation` manages definitions of every kind. `reactor` is about the reactions of rules. The
 //! submodules have the commands for schedules, beacons, returners and peers.
 
+pub(super) mod holds;
 pub(super) mod minions;
 mod pages;
 pub(super) mod peer;
 pub(super) mod returner;
 pub(super) mod schedule;
+pub(super) mod window;
 
 use super::{CliError, Session};
 use crate::output::style::sanitize;

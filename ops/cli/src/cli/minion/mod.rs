@@ -172,9 +172,10 @@ fn describe_minion(minion: &MinionView) -> String {
         minion.version.as_ref().map(|version| format!("version {}", style::sanitize(version))),
         minion.last_job.map(|jid| format!("last job {jid}")),
     ];
-    let freezes = minion.freezes.iter().map(|freeze| style::sanitize(&freeze.to_string()));
-    let freezes = freezes.map(|freeze| style::paint(WARN, &freeze));
-    freezes.chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ")
+    let freezes = minion.freezes.iter().map(ToString::to_string);
+    let bans = freezes.chain(minion.hold.iter().map(ToString::to_string));
+    let bans = bans.map(|ban| style::paint(WARN, &style::sanitize(&ban)));
+    bans.chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ")
 }
 
 /// Formats a round trip of `micros` microseconds. The longer it is, the fewer decimals it gets.
@@ -237,9 +238,10 @@ impl Printable for MinionListOutput {
             let presence = PresenceState::from_presence(minion.presence).as_str();
             let presence = minion.cloned.map_or(presence, |_| "cloned");
             let frozen = if minion.freezes.is_empty() { "" } else { ", frozen" };
+            let held = if minion.hold.is_none() { "" } else { ", held" };
             table.row([
                 minion.id.to_string(),
-                format!("{presence}{frozen}"),
+                format!("{presence}{frozen}{held}"),
                 minion.master.clone().unwrap_or_default(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(round_trip).unwrap_or_default(),
@@ -269,6 +271,9 @@ impl MinionOutput {
         }
         if let Some(cloned) = self.0.cloned {
             map.insert("cloned".into(), cloned.to_string().into());
+        }
+        if let Some(hold) = &self.0.hold {
+            map.insert("hold".into(), hold.to_string().into());
         }
         if !self.0.freezes.is_empty() {
             map.insert("freezes".into(), self.0.freezes.iter().map(ToString::to_string).collect());
@@ -331,6 +336,7 @@ mod tests {
             coverage: None,
             cloned: None,
             freezes: Vec::new(),
+            hold: None,
             storage_error: None,
             fanout_error: None,
             problems: saltern_wire::agent::MinionProblems::default(),

@@ -258,6 +258,7 @@ mod tests {
             coverage: None,
             cloned: None,
             freezes: Vec::new(),
+            hold: None,
             storage_error: None,
             fanout_error: None,
             problems: saltern_wire::agent::MinionProblems::default(),

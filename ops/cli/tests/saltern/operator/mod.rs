@@ -209,6 +209,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("returner-list", vec!["returner", "list"]),
         ("returner-show", vec!["returner", "show", "pgjsonb"]),
         ("peer-list", vec!["peer", "list"]),
+        ("window-list", vec!["window", "list"]),
+        ("holds", vec!["holds"]),
         ("drill-list", vec!["drill", "list"]),
         ("drill-plan", vec!["drill", "plan", "leader-crash"]),
         ("drill-report", vec!["drill", "report", "--reports", &reports]),
@@ -283,6 +285,7 @@ fn cause_a_failed_reaction(env: &OperatorCluster, rules: &str) -> anyhow::Result
 schedule: {daily: {function: test.arg, days: 1, maxrunning: 9}}
 returner.pgjsonb: {host: 127.0.0.1, port: 1}
 peer: {minion-1: [test.ping]}
+windows: {night: {cron: '0 2 * * *', hours: 3}}
 ";
     std::fs::write(rules, format!("reactor:\n  - broken: [salt://absent.sls]\n{others}"))?;
     run_expecting(env, 0, &["automation", "push", rules, "--force", "--yes"])?;
