@@ -105,7 +105,11 @@ impl Executor for SupervisedExecutor {
 
     fn location(&self) -> Option<RunLocation> {
         let masters = Arc::new(SocketMasters::new(self.dir.root()));
-        Some(RunLocation { masters: Some(masters), source: RunSource::Automatic, ..RunLocation::local(self.dir.root().into()) })
+        Some(RunLocation {
+            masters: Some(masters),
+            source: RunSource::Automatic,
+            ..RunLocation::local(self.dir.root().into())
+        })
     }
 
     fn time_zone(&self) -> saltern_wire::schedule::TimeZone {

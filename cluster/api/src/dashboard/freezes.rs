@@ -18,7 +18,9 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::freeze::{FreezeRequest, FreezeView, REASON_BYTES_MAX, UnfreezeRequest, name_some};
+use saltern_wire::freeze::{
+    FreezeRequest, FreezeView, REASON_BYTES_MAX, UnfreezeRequest, name_some,
+};
 use saltern_wire::hold::HoldView;
 use saltern_wire::io::draw;
 use saltern_wire::target::Target;

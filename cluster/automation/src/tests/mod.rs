@@ -7,6 +7,7 @@ mod returners;
 mod rules;
 mod runners;
 mod schedules;
+mod windows;
 
 use crate::context::{Blocked, Renderer};
 use crate::{Automations, Context};

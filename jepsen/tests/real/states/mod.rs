@@ -1,6 +1,7 @@
 //! State runs through masters, with their pillar and their plans.
 
 mod freeze;
+mod holds;
 pub mod pillar;
 mod plan;
 pub mod runs;

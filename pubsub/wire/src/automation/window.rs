@@ -10,8 +10,7 @@
 
 use super::{AutomationId, Step};
 use crate::schedule::{Calendar, TimeZone, Timing};
-use crate::time::human_millis;
-use crate::{LogicalTime, Map, Value};
+use crate::{LogicalTime, Map, Value, duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -66,7 +65,7 @@ pub struct WindowState {
 pub struct WindowView {
     /// The name of the window.
     pub name: AutomationId,
-    /// The times of the window, such as `cron 0 2 * * 1-5 (Europe/Berlin) for 3 h`.
+    /// The times of the window, such as `cron 0 2 * * 1-5 (Europe/Berlin) for 3h`.
     pub times: String,
     /// Whether work may begin in the window now.
     pub open: bool,
@@ -153,9 +152,9 @@ impl Window {
 }
 
 impl fmt::Display for Window {
-    /// Writes the window as in `cron 0 2 * * 1-5 (Europe/Berlin) for 3 h`.
+    /// Writes the window as in `cron 0 2 * * 1-5 (Europe/Berlin) for 3h`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} for {}", self.starts, human_millis(self.length_ms))
+        write!(out, "{} for {}", self.starts, duration::write_millis(self.length_ms))
     }
 }
 

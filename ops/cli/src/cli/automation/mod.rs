@@ -78,7 +78,8 @@ pub struct PushArguments {
     /// Show the difference, and change nothing
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Push even if a reaction file is missing or has a syntax error
+    /// Push even if a reaction file is missing or has a syntax error, or if a rule's window stays
+    /// closed for longer than events are kept
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation
