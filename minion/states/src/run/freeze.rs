@@ -16,7 +16,7 @@ use saltern_modules::FunctionOutput;
 use saltern_wire::freeze::Freeze;
 use saltern_wire::hold::Hold;
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::{LogicalTime, Value};
+use saltern_wire::{LEFT_OUT, LogicalTime, Value};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -175,7 +175,7 @@ impl RunContext {
         let (hold, now) = restrictions.hold.as_ref()?;
         hold.stops(self.location.source, *now).then(|| {
             format!(
-                "Left out: no state was applied, because this minion is {hold}; automatic runs \
+                "{LEFT_OUT}no state was applied, because this minion is {hold}; automatic runs \
                  apply states again once that rollout has succeeded or is dismissed"
             )
         })
