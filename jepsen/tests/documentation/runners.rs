@@ -11,7 +11,8 @@ templates and reactions all call the functions on this page. [Call runners](../h
 shows how, and explains the permissions.
 
 The functions of `key` and `minions` are also wheel functions, as in `wheel.key.accept`. A function
-refuses an argument that is not listed here.
+refuses an argument that is not listed here. [Orchestration](orchestration.md) describes the
+functions of `state`, and the states with which an orchestration calls a runner.
 ";
 
 const REFUSED_INTRODUCTION: &str = "\
