@@ -4,6 +4,7 @@ pub mod api;
 mod automations;
 mod demo;
 mod events;
+mod orchestration_states;
 mod reactor;
 mod recorded;
 mod runners;
