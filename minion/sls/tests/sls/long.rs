@@ -1,5 +1,6 @@
-//! Compares reaction files with stock Salt's reactor.
+//! Compares reaction files and orchestrations with stock Salt.
 
+use super::public_trees::compile_orchestration;
 use super::reactions::{described, files_below, public_files, render_event, sample_events};
 use super::renderer;
 use serde_json::Value;
@@ -76,4 +77,38 @@ fn are_same(ours: &[(String, Value)], theirs: &[Value]) -> bool {
     let ids: BTreeSet<_> = ours.iter().map(|(id, _)| id).collect();
     theirs.iter().all(|call| ours.iter().any(|(_, own)| own == call))
         && (ids.len()..=ours.len()).contains(&theirs.len())
+}
+
+/// Compares the orchestrations of the trees in the directory `SALTERN_ORCHESTRATIONS`, which
+/// `jepsen/salt/orchestrations.json` lists. Prints the result for each tree.
+#[test]
+fn orchestrations_of_public_trees_have_the_same_steps_as_in_salt() {
+    let dir = std::env::var("SALTERN_ORCHESTRATIONS")
+        .expect("SALTERN_ORCHESTRATIONS names public trees: see jepsen/salt/README.md");
+    let trees: BTreeMap<String, Value> =
+        serde_json::from_str(include_str!("../../../../jepsen/salt/orchestrations.json")).unwrap();
+    let python = output_of(&mut Command::new(format!("{SALT}/setup")));
+
+    let mut differences = Vec::new();
+    for (name, tree) in &trees {
+        let mut salt = Command::new(python.trim());
+        salt.arg(format!("{SALT}/orchestrations")).args([name, &dir]);
+        let expected: BTreeMap<String, Value> =
+            serde_json::from_str(&output_of(&mut salt)).unwrap();
+
+        let root = format!("{dir}/{name}/{}", tree["root"].as_str().unwrap());
+        let mut step_counts = Vec::new();
+        for (sls, theirs) in &expected {
+            match compile_orchestration(&root, tree, sls) {
+                Ok(ours) if ours == *theirs => step_counts.push(ours.as_array().unwrap().len()),
+                Err(_) if theirs.is_string() => {}
+                ours => differences.push(format!("{name}, {sls}: {ours:?}, but in Salt {theirs}")),
+            }
+        }
+
+        let (same, steps) = (step_counts.len(), step_counts.iter().sum::<usize>());
+        println!("{name}: {same} of {} files give the same {steps} steps", expected.len());
+        assert!(steps > 0, "{name} has no orchestration that compiles: {differences:#?}");
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }

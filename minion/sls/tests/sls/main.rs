@@ -11,6 +11,7 @@ mod fuzz;
 mod hostile;
 mod long;
 mod printed_grains;
+mod public_trees;
 mod reactions;
 mod secrets;
 mod templates;
