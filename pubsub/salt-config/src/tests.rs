@@ -343,7 +343,7 @@ fn reactions_that_would_not_work_are_reported() {
     let dir = directory(&[
         ("etc/master", master),
         ("etc/own.sls", ""),
-        ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}"),
+        ("salt/orchestrate.sls", "a: {runner.state.orchestrate: [mods: a]}\nb: runner.survey.diff"),
         ("salt/caller.sls", "a: {caller.cmd.run: [args: [cmd: id]]}"),
     ]);
 
@@ -351,7 +351,7 @@ fn reactions_that_would_not_work_are_reported() {
 
     let obstacles: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
     for expected in [
-        "state.orchestrate",
+        "the runner survey.diff is not supported",
         "caller.cmd.run is not supported; use local.cmd.run",
         "`reactor:salt://absent.sls`: this host has no such file",
         "own.sls`: its directory cannot become a part of the reactor tree",
@@ -361,6 +361,10 @@ fn reactions_that_would_not_work_are_reported() {
         assert!(obstacles.iter().any(|each| each.contains(expected)), "{expected}: {obstacles:?}");
     }
     assert!(!conversion.keys.contains_key("reactor_roots"));
+
+    assert!(!obstacles.concat().contains("state.orchestrate"), "{obstacles:?}");
+    let findings = format!("{:?}", conversion.findings);
+    assert!(findings.contains("starts an orchestration, which the import has not read"));
 }
 
 #[test]

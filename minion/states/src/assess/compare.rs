@@ -5,7 +5,7 @@
 //! Findings never show a value from a pillar file.
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
-use super::render::{RenderedMinion, sls_names, validate_document};
+use super::render::{RenderedMinion, Usage, sls_names, validate_document};
 use super::{AssessmentInput, id_of_minion};
 use saltern_bridge::{Bridge, Peer, Request};
 use saltern_sls::data::{self, from_json, to_json};
@@ -183,6 +183,7 @@ impl ComparedTree<'_> {
                     environment,
                     document,
                     Some(&file_start),
+                    Usage::Unassigned,
                     findings,
                 )
                 .map(|()| false);

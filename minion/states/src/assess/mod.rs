@@ -4,7 +4,8 @@
 //!
 //! 1. For each given minion, render its pillar and top file, compile its highstate, and validate
 //!    each state and its templates. The result is exact for these minions.
-//! 2. Render every remaining SLS on its own, for the first minion.
+//! 2. Render every remaining SLS on its own, for the first minion. An orchestration gets the
+//!    id and the functions that it has on a master.
 //! 3. Scan every file as text. This covers all template branches, but only by pattern matching.
 //! 4. Optionally, render each of those SLS again with stock Salt, and compare the results. Each
 //!    engine uses its own grains.
@@ -21,6 +22,7 @@ mod compare;
 mod findings;
 mod grains;
 mod offline;
+mod orchestration;
 mod render;
 mod scan;
 mod template;

@@ -1,6 +1,7 @@
 //! Provides execution functions to templates that are rendered only to be checked, which must have
 //! no side effects.
 
+use super::orchestration::RUNNER_FUNCTIONS;
 use parking_lot::Mutex;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::{Decrypt, Error, ErrorKind, Host, Minion, Renderer};
@@ -46,6 +47,7 @@ impl Host for OfflineHost {
         let is_available = if self.for_pillar {
             Renderer::has_function(function)
                 || MINE_FUNCTIONS.contains(&function)
+                || RUNNER_FUNCTIONS.contains(&function)
                 || HOST_FUNCTIONS.contains(&function)
         } else {
             self.host.has_function(function)

@@ -2,13 +2,14 @@
 //! every state.
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
-use super::{AssessmentInput, FileTemplate};
+use super::{AssessmentInput, FileTemplate, orchestration, template};
 use crate::definitions::obstacles;
 use saltern_sls::compile::{High, State};
 use saltern_sls::data::{Value, map_of, pairs, python_str};
 use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Document, Error, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::Map;
+use saltern_wire::automation::{MASTER_ID, salt_states};
 use saltern_wire::master_options::top_file_path;
 use saltern_wire::migration::FindingKind::{self, Differs, Refused, Unknown};
 use std::collections::BTreeSet;
@@ -24,6 +25,15 @@ pub(super) struct RenderedMinion {
     pub salt_grains: Map,
     /// Whether the top file assigns any SLS to the minion, even one without states.
     pub is_in_top_file: bool,
+}
+
+/// The way in which an SLS is used, which decides whether it may have `salt.*` states.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// A minion's highstate includes the SLS.
+    Highstate,
+    /// No highstate includes the SLS, so it may be an orchestration.
+    Unassigned,
 }
 
 /// Compiles the highstate of every minion, then renders each SLS that no highstate includes.
@@ -62,6 +72,12 @@ pub(super) fn render_trees(
     let Some(first) = minions.first_mut() else { return Ok(minions) };
     for (environment, sls) in remaining_sls {
         findings.enter(&environment);
+        if is_orchestration(input, &environment, &sls)? {
+            let renderer = renderer_of_masters(input, &first.minion);
+            assess_unassigned_sls(input, &renderer, &environment, &sls, findings)?;
+            continue;
+        }
+
         let renderer = Renderer::new(input.files.clone(), input.host.clone(), &first.minion);
         if is_test_data(input, &renderer, &environment, &sls) {
             continue;
@@ -72,6 +88,36 @@ pub(super) fn render_trees(
     }
 
     Ok(minions)
+}
+
+/// Returns whether the text of `sls` has a `salt.*` state. Fails if the file cannot be read.
+fn is_orchestration(input: &AssessmentInput<'_>, environment: &str, sls: &str) -> io::Result<bool> {
+    let stem = sls.replace('.', "/");
+    for path in [format!("{stem}.sls"), format!("{stem}/init.sls")] {
+        if let Some(source) = template::read(&*input.files, environment, &path)? {
+            return Ok(orchestration::has_salt_states(&source));
+        }
+    }
+    Ok(false)
+}
+
+/// Returns a renderer with the id, the pillar and the functions that an orchestration has on a
+/// master. `stand_in` takes the place of the `orchestration_minion`, whose grains it sees.
+fn renderer_of_masters(input: &AssessmentInput<'_>, stand_in: &Minion) -> Renderer {
+    let with_id = |map: &Value| {
+        map_of(pairs(map).into_iter().chain([(Value::from("id"), Value::from(MASTER_ID))]))
+    };
+    let mut masters = Minion {
+        grains: with_id(&stand_in.grains),
+        pillar: map_of::<&str>([]),
+        options: with_id(&stand_in.options),
+    };
+
+    // Without a pillar, the templates that need one are reported.
+    if let Ok(pillar) = input.render_pillar(&masters) {
+        masters.pillar = pillar;
+    }
+    Renderer::new(input.files.clone(), input.pillar_host.clone(), &masters)
 }
 
 /// Returns whether `sls` is a pillar file or a top file that a formula keeps among its states for
@@ -115,22 +161,45 @@ fn assess_unassigned_sls(
             for error in &errors {
                 findings.add_error(Unknown, STATE_TREE, error);
             }
-            return validate_single_sls(input, renderer, environment, sls, findings);
+            let usage = Usage::Unassigned;
+            return validate_single_sls(input, renderer, environment, sls, usage, findings);
         }
     };
 
     // On its own, an SLS may lack the requisites that it has in real use. Its states are therefore
     // only gathered, and not ordered.
-    for state in high.states().filter(|state| state.sls == sls && !state.function.is_empty()) {
-        assess_state(input, renderer, &state, Unknown, findings)?;
-    }
+    let own = high.states().filter(|state| state.sls == sls && !state.function.is_empty());
+    assess_states(input, renderer, &Vec::from_iter(own), Usage::Unassigned, findings)?;
 
     // Only compiling applies `extend`.
     let extended = extended_ids(renderer, environment, sls)?;
     if !extended.is_empty()
         && let Ok(low) = high.compile()
     {
-        for state in low.states().filter(|state| extended.contains(&state.id)) {
+        let states = low.states().filter(|state| extended.contains(&state.id)).cloned();
+        assess_states(input, renderer, &Vec::from_iter(states), Usage::Unassigned, findings)?;
+    }
+    Ok(())
+}
+
+/// Validates the `states` of one SLS, without the pillar that a real run may have.
+fn assess_states(
+    input: &AssessmentInput<'_>,
+    renderer: &Renderer,
+    states: &[State],
+    usage: Usage,
+    findings: &mut Findings,
+) -> io::Result<()> {
+    let is_salt_state = |state: &State| state.module == salt_states::MODULE;
+    let is_orchestration = usage == Usage::Unassigned && states.iter().any(is_salt_state);
+    for state in states {
+        if is_orchestration {
+            orchestration::report_delegation(state, findings);
+        }
+
+        if is_orchestration && is_salt_state(state) {
+            orchestration::assess_salt_state(state, findings);
+        } else {
             assess_state(input, renderer, state, Unknown, findings)?;
         }
     }
@@ -165,11 +234,12 @@ fn validate_single_sls(
     renderer: &Renderer,
     environment: &str,
     sls: &str,
+    usage: Usage,
     findings: &mut Findings,
 ) -> io::Result<()> {
     match renderer.render_sls(environment, sls, &Value::UNDEFINED) {
         Ok(Some(document)) => {
-            validate_document(input, renderer, environment, document, None, findings)?
+            validate_document(input, renderer, environment, document, None, usage, findings)?
         }
         Err(error) if error.needs_bridge() => findings.unvalidated_files.extend(
             input.files.read_sls(environment, sls)?.map(|(path, _)| (environment.into(), path)),
@@ -189,15 +259,18 @@ pub(super) fn validate_document(
     environment: &str,
     document: Document,
     location: Option<&SourceLocation>,
+    usage: Usage,
     findings: &mut Findings,
 ) -> io::Result<()> {
     let reported_location = |original: &SourceLocation| location.unwrap_or(original).clone();
     match High::from_document(renderer, environment, None, &without_includes(document)) {
         Ok(high) => {
-            for mut state in high.states().filter(|state| !state.function.is_empty()) {
+            let mut states =
+                Vec::from_iter(high.states().filter(|state| !state.function.is_empty()));
+            for state in &mut states {
                 state.location = reported_location(&state.location);
-                assess_state(input, renderer, &state, Unknown, findings)?;
             }
+            assess_states(input, renderer, &states, usage, findings)?;
         }
         Err(errors) => {
             for error in errors {
@@ -298,7 +371,8 @@ fn assess_highstate(
             for (environment, sls) in High::reachable_sls(&renderer, &selected_sls).0 {
                 let environment = input.assessed_as(&environment);
                 findings.enter(&environment);
-                validate_single_sls(input, &renderer, &environment, &sls, findings)?;
+                let usage = Usage::Highstate;
+                validate_single_sls(input, &renderer, &environment, &sls, usage, findings)?;
                 rendered.sls.insert((environment, sls));
             }
         }

@@ -3,7 +3,7 @@
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::scan::{self, JinjaTag};
-use super::{AssessmentInput, grains, template};
+use super::{AssessmentInput, grains, orchestration, template};
 use crate::definitions::obstacles;
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::grains::DifferingGrain;
@@ -205,13 +205,24 @@ fn scan_file(
 ) {
     let at = |line| SourceLocation::new(file.into(), line);
     let mut not_built_in = Vec::new();
-    let host = if tree == PILLAR_TREE { &input.pillar_host } else { &input.host };
+    let is_orchestration =
+        tree == STATE_TREE && file.ends_with(".sls") && orchestration::has_salt_states(source);
+    let is_on_masters = tree == PILLAR_TREE || is_orchestration;
+    let host = if is_on_masters { &input.pillar_host } else { &input.host };
 
     // Check the functions and filters in every Jinja tag.
     for tag in scan::tags(source) {
-        for used in tag
-            .uses()
-            .filter(|used| tree == PILLAR_TREE && pillar::HOST_FUNCTIONS.contains(&used.name))
+        if is_orchestration {
+            orchestration::scan_runner_calls(&tag, file, findings);
+
+            // An SLS that only includes this one has been rendered with a minion's functions.
+            for used in tag.uses().filter(|used| host.has_function(used.name)) {
+                findings.remove_bridge_finding(tree, &at(used.line), &used.description());
+            }
+        }
+
+        for used in
+            tag.uses().filter(|used| is_on_masters && pillar::HOST_FUNCTIONS.contains(&used.name))
         {
             let message = format!("masters run {} only with `pillar_host_access: true`", used.name);
             findings.add(Differs, tree, &at(used.line), message);
@@ -266,7 +277,9 @@ fn scan_file(
         } else {
             Vec::new()
         };
-        let states = states.iter().filter(|used| !(input.has_state)(used.name));
+        let is_built_in =
+            |name: &str| (input.has_state)(name) || orchestration::is_salt_state(name);
+        let states = states.iter().filter(|used| !is_built_in(used.name));
         not_built_in.extend(
             states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
         );

@@ -536,7 +536,7 @@ impl modules::Tree for RunContext {
     ) -> Option<Result<Value, FunctionError>> {
         let is_usable = |name: &str| {
             if of_states {
-                !super::validate::is_daemon_state(name)
+                !super::validate::is_orchestration_state(name)
             } else {
                 crate::policy::is_bridged(&self.settings.salt, name)
             }

@@ -13,13 +13,11 @@ use saltern_sls::compile::{Low, State, is_global_argument};
 use saltern_sls::data::{is_binary, to_json};
 use saltern_sls::run::called_functions;
 use saltern_sls::{Error, Minion, Renderer, SourceLocation};
+use saltern_wire::automation::salt_states;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The state modules that need Salt's own master or minion daemon.
-const DAEMON_STATE_MODULES: [&str; 1] = ["salt"];
 
 /// The reasons why a state cannot run with built-in functions alone, grouped by what the bridge to
 /// stock Salt can do about them.
@@ -117,10 +115,10 @@ impl Engine {
             (_, Some(location)) => problems
                 .state_needs_salt
                 .push(needs_bridge(format!("the state function '{name}' of {location}"))),
-            (None, None) if is_daemon_state(&name) => {
+            (None, None) if is_orchestration_state(&name) => {
                 problems.fatal.push(refuse(format!(
-                    "the state function '{name}' is not supported, because it needs Salt's own \
-                     daemons; remove that state from the SLS file"
+                    "the state function '{name}' runs only on the masters; move it into an SLS of \
+                     its own, and start that with `salt-run state.orchestrate`"
                 )));
             }
             (None, None) => {
@@ -246,9 +244,9 @@ impl Engine {
     }
 }
 
-/// Returns whether `name` is a state module that needs Salt's own daemons, or a function of one.
-pub(super) fn is_daemon_state(name: &str) -> bool {
-    DAEMON_STATE_MODULES.contains(&name.split('.').next().unwrap_or(name))
+/// Returns whether `name` is the state module of orchestrations, or one of its functions.
+pub(super) fn is_orchestration_state(name: &str) -> bool {
+    name.split('.').next() == Some(salt_states::MODULE)
 }
 
 /// Returns whether an execution function is built in and changes nothing.

@@ -236,6 +236,14 @@ impl Converter<'_> {
             }
         };
 
+        if function.starts_with("state.orch") || function == "state.sls" {
+            let consequence = format!(
+                "{file} starts an orchestration, which the import has not read; if that changes \
+                 keys or requests URLs, add this to `allow` in automation.yaml"
+            );
+            self.report(&format!("runner:{function}"), Class::Converted, consequence);
+        }
+
         let call = RunnerCall { client, function: function.into(), ..RunnerCall::default() };
         match catalog::classify(&call) {
             Ok(Callee::Python) => {

@@ -23,6 +23,7 @@ pub mod reaction;
 pub mod returner;
 pub mod rollout;
 pub mod runner;
+pub mod salt_states;
 pub mod schedule;
 pub mod step;
 pub mod window;

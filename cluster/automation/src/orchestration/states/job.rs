@@ -7,45 +7,15 @@ use saltern_sls::compile::State;
 use saltern_sls::run::StateCall;
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::args::{Args, ArgumentError};
-use saltern_wire::automation::returner;
+use saltern_wire::automation::{returner, salt_states};
 use saltern_wire::batch::{Batch, BatchSize};
-use saltern_wire::catalog::Parameter;
 use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::value::repr;
-use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, cast, omitted_returns, parameters};
+use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, cast, omitted_returns};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-pub(super) const STATE_PARAMETERS: &[Parameter] = parameters!(
-    "name, tgt, tgt_type=None, sls=None, highstate=None, top=None, saltenv=None, pillar=None, \
-     pillarenv=None, exclude=None, test=None, queue=None, concurrent=None, expect_minions=None, \
-     fail_minions=None, allow_fail=None, batch=None, subset=None, failhard=None, timeout=None, \
-     deadline=None, ret=None, ret_config=None, ret_kwargs=None, ssh=None, roster=None"
-);
-
-pub(super) const FUNCTION_PARAMETERS: &[Parameter] = parameters!(
-    "name, tgt, tgt_type=None, arg=None, kwarg=None, expect_minions=None, fail_minions=None, \
-     fail_function=None, batch=None, subset=None, failhard=None, timeout=None, deadline=None, \
-     ret=None, ret_config=None, ret_kwargs=None, ssh=None, roster=None"
-);
-
-const NO_SSH: &str = "Saltern has no salt-ssh, so install saltern-minion on the host instead";
-const SECOND_RETURNER: &str = "define a second returner, and name it with `ret`";
-
-/// Salt's arguments that cannot work here, each with the alternative.
-const UNSUPPORTED: [(&str, &str); 5] = [
-    ("ssh", NO_SSH),
-    ("roster", NO_SSH),
-    ("ret_config", SECOND_RETURNER),
-    ("ret_kwargs", SECOND_RETURNER),
-    (
-        "fail_function",
-        "masters run no execution functions, so make the function itself fail, or check its \
-         effect with salt.state",
-    ),
-];
 
 /// The longest `deadline` that also serves as the default `timeout`, so that no minion starts the
 /// job after its state has ended. It equals the default of the setting `job_ttl_ms`.
@@ -218,11 +188,7 @@ pub(super) fn plain_request(target: Target, call: Invocation) -> SubmitJobReques
 impl JobStep {
     /// Parses the arguments that both functions have, with the defaults of `salt.function`.
     fn new(args: &Args, call: Invocation, warnings: Vec<String>) -> Result<Self, ArgumentError> {
-        for (name, remedy) in UNSUPPORTED {
-            if args.non_empty(name).is_some() {
-                return Err(ArgumentError(format!("argument {name} is not supported; {remedy}")));
-            }
-        }
+        salt_states::refuse_unsupported(args)?;
 
         let size = args.non_empty_text("batch")?.map(|size| size.parse::<BatchSize>());
         let size = size.transpose().map_err(|error| ArgumentError(error.to_string()))?;

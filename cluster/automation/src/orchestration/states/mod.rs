@@ -33,6 +33,7 @@ use saltern_sls::run::{COMMAND_OPTIONS, Call, Outcome, StateCall, called_functio
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::args::{Args, ArgumentError};
 use saltern_wire::automation::runner::{Client, RunnerCall};
+use saltern_wire::automation::salt_states;
 use saltern_wire::catalog::Parameter;
 use saltern_wire::test_states::{self, Inputs, TestState};
 use saltern_wire::text::plural;
@@ -282,37 +283,24 @@ fn has_commands(state: &State) -> bool {
 /// One of the `salt.*` state functions.
 struct SaltFunction {
     parameters: &'static [Parameter],
-    parse: fn(&Args, &StateCall) -> Result<Task, ArgumentError>,
+    parse: Parser,
 }
+
+/// A function that parses the bound arguments of a `salt.*` state.
+type Parser = fn(&Args, &StateCall) -> Result<Task, ArgumentError>;
 
 /// Returns the function `salt.<name>`. Fails if there is none.
 fn salt_function(name: &str) -> Result<SaltFunction, ArgumentError> {
-    Ok(match name {
-        "state" => SaltFunction { parameters: job::STATE_PARAMETERS, parse: job::parse_state },
-        "function" => {
-            SaltFunction { parameters: job::FUNCTION_PARAMETERS, parse: job::parse_function }
-        }
-        "runner" => SaltFunction {
-            parameters: runners::PARAMETERS,
-            parse: |args, call| runners::parse(Client::Runner, args, call),
-        },
-        "wheel" => SaltFunction {
-            parameters: runners::PARAMETERS,
-            parse: |args, call| runners::parse(Client::Wheel, args, call),
-        },
-        "parallel_runners" => SaltFunction {
-            parameters: runners::PARALLEL_PARAMETERS,
-            parse: runners::parse_parallel,
-        },
-        "wait_for_event" => SaltFunction { parameters: wait::PARAMETERS, parse: wait::parse },
-        _ => {
-            return Err(ArgumentError(
-                "there is no such function; use salt.state, salt.function, salt.runner, \
-                 salt.wheel, salt.parallel_runners or salt.wait_for_event"
-                    .into(),
-            ));
-        }
-    })
+    let parameters = salt_states::parameters_of(name)?;
+    let parse: Parser = match name {
+        "state" => job::parse_state,
+        "function" => job::parse_function,
+        "runner" => |args, call| runners::parse(Client::Runner, args, call),
+        "wheel" => |args, call| runners::parse(Client::Wheel, args, call),
+        "parallel_runners" => runners::parse_parallel,
+        _ => wait::parse,
+    };
+    Ok(SaltFunction { parameters, parse })
 }
 
 /// Parses the arguments of `call`.

@@ -13,10 +13,6 @@ use saltern_wire::function::Invocation;
 use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, parameters};
 use serde_json::json;
 
-pub(super) const PARAMETERS: &[Parameter] = parameters!("name, arg=None, kwarg=None, **kwargs");
-
-pub(super) const PARALLEL_PARAMETERS: &[Parameter] = parameters!("name, runners");
-
 /// The options of one entry of `runners`.
 const ENTRY_PARAMETERS: &[Parameter] = parameters!("name=None, arg=None, kwarg=None");
 

@@ -6,17 +6,13 @@ use crate::filter::TagPattern;
 use saltern_sls::run::StateCall;
 use saltern_wire::args::{Args, ArgumentError};
 use saltern_wire::automation::is_outside_log;
-use saltern_wire::catalog::Parameter;
 use saltern_wire::event::Event;
 use saltern_wire::limits::EVENT_TAG_BYTES_MAX;
-use saltern_wire::{StateResult, Value, parameters};
+use saltern_wire::{StateResult, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-pub(super) const PARAMETERS: &[Parameter] =
-    parameters!("name, id_list, event_id=None, timeout=None, node=None");
 
 /// Salt's default for `timeout`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);

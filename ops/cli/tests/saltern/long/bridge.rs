@@ -345,7 +345,7 @@ old";
         "other.sls:3: for minion web-1, the output differs at ours: Salt has the key theirs",
         "value.sls:1: for minion web-1, the output differs at TMP/c:file.managed:0:contents: Salt \
          has \"range(0, 2)\"",
-        "Refused\n  unseen.sls:1: state 'a': the state function 'salt.state'",
+        "Refused\n  unseen.sls:1: state 'a' (salt.state): missing required argument tgt",
         "same data in 2 renderings",
     ];
     sandbox.assert_shell("saltern assess salt --against-salt", 1, &expected);

@@ -188,6 +188,8 @@ b: {test.nop: [require: [test: absent]]}
 db-1: {role: db}
 -- asks/b.sls
 {{ salt['cmd.run']('touch TMP/ran') }}
+-- daemons/top.sls
+base: {'*': [c]}
 -- daemons/c.sls
 a: salt.state
 b: {module.run: [saltutil.regen_keys: []]}
@@ -214,7 +216,7 @@ b: {module.run: [saltutil.regen_keys: []]}
         ],
     );
     let expected = [
-        "'salt.state' is not supported, because it needs Salt's own daemons",
+        "'salt.state' runs only on the masters; move it into an SLS of its own",
         "'saltutil.regen_keys' is not available to states",
         "custom modules in _matchers are not supported",
     ];
@@ -230,6 +232,62 @@ b: {module.run: [saltutil.regen_keys: []]}
     sandbox.assert_shell("saltern assess tmp", 2, &["no SLS files found in the state tree"]);
     sandbox.assert_shell("saltern assess absent", 66, &["absent: No such file"]);
     sandbox.assert_shell("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
+}
+
+#[test]
+fn assess_judges_an_orchestration_as_the_masters_would() {
+    let files = "
+-- good/deploy.sls
+{% if grains.id != 'saltern_master' %}{{ absent }}{% endif %}
+web:
+  salt.state:
+    - tgt: web-*
+    - sls: shop
+    - failhard: True
+note:
+  cmd.run:
+    - name: echo done
+report:
+  salt.runner:
+    - name: own.report
+-- good/flow.sls
+{% if grains.id != 'saltern_master' %}{{ salt.saltutil.runner('manage.up') }}{% endif %}
+ping: {salt.function: [name: test.ping, tgt: web-1]}
+-- bad/remote.sls
+a:
+  salt.state:
+    - tgt: a
+    - ssh: True
+b:
+  salt.function:
+    - tgt: a
+    - bacth: 1
+c:
+  salt.runner:
+    - name: queue.insert
+-- bad/asks.sls
+{% set up = salt.saltutil.runner('manage.up') %}
+{% set own = salt['saltutil.runner']('own.select') %}
+a:
+  salt.wait_for_event:
+    - id_list: {{ up | json }}";
+    let sandbox = MinionSandbox::new("", files);
+
+    let expected = [
+        "deploy.sls:8: masters run no states or commands for an orchestration",
+        "deploy.sls:11: the runner own.report is not built in; masters run it in Python",
+        "You can switch: everything is built in. First check 2 places",
+    ];
+    sandbox.assert_shell("saltern assess good", 0, &expected);
+
+    let expected = [
+        "remote.sls:2: state 'a' (salt.state): argument ssh is not supported",
+        "remote.sls:6: state 'b' (salt.function): unknown argument \"bacth\"",
+        "remote.sls:10: state 'c' (salt.runner): the runner queue.insert is not supported",
+        "asks.sls:2: a template can call only the built-in runners that read, and not own.select",
+        "Do not switch yet: 4 places",
+    ];
+    sandbox.assert_shell("saltern assess bad", 1, &expected);
 }
 
 /// Checks that `saltern assess`, which tells whether a Salt tree can move to Saltern, is safe on an
@@ -281,7 +339,7 @@ db-2: {}";
     // SLS.
     let expected = [
         "top.sls:1: no highstate was checked",
-        "Refused\n  a.sls:2: state 'a': the state function 'salt.state'",
+        "Refused\n  a.sls:2: state 'a' (salt.state): missing required argument tgt",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];

@@ -1,0 +1,73 @@
+//! The signatures of Salt's `salt.*` state functions, which only an orchestration can run.
+//!
+//! The masters check an orchestration against them before its first state, and `saltern assess`
+//! does so without a cluster.
+
+use crate::args::{Args, ArgumentError};
+use crate::catalog::Parameter;
+use crate::parameters;
+
+/// The name of the state module.
+pub const MODULE: &str = "salt";
+
+const STATE: &[Parameter] = parameters!(
+    "name, tgt, tgt_type=None, sls=None, highstate=None, top=None, saltenv=None, pillar=None, \
+     pillarenv=None, exclude=None, test=None, queue=None, concurrent=None, expect_minions=None, \
+     fail_minions=None, allow_fail=None, batch=None, subset=None, failhard=None, timeout=None, \
+     deadline=None, ret=None, ret_config=None, ret_kwargs=None, ssh=None, roster=None"
+);
+
+const FUNCTION: &[Parameter] = parameters!(
+    "name, tgt, tgt_type=None, arg=None, kwarg=None, expect_minions=None, fail_minions=None, \
+     fail_function=None, batch=None, subset=None, failhard=None, timeout=None, deadline=None, \
+     ret=None, ret_config=None, ret_kwargs=None, ssh=None, roster=None"
+);
+
+const RUNNER: &[Parameter] = parameters!("name, arg=None, kwarg=None, **kwargs");
+
+const PARALLEL_RUNNERS: &[Parameter] = parameters!("name, runners");
+
+const WAIT_FOR_EVENT: &[Parameter] =
+    parameters!("name, id_list, event_id=None, timeout=None, node=None");
+
+const NO_SSH: &str = "Saltern has no salt-ssh, so install saltern-minion on the host instead";
+const SECOND_RETURNER: &str = "define a second returner, and name it with `ret`";
+
+/// Salt's arguments for a job that cannot work here, each with the alternative.
+const UNSUPPORTED: [(&str, &str); 5] = [
+    ("ssh", NO_SSH),
+    ("roster", NO_SSH),
+    ("ret_config", SECOND_RETURNER),
+    ("ret_kwargs", SECOND_RETURNER),
+    (
+        "fail_function",
+        "masters run no execution functions, so make the function itself fail, or check its \
+         effect with salt.state",
+    ),
+];
+
+/// Returns the parameters of the state function `salt.<name>`. Fails if there is no such function.
+pub fn parameters_of(name: &str) -> Result<&'static [Parameter], ArgumentError> {
+    match name {
+        "state" => Ok(STATE),
+        "function" => Ok(FUNCTION),
+        "runner" | "wheel" => Ok(RUNNER),
+        "parallel_runners" => Ok(PARALLEL_RUNNERS),
+        "wait_for_event" => Ok(WAIT_FOR_EVENT),
+        _ => Err(ArgumentError(
+            "there is no such function; use salt.state, salt.function, salt.runner, salt.wheel, \
+             salt.parallel_runners or salt.wait_for_event"
+                .into(),
+        )),
+    }
+}
+
+/// Fails if the `args` of `salt.state` or `salt.function` request a feature that only Salt has.
+pub fn refuse_unsupported(args: &Args) -> Result<(), ArgumentError> {
+    match UNSUPPORTED.iter().find(|(name, _)| args.non_empty(name).is_some()) {
+        Some((name, remedy)) => {
+            Err(ArgumentError(format!("argument {name} is not supported; {remedy}")))
+        }
+        None => Ok(()),
+    }
+}
