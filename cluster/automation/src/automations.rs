@@ -99,6 +99,36 @@ impl Automations {
         retry::retry(&self.context, actor, id, event, request).await
     }
 
+    /// Starts the orchestration that `call` asks for, on behalf of `actor`, and returns its id.
+    ///
+    /// Fails with `Invalid` if `call` is not a valid call of one of the `state.orchestrate*`
+    /// runners, and with `Forbidden` if `actor` may not start it. After `Unknown`, call again with
+    /// the same `request` id, at any master.
+    pub async fn start_orchestration(
+        &self,
+        call: saltern_wire::automation::runner::RunnerCall,
+        actor: Actor,
+        request: RequestId,
+    ) -> Result<saltern_wire::JobId, ApiError> {
+        crate::orchestration::control::start(&self.context, call, actor, request).await
+    }
+
+    /// Kills the orchestration or rollout `jid` on behalf of `actor`. The running jobs of an
+    /// orchestration and of its children are also killed on their minions. `timeout` is the time
+    /// that the client waits.
+    ///
+    /// Fails with `Conflict` if it has ended, and with `Forbidden` if `actor` may not kill it.
+    /// After `Unknown`, call again with the same `request` id.
+    pub async fn kill_workflow(
+        &self,
+        jid: saltern_wire::JobId,
+        actor: Actor,
+        request: RequestId,
+        timeout: std::time::Duration,
+    ) -> Result<saltern_wire::api::KillResult, ApiError> {
+        crate::orchestration::control::kill(&self.context, jid, actor, request, timeout).await
+    }
+
     /// Checks the job or the runner call of each schedule in `definitions`, so that a mistake shows
     /// at the push and not at the first run.
     ///

@@ -2,6 +2,8 @@
 
 use crate::returners::Returners;
 use crate::runners::Runners;
+use saltern_consensus::pki::keyring::Keyring;
+use saltern_consensus::pki::secrets::DataKeys;
 use saltern_consensus::replica::Replica;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::submit::Jobs;
@@ -12,8 +14,9 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::RenderedFile;
+use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Event;
-use saltern_wire::io::Io;
+use saltern_wire::io::{Entropy, Io};
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
 
@@ -33,6 +36,8 @@ pub struct Context {
     pub runners: Runners,
     /// The means to open the destinations of returners.
     pub returners: Returners,
+    /// The encryption of the compiled states of orchestrations.
+    pub sealing: Arc<dyn Sealing>,
 }
 
 impl Context {
@@ -64,6 +69,56 @@ impl From<StoreError> for Blocked {
 impl From<Blocked> for ApiError {
     fn from(blocked: Blocked) -> Self {
         Self::new(ApiErrorCode::Busy, blocked.0)
+    }
+}
+
+/// The encryption of the compiled states of orchestrations, which may contain pillar data. A master
+/// uses its [`Keyring`].
+pub trait Sealing: Send + Sync + 'static {
+    /// Encrypts `text`, and returns the id of the key with the ciphertext.
+    ///
+    /// Fails if this master has no key at the moment.
+    fn seal(
+        &self,
+        tables: &Tables,
+        text: &str,
+        entropy: &dyn Entropy,
+    ) -> Result<(PublicKey, Vec<u8>), Blocked>;
+
+    /// Decrypts `sealed` with the key whose id is `key`. Returns `None` if no master could.
+    ///
+    /// Fails if this master has no key at the moment.
+    fn open(
+        &self,
+        tables: &Tables,
+        key: PublicKey,
+        sealed: &[u8],
+    ) -> Result<Option<String>, Blocked>;
+}
+
+/// The context string under which the compiled states of orchestrations are encrypted.
+const SEAL_CONTEXT: &str = "orchestration";
+
+impl Sealing for Keyring {
+    fn seal(
+        &self,
+        tables: &Tables,
+        text: &str,
+        entropy: &dyn Entropy,
+    ) -> Result<(PublicKey, Vec<u8>), Blocked> {
+        let keys = DataKeys::load(tables, self).map_err(|error| Blocked(error.to_string()))?;
+        let sealed = keys.seal_as(SEAL_CONTEXT, text, entropy);
+        Ok((sealed.key, sealed.bytes))
+    }
+
+    fn open(
+        &self,
+        tables: &Tables,
+        key: PublicKey,
+        sealed: &[u8],
+    ) -> Result<Option<String>, Blocked> {
+        let keys = DataKeys::load(tables, self).map_err(|error| Blocked(error.to_string()))?;
+        Ok(keys.open_as(SEAL_CONTEXT, key, sealed).map(|text| text.as_str().to_owned()))
     }
 }
 

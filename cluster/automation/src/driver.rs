@@ -11,6 +11,7 @@
 
 use crate::context::{Blocked, Context};
 use crate::dispatch::Dispatcher;
+use crate::filter::TagPattern;
 use crate::kinds::phases::{PhasesKind, value_tags};
 use crate::kinds::presence::PresenceKind;
 use crate::kinds::returner::ReturnerKind;
@@ -18,6 +19,7 @@ use crate::kinds::rule::RuleKind;
 use crate::kinds::schedule::ScheduleKind;
 use crate::kinds::window::{WindowKind, is_waiting_rule};
 use crate::kinds::{Kind, Next, awaited_tags};
+use crate::orchestration::OrchestrationKind;
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::period;
@@ -29,7 +31,7 @@ use saltern_wire::automation::{Automation, AutomationId, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
 use saltern_wire::fault_point;
 use saltern_wire::testing::planted::{self, Planted};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
@@ -266,6 +268,7 @@ impl Supervisor {
             shared: Arc::clone(&self.shared),
             kind: self.kind_of(&row),
             wake,
+            changing_tags: BTreeSet::new(),
         };
         self.tasks.spawn(task.run(row));
     }
@@ -286,7 +289,7 @@ impl Supervisor {
             DefinitionKind::Returner(returner) => Box::new(ReturnerKind::new(row, returner)),
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),
             DefinitionKind::Workflow(workflow) => match workflow.kind {
-                WorkflowKind::Orchestration => Box::new(crate::kinds::Passive),
+                WorkflowKind::Orchestration => Box::new(OrchestrationKind::default()),
                 WorkflowKind::Rollout => Box::new(crate::kinds::Passive),
             },
         }
@@ -317,6 +320,8 @@ struct RowTask {
     shared: Arc<Shared>,
     kind: Box<dyn Kind>,
     wake: Arc<Notify>,
+    /// The result of [`Kind::changing_tags`] that the dispatcher has been given.
+    changing_tags: BTreeSet<String>,
 }
 
 impl RowTask {
@@ -366,6 +371,25 @@ impl RowTask {
         id
     }
 
+    /// Gives the dispatcher the tags that the automation `id` awaits now, if they have changed.
+    fn update_changing_tags(&mut self, id: &AutomationId) {
+        let tags = self.kind.changing_tags();
+        if tags == self.changing_tags {
+            return;
+        }
+
+        let mut dispatcher = self.shared.dispatcher.lock();
+        dispatcher.remove(id);
+        if !tags.is_empty() {
+            let patterns = tags.iter().map(|tag| TagPattern::new(tag)).collect();
+            dispatcher.add(self.context.tables(), id, patterns);
+        }
+        self.changing_tags = tags;
+
+        // The supervisor follows the log only while the dispatcher has readers.
+        self.shared.fell_behind.notify_one();
+    }
+
     /// Waits for a matching event, a change of `row`, or the end of `wake_after`.
     async fn idle(&mut self, row: &Automation, wake_after: Option<Duration>) {
         if wake_after == Some(Duration::ZERO) {
@@ -373,6 +397,7 @@ impl RowTask {
         }
 
         let id = &row.definition.id;
+        self.update_changing_tags(id);
         let position = self.kind.position(row);
         if let Some(position) = position {
             let mut dispatcher = self.shared.dispatcher.lock();

@@ -1,8 +1,9 @@
 //! Drives the cluster's automations, and runs runner and wheel functions.
 //!
 //! An automation is a row in the replicated state: a reactor rule, a rule with phases, presence
-//! events, or a runner call in progress. The leader computes each row's next step, and the state
-//! machine applies a step only if the row is unchanged ([`saltern_wire::automation`]).
+//! events, a runner call in progress, or an orchestration. The leader computes each row's next
+//! step, and the state machine applies a step only if the row is unchanged
+//! ([`saltern_wire::automation`]).
 //!
 //! ```text
 //!   dispatch                      which rules a new event may concern
@@ -22,6 +23,7 @@ mod driver;
 mod explain;
 mod filter;
 mod kinds;
+mod orchestration;
 mod reaction;
 mod retry;
 pub mod returners;
@@ -34,4 +36,4 @@ mod trial;
 mod windows;
 
 pub use automations::Automations;
-pub use context::{Blocked, Context, Renderer};
+pub use context::{Blocked, Context, Renderer, Sealing};

@@ -9,12 +9,12 @@ use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::parse_returned;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_wire::automation::Definition;
 use saltern_wire::automation::reaction::{
     ActionSource, REACTION_ACTIONS_MAX, RenderedFile, Request,
 };
 use saltern_wire::automation::runner::{Client, RunnerAction, RunnerCall, StartedRunner};
 use saltern_wire::automation::step::Action;
-use saltern_wire::automation::{Definition, DefinitionKind};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{Event, Origin};
 use saltern_wire::io::draw;
@@ -114,7 +114,7 @@ pub(crate) async fn plan(
     let mut actions = Vec::new();
     let mut bytes = 0;
     for Call { source, request, untrusted } in calls {
-        let is_restricted = untrusted && !trusts_data(definition);
+        let is_restricted = untrusted && !definition.trusts_data();
         let mut action = match request {
             Err(message) => fail(message),
             Ok(Request::Job(job)) => {
@@ -178,20 +178,6 @@ pub(crate) async fn plan_returned(
 
     let calls = calls_of(vec![RenderedFile { file: file.into(), calls: Ok(rendered) }]);
     plan(context, &rule.definition, &event, calls).await.map(Ok)
-}
-
-fn trusts_data(definition: &Definition) -> bool {
-    match &definition.kind {
-        DefinitionKind::Rule(rule) => rule.trust_data,
-        DefinitionKind::Phases(rule) => rule.trust_data,
-        DefinitionKind::Schedule(_)
-        | DefinitionKind::Window(_)
-        | DefinitionKind::Presence
-        | DefinitionKind::Peers(_)
-        | DefinitionKind::Returner(_)
-        | DefinitionKind::Runner(_)
-        | DefinitionKind::Workflow(_) => false,
-    }
 }
 
 /// Resolves and signs a job. If `is_restricted`, the job may target only the event's sender.

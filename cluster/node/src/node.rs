@@ -362,6 +362,7 @@ impl Node {
             reactions: Arc::new(pillar.reactions()),
             presence: presence.clone(),
             runners: runners.clone(),
+            sealing: Arc::clone(&credentials.ring) as Arc<dyn saltern_automation::Sealing>,
             returners: saltern_automation::returners::Returners::new(
                 credentials.name.clone(),
                 Arc::clone(&credentials.ring),

@@ -29,7 +29,9 @@ fn requirement(runner: &Runner) -> &'static str {
         Work::Keys(_) => "`keys`",
         Work::SendEvent => "`events`",
         Work::Http => "`urls`",
-        Work::UpdateFiles | Work::Sleep => "`runners`",
+        Work::UpdateFiles | Work::Sleep | Work::Orchestrate(_) | Work::ShowOrchestration => {
+            "`runners`"
+        }
     }
 }
 

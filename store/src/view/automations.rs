@@ -67,6 +67,11 @@ impl Tables {
         shares::free_job_slots(&self.live().index, id)
     }
 
+    /// Returns the number of runner calls that the automation `id` may start now.
+    pub fn free_runner_slots(&self, id: &AutomationId) -> u64 {
+        shares::free_runner_slots(&self.live().index, id)
+    }
+
     /// Returns the number of jobs that one automation may open while no other job is open. A
     /// reaction that needs more cannot wait for them, so its jobs are recorded as failed.
     pub fn job_slots_max(&self) -> u64 {

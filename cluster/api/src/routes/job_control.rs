@@ -105,6 +105,13 @@ pub async fn kill(
     // id from this one, so that a retry can look up which steps were committed.
     let request_id = request_id.bind(&api, &operator, "job.kill", &jid)?;
 
+    let tables = api.consensus.tables();
+    if tables.workflow(jid).is_some() || tables.orchestration_summary(jid)?.is_some() {
+        let killed =
+            api.automations.kill_workflow(jid, operator.actor(), request_id, api.time_left());
+        return Ok(api.answer(killed.await?));
+    }
+
     // If this is a retry of a kill that completed, return the earlier result.
     if let Some(submitted) = submitted_before(&api, step_request_id(request_id, STEP_STOP))? {
         let not_started = count_not_started(&api, jid)?;

@@ -22,7 +22,7 @@ use crate::filter::TagPattern;
 use crate::returners::select::tag_globs;
 use saltern_wire::automation::{Automation, Definition, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// What an automation does next.
@@ -50,6 +50,12 @@ pub(crate) trait Kind: Send {
 
     /// Notes that no event between [`Self::position`] and `position` matches.
     fn pass(&mut self, _position: Cursor) {}
+
+    /// Returns the globs of the tags that the automation awaits at the moment, if they do not
+    /// follow from its definition.
+    fn changing_tags(&self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
 }
 
 /// The kind of a definition that only holds permissions, and never takes a step.

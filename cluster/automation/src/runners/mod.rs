@@ -19,9 +19,11 @@ mod http;
 mod jobs;
 mod keys;
 mod minions;
+mod orchestrate;
 mod outside;
 mod python;
 
+pub(crate) use orchestrate::OrchestrateCall;
 pub use outside::Outside;
 pub(crate) use outside::{OutsideCall, Slot};
 pub(crate) use python::PythonSession;
@@ -209,6 +211,8 @@ impl Runners {
             | Work::UpdateFiles
             | Work::Http
             | Work::Sleep
+            | Work::Orchestrate(_)
+            | Work::ShowOrchestration
             | Work::Stream => Err(does_more()),
         }
     }
@@ -293,6 +297,11 @@ pub fn plan_call(
         Work::Read(_) | Work::ListFiles(_) | Work::ShowPillar | Work::UpdateFiles => {
             Ok(RunnerWork::Start)
         }
+        Work::Orchestrate(_) => {
+            let start = OrchestrateCall::parse(call)?.into_start(tables);
+            Ok(RunnerWork::Orchestrate(Box::new(start)))
+        }
+        Work::ShowOrchestration => OrchestrateCall::parse(call).map(|_| RunnerWork::Start),
         Work::Stream => Err(invalid(
             "state.event is a stream, which has no result; use `salt-run state.event`, `saltern \
              event watch` or GET /v1/events",

@@ -19,6 +19,7 @@ use saltern_delivery::submit::Jobs;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
+use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command, EventCommand};
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::automation::AutomationStatus;
@@ -26,9 +27,9 @@ use saltern_wire::automation::reaction::{
     ActionOutcome, ReactionRecord, RenderedCall, RenderedFile, Request, SkipReason,
 };
 use saltern_wire::automation::{self, Automation, AutomationId};
-use saltern_wire::crypto::Identity;
+use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::event::{Cursor, Event};
-use saltern_wire::io::Io;
+use saltern_wire::io::{Entropy, Io};
 use saltern_wire::job::Job;
 use saltern_wire::settings::Settings;
 use saltern_wire::{Map, MinionId, Value};
@@ -122,6 +123,24 @@ impl Renderer for FakeRenderer {
     }
 }
 
+/// An encryption that inverts every bit, because the log in memory has no state secret.
+struct FakeSealing;
+
+impl crate::Sealing for FakeSealing {
+    fn seal(
+        &self,
+        _: &Tables,
+        text: &str,
+        _: &dyn Entropy,
+    ) -> Result<(PublicKey, Vec<u8>), Blocked> {
+        Ok((PublicKey([7; 32]), text.bytes().map(|byte| !byte).collect()))
+    }
+
+    fn open(&self, _: &Tables, _: PublicKey, sealed: &[u8]) -> Result<Option<String>, Blocked> {
+        Ok(String::from_utf8(sealed.iter().map(|byte| !byte).collect()).ok())
+    }
+}
+
 /// A leader with the minions web-1 and web-2.
 struct World {
     replica: MemoryReplica,
@@ -198,6 +217,7 @@ impl World {
                 presence.clone(),
                 io.clone(),
             ),
+            sealing: Arc::new(FakeSealing),
             presence,
             io,
         }

@@ -102,8 +102,18 @@ impl DataKeys {
 
     /// Encrypts `value` with the current data key, for storing in the replicated tables.
     pub fn seal(&self, value: &str, entropy: &dyn Entropy) -> SealedValue {
+        self.seal_as(CONTEXT, value, entropy)
+    }
+
+    /// Does the same as [`Self::seal`] for the kind of data that `context` names.
+    pub fn seal_as(
+        &self,
+        context: &'static str,
+        value: &str,
+        entropy: &dyn Entropy,
+    ) -> SealedValue {
         let bytes =
-            Sealer::new(*self.keys[&self.current.0]).seal(CONTEXT, value.as_bytes(), draw(entropy));
+            Sealer::new(*self.keys[&self.current.0]).seal(context, value.as_bytes(), draw(entropy));
         SealedValue { epoch: self.epoch, key: self.current, bytes }
     }
 
@@ -121,12 +131,20 @@ impl DataKeys {
         &self,
         SealedSecret { record, value }: &SealedSecret,
     ) -> Result<Zeroizing<String>, SecretError> {
-        let plain = self
-            .keys
-            .get(&value.key.0)
-            .and_then(|key| Sealer::new(**key).open(CONTEXT, &value.bytes).ok());
-        let plain = plain.ok_or_else(|| SecretError::Unreadable(record.name.clone()))?;
-        Ok(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
+        self.open_as(CONTEXT, value.key, &value.bytes)
+            .ok_or_else(|| SecretError::Unreadable(record.name.clone()))
+    }
+
+    /// Decrypts `bytes`, which [`Self::seal_as`] has encrypted under `context` with the data key
+    /// `key`. Returns `None` if that key is unknown or does not decrypt them.
+    pub fn open_as(
+        &self,
+        context: &'static str,
+        key: PublicKey,
+        bytes: &[u8],
+    ) -> Option<Zeroizing<String>> {
+        let plain = Sealer::new(**self.keys.get(&key.0)?).open(context, bytes).ok()?;
+        Some(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
     }
 
     /// Returns whether `secret` was encrypted with the current key, rather than with one from
@@ -138,18 +156,22 @@ impl DataKeys {
     /// Returns the check value for rotating the masters' shared secret to `next`.
     ///
     /// A check value is a record in the tables that only this shared secret decrypts. It identifies
-    /// `next`, and carries the encryption keys (data keys) that `secrets` still use.
+    /// `next`, and carries the encryption keys (data keys) that `secrets` still use, and those
+    /// whose ids are in `other_keys`.
     ///
     /// The current data key is included even if it is unused, because a value encrypted with it may
     /// be about to be committed.
     pub fn into_secret_check(
         mut self,
         secrets: &[SealedSecret],
+        other_keys: &[PublicKey],
         next: &[u8; 32],
         entropy: &dyn Entropy,
     ) -> Vec<u8> {
         self.keys.retain(|id, _| {
-            *id == self.current.0 || secrets.iter().any(|secret| secret.value.key.0 == *id)
+            *id == self.current.0
+                || other_keys.contains(&PublicKey(*id))
+                || secrets.iter().any(|secret| secret.value.key.0 == *id)
         });
         make_check_with_keys(&self.keys, next, entropy)
     }

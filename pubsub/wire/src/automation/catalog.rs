@@ -3,6 +3,7 @@
 //! The command line, the API, templates, reactions and the reference all use this table. A name
 //! that is not in it is either refused with a reason, or left to stock Salt's Python.
 
+use super::orchestration::Form;
 use super::runner::{Client, KeyChange, RunnerCall};
 use crate::access::masked_url;
 use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, value};
@@ -48,6 +49,10 @@ pub enum Work {
     Http,
     /// Waits, under the same rules as a call to the outside.
     Sleep,
+    /// Starts an orchestration, whose states are given in this form.
+    Orchestrate(Form),
+    /// Renders an orchestration without running it. Repeating this is harmless.
+    ShowOrchestration,
     /// Streams events. Only `salt-run` can call it.
     Stream,
 }
@@ -165,7 +170,41 @@ const HTTP: &[Parameter] = &[
     value("verify_ssl").or("True"),
     value("timeout").or("30"),
 ];
+const ORCHESTRATE: &[Parameter] = &[
+    text("mods"),
+    text("saltenv").or("base"),
+    value("test").or("False"),
+    value("exclude").or("None"),
+    value("pillar").or("None"),
+    text("pillarenv").or("None"),
+    text("pillar_enc").or("None"),
+    text("orchestration_jid").or("None"),
+];
+const ORCHESTRATE_HIGH: &[Parameter] = &[
+    value("data"),
+    value("test").or("False"),
+    value("queue").or("False"),
+    value("pillar").or("None"),
+];
+const ORCHESTRATE_SINGLE: &[Parameter] = &[
+    text("fun"),
+    text("name"),
+    value("test").or("False"),
+    value("queue").or("False"),
+    value("pillar").or("None"),
+    ANYTHING[1],
+];
+const SHOW_SLS: &[Parameter] = &[
+    text("mods"),
+    text("saltenv").or("base"),
+    value("test").or("False"),
+    value("queue").or("False"),
+    value("pillar").or("None"),
+    text("pillarenv").or("None"),
+    text("pillar_enc").or("None"),
+];
 
+const AS_ORCHESTRATE: &str = "do the same as state.orchestrate";
 const UP: &str = "list the connected minions";
 const DOWN: &str = "list the disconnected minions";
 const SYNC: &str = "do nothing, because each Python runner loads the tree's current modules";
@@ -286,6 +325,39 @@ pub const RUNNERS: &[Runner] = &[
         ],
         "print events as they happen",
     ),
+    row("state.orch", Work::Orchestrate(Form::Sls), ORCHESTRATE, AS_ORCHESTRATE),
+    row(
+        "state.orch_show_sls",
+        Work::ShowOrchestration,
+        SHOW_SLS,
+        "do the same as state.orchestrate_show_sls",
+    ),
+    row(
+        "state.orchestrate",
+        Work::Orchestrate(Form::Sls),
+        ORCHESTRATE,
+        "run the orchestration in SLS files (pillar_enc and orchestration_jid are refused)",
+    ),
+    row(
+        "state.orchestrate_high",
+        Work::Orchestrate(Form::High),
+        ORCHESTRATE_HIGH,
+        "run the orchestration in high data",
+    ),
+    row(
+        "state.orchestrate_show_sls",
+        Work::ShowOrchestration,
+        SHOW_SLS,
+        "show the states of an orchestration without running them",
+    ),
+    row(
+        "state.orchestrate_single",
+        Work::Orchestrate(Form::Single),
+        ORCHESTRATE_SINGLE,
+        "run one state as an orchestration",
+    )
+    .with_positional(5),
+    row("state.sls", Work::Orchestrate(Form::Sls), ORCHESTRATE, AS_ORCHESTRATE),
     read("test.arg", Read::Arguments, ANYTHING, "return the arguments"),
     read("test.raw_arg", Read::Arguments, ANYTHING, "return the arguments"),
     row("test.sleep", Work::Sleep, &[value("s_time").or("10")], "wait on the leader, in seconds"),
@@ -297,7 +369,9 @@ pub const RUNNERS: &[Runner] = &[
 /// Stock Salt could load most of them, but they would work on the files of a Salt master that does
 /// not exist, and report success.
 pub const REFUSED: &[(&str, &str)] = &[
-    ("state.", "orchestration is not available yet; open a job with `salt` or `local.state.apply`"),
+    ("state.graph", "run state.orchestrate_show_sls, or state.show_lowstate on a minion"),
+    ("state.graph_highstate", "run state.show_lowstate on a minion"),
+    ("state.", "use `saltern orchestration pause`, `resume` and `kill`"),
     ("salt.execute", "open the job with `salt`, or with a `local` reaction"),
     ("mine.", "run the function on the minions, with `salt` or a `local` reaction"),
     ("survey.", "run the function with `salt`, and compare the returns"),
@@ -378,7 +452,9 @@ impl Runner {
             return Ok(Map::from_iter([arguments, keywords]));
         }
 
-        let is_known = |name: &&String| self.parameters.iter().any(|known| known.name == *name);
+        let takes_any = self.parameters.iter().any(|each| each.form == ParameterKind::Keywords);
+        let is_known =
+            |name: &&String| takes_any || self.parameters.iter().any(|known| known.name == *name);
         let extra = call.arguments.iter().skip(self.positional);
         let unexpected: Vec<String> = extra
             .map(|extra| extra.as_str().map_or_else(|| extra.to_string(), str::to_owned))
@@ -528,7 +604,7 @@ mod tests {
         for (line, message) in [
             ("nodot", "'nodot' is not available; run `salt-run --help`"),
             ("wheel.manage.up", "'manage.up' is not available"),
-            ("state.orchestrate a", "state.orchestrate is not supported: orchestration is not"),
+            ("state.soft_kill 1", "state.soft_kill is not supported: use `saltern orchestration"),
             ("wheel.key.gen_accept a", "minions generate their own keys"),
             ("mine.get *", "mine.get is missing the argument fun"),
             ("manage.down removekeys=True", "manage.down does not accept removekeys"),

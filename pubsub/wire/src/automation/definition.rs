@@ -41,6 +41,21 @@ impl Definition {
         }
     }
 
+    /// Returns whether free text from an event may reach any action of the automation.
+    pub fn trusts_data(&self) -> bool {
+        match &self.kind {
+            DefinitionKind::Rule(rule) => rule.trust_data,
+            DefinitionKind::Phases(rule) => rule.trust_data,
+            DefinitionKind::Schedule(_)
+            | DefinitionKind::Window(_)
+            | DefinitionKind::Presence
+            | DefinitionKind::Peers(_)
+            | DefinitionKind::Returner(_)
+            | DefinitionKind::Runner(_)
+            | DefinitionKind::Workflow(_) => false,
+        }
+    }
+
     /// Returns the orchestration or rollout that the automation drives, if it drives one.
     pub fn workflow(&self) -> Option<&Workflow> {
         if let DefinitionKind::Workflow(workflow) = &self.kind { Some(workflow) } else { None }

@@ -143,7 +143,8 @@ pub(super) fn step(
         store_result(tx, workflow, &mut record, result);
     }
     for abandoned in &change.abandoned {
-        if tx.index.open.get(abandoned).is_some_and(|open| !open.is_killed()) {
+        let open = tx.index.open.get(abandoned).filter(|open| !open.is_killed());
+        if open.is_some_and(|open| !open.waiting.is_empty() || !open.queued.is_empty()) {
             batch::kill_deferred(tx, *abandoned, CLUSTER_USER);
         }
     }

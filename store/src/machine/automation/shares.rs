@@ -57,7 +57,7 @@ pub(crate) fn job_slots_max(index: &Index) -> u64 {
 }
 
 /// Returns the number of runner calls that the rule `id` may start now.
-pub(super) fn free_runner_slots(index: &Index, id: &AutomationId) -> u64 {
+pub(crate) fn free_runner_slots(index: &Index, id: &AutomationId) -> u64 {
     let mut usage = Usage::default();
     for row in index.automations.rows.values() {
         let DefinitionKind::Runner(started) = &row.automation.definition.kind else { continue };

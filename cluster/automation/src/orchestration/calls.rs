@@ -1,0 +1,279 @@
+//! Starts the calls of an orchestration's states, and finds out whether they have ended.
+
+use super::execution::Pending;
+use super::session::Round;
+use super::states::{self, EventWait, Finished, JobResults, Surroundings, Work};
+use crate::context::Blocked;
+use crate::filter::TagPattern;
+use crate::kinds::read_page;
+use crate::reaction::{STEP_BYTES_MAX, encoded_size, fail, job_failure, plan_runner};
+use crate::runners::OrchestrateCall;
+use saltern_delivery::submit::StepOptions;
+use saltern_sls::run::Outcome;
+use saltern_store::Tables;
+use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
+use saltern_wire::automation::orchestration::{LISTED_MAX, Wait};
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
+use saltern_wire::automation::step::Action;
+use saltern_wire::event::{Cursor, Event, Origin};
+use saltern_wire::fetch::Revisions;
+use saltern_wire::io::draw;
+use saltern_wire::{JobId, LogicalTime, MinionId, RequestId, Value, cast};
+use std::time::Duration;
+
+/// The result of a runner call that was deleted before the leader had read it.
+const RESULT_GONE: &str = "the call has ended, but its result is no longer retained; check whether \
+                           it took effect, and raise keep_events_bytes";
+
+/// One pending call, with all that is needed to start or to conclude it.
+pub(super) struct CallInRound<'a> {
+    pub(super) round: &'a Round<'a>,
+    /// The runner call that started the orchestration.
+    pub(super) arguments: &'a OrchestrateCall,
+    /// The revisions of the orchestration's start.
+    pub(super) revisions: &'a Revisions,
+    pub(super) pending: &'a Pending,
+}
+
+/// The result of starting a call.
+pub(super) enum Start {
+    /// The call has this outcome at once.
+    Done(Outcome),
+    /// The call is under way once the actions have been applied.
+    Waiting(Wait, Vec<(JobId, Action)>),
+}
+
+/// The state of a call that is under way.
+pub(super) enum Poll {
+    /// The call has ended in this way.
+    Ended(Finished),
+    /// The call continues. It must be looked at again at this time at the latest.
+    Until(Option<LogicalTime>),
+}
+
+/// Returns the facts about the orchestration that `arguments` started.
+pub(super) fn surroundings<'a>(
+    arguments: &'a OrchestrateCall,
+    minion: Option<&'a str>,
+    random: u64,
+) -> Surroundings<'a> {
+    let pillarenv = arguments.pillarenv.as_ref().map(|name| name.as_str());
+    Surroundings { minion, pillar: &arguments.pillar, pillarenv, random }
+}
+
+impl CallInRound<'_> {
+    /// Prepares the start of the call. `step_name` is the ID under which operators see its state,
+    /// and a wait for events reads those after `events_from`.
+    ///
+    /// Fails if the call may be able to start later.
+    pub(super) async fn start(
+        &self,
+        step_name: &str,
+        events_from: Cursor,
+    ) -> Result<Start, Blocked> {
+        let now = self.round.now;
+        Ok(match self.work() {
+            Work::Done(outcome) => Start::Done(outcome),
+            Work::Job { request, deadline } => self.open_job(*request, deadline, step_name).await?,
+            Work::Runners(calls) => self.start_runners(calls),
+            Work::WaitForEvent(awaited) => {
+                let (missing, missing_count) = list_missing(&awaited, &[]);
+                let wait = Wait::Event {
+                    cursor: events_from,
+                    seen: Vec::new(),
+                    missing,
+                    missing_count,
+                    since: now,
+                    until: now.plus(awaited.timeout),
+                    tag: awaited.tag,
+                };
+                Start::Waiting(wait, Vec::new())
+            }
+            Work::Sleep { interval, splay } => {
+                let extra = self.random() % cast::micros(splay).saturating_add(1);
+                let until = now.plus(interval).plus(Duration::from_micros(extra));
+                Start::Waiting(Wait::Retry { until }, Vec::new())
+            }
+        })
+    }
+
+    /// Finds out whether the call that `wait` records has ended. A wait for events is updated with
+    /// the next page of events. `refusals` are the call's actions that the state machine refused.
+    pub(super) fn poll(
+        &self,
+        wait: &mut Wait,
+        refusals: &[(JobId, String)],
+    ) -> Result<Poll, Blocked> {
+        let tables = self.round.context.tables();
+        let now = self.round.now;
+        Ok(match wait {
+            Wait::Job { jid, deadline } => {
+                let is_closed = tables.count_closed(std::iter::once(&*jid)) == 1;
+                if let Some((_, reason)) = refusals.first() {
+                    Poll::Ended(Finished::Refused(reason.clone()))
+                } else if is_closed || deadline.is_some_and(|deadline| deadline <= now) {
+                    Poll::Ended(Finished::Job(JobResults::read(tables, *jid)?))
+                } else {
+                    Poll::Until(*deadline)
+                }
+            }
+            Wait::Runners(calls) => poll_runners(tables, calls, refusals)?,
+            Wait::Event { cursor, seen, missing, missing_count, since, until, .. } => {
+                let waited = now.since(*since);
+                let Work::WaitForEvent(awaited) = self.work() else {
+                    return Ok(Poll::Ended(Finished::Events { seen: seen.clone(), waited }));
+                };
+
+                let pattern = TagPattern::new(&awaited.tag);
+                let (page, is_last) = read_page(tables, *cursor, &|tag| pattern.matches(tag))?;
+                let scope = self.round.grant.read_scope();
+                let may_read = |event: &&Event| {
+                    scope.is_unrestricted()
+                        || matches!(&event.origin, Origin::Minion(minion) if scope.contains(minion))
+                };
+                for event in page.events.iter().filter(may_read) {
+                    awaited.observe(event, seen);
+                }
+                *cursor = page.next;
+                (*missing, *missing_count) = list_missing(&awaited, seen);
+
+                // An event that arrived in time counts, however late a new leader reads it.
+                if *missing_count == 0 || (is_last && *until <= now) {
+                    Poll::Ended(Finished::Events { seen: seen.clone(), waited })
+                } else {
+                    Poll::Until(Some(if is_last { *until } else { now }))
+                }
+            }
+            Wait::Retry { until } if *until <= now => Poll::Ended(Finished::Slept),
+            Wait::Retry { until } => Poll::Until(Some(*until)),
+        })
+    }
+
+    /// Returns the outcome of the call, whose work has ended as `finished`.
+    pub(super) fn conclude(&self, finished: Finished) -> Outcome {
+        let Pending { call, state, .. } = self.pending;
+        self.with_surroundings(|surroundings| states::conclude(call, state, surroundings, finished))
+    }
+
+    fn work(&self) -> Work {
+        let Pending { call, state, .. } = self.pending;
+        self.with_surroundings(|surroundings| states::prepare(call, state, surroundings))
+    }
+
+    fn with_surroundings<T>(&self, act: impl FnOnce(&Surroundings<'_>) -> T) -> T {
+        let minion = self.round.context.tables().orchestration_minion();
+        act(&surroundings(self.arguments, minion.as_ref().map(MinionId::as_str), self.random()))
+    }
+
+    fn random(&self) -> u64 {
+        u64::from_be_bytes(draw(&*self.round.context.io.entropy))
+    }
+
+    /// Resolves the job's target and signs the job.
+    async fn open_job(
+        &self,
+        request: SubmitJobRequest,
+        deadline: Option<Duration>,
+        step_name: &str,
+    ) -> Result<Start, Blocked> {
+        let Round { context, workflow, grant, now, .. } = *self.round;
+        let seed = RequestId::from_bytes(draw(&*context.io.entropy));
+        let options = StepOptions { grant, revisions: Some(self.revisions), minions: None, seed };
+
+        let finished = match context.jobs.prepare_step(request, workflow, step_name, options).await
+        {
+            Ok(prepared) => {
+                let jid = prepared.job.jid;
+                let wait = Wait::Job { jid, deadline: deadline.map(|limit| now.plus(limit)) };
+                let action = Action::OpenJob { job: prepared.signed, batch: prepared.batch };
+                return Ok(Start::Waiting(wait, vec![(jid, action)]));
+            }
+            Err(error) if error.code == ApiErrorCode::NoMatch => Finished::NoMinions,
+            Err(error) => {
+                // This returns early for a problem that may pass.
+                let message = error.message.clone();
+                job_failure(error, "")?;
+                Finished::Refused(message)
+            }
+        };
+        Ok(Start::Done(self.conclude(finished)))
+    }
+
+    /// Plans runner calls. One that cannot be made becomes an action that records its failure.
+    fn start_runners(&self, calls: Vec<RunnerCall>) -> Start {
+        let context = self.round.context;
+        let mut started = Vec::new();
+        let mut actions = Vec::new();
+        for call in calls {
+            let function = format!("{:.128}", call.function);
+            let mut action = match context.runners.check_available(&call) {
+                Err(error) if error.code != ApiErrorCode::Busy => fail(error.message),
+                Ok(()) | Err(_) => plan_runner(context, None, call),
+            };
+
+            let jid = if let Action::Runner(planned) = &mut action {
+                if let RunnerWork::Orchestrate(child) = &mut planned.work {
+                    child.revisions.clone_from(self.revisions);
+                }
+                planned.jid
+            } else {
+                context.jobs.new_jid()
+            };
+            started.push((jid, function));
+            actions.push((jid, action));
+        }
+
+        if encoded_size(&actions) > STEP_BYTES_MAX {
+            return Start::Done(self.conclude(Finished::Refused(format!(
+                "the arguments of its runner calls have more than {STEP_BYTES_MAX} bytes; pass \
+                 less data, or divide the calls among several states"
+            ))));
+        }
+        Start::Waiting(Wait::Runners(started), actions)
+    }
+}
+
+/// Returns the results of the runner `calls`, once all of them have ended.
+fn poll_runners(
+    tables: &Tables,
+    calls: &[(JobId, String)],
+    refusals: &[(JobId, String)],
+) -> Result<Poll, Blocked> {
+    let mut outcomes = Vec::new();
+    for (jid, _) in calls {
+        let outcome = match refusals.iter().find(|(refused, _)| refused == jid) {
+            Some((_, reason)) => Some(ActionOutcome::Failed(reason.clone())),
+            None => tables.runner_result(jid)?,
+        };
+        if outcome == Some(ActionOutcome::Started(*jid)) {
+            return Ok(Poll::Until(None));
+        }
+        outcomes.push((*jid, outcome));
+    }
+
+    let mut results = Vec::new();
+    for (jid, outcome) in outcomes {
+        // Only the record of an orchestration has its whole result. A value with a `retcode` shows
+        // its own failure.
+        let child = tables.stored_orchestration_result(jid)?;
+        let child = child.filter(|child| {
+            child.errors.is_empty() && (child.retcode == 0 || child.value.get("retcode").is_some())
+        });
+        let result = match (child, outcome) {
+            (Some(child), _) => Ok(child.value),
+            (None, Some(ActionOutcome::Returned { value, .. })) => Ok(value),
+            (None, Some(ActionOutcome::Failed(message))) => Err(message),
+            (None, _) => Err(RESULT_GONE.to_owned()),
+        };
+        results.push((jid, result));
+    }
+    Ok(Poll::Ended(Finished::Runners(results)))
+}
+
+/// Returns the first ids for which `awaited` still waits after `seen`, and the number of all.
+fn list_missing(awaited: &EventWait, seen: &[Value]) -> (Vec<String>, u32) {
+    let missing = awaited.missing(seen);
+    let listed = missing.iter().take(LISTED_MAX).map(|id| format!("{id:.255}")).collect();
+    (listed, cast::saturating::<u32>(missing.len()))
+}

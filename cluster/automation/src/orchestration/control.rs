@@ -1,0 +1,109 @@
+//! Starts and kills orchestrations for operators, on any master.
+
+use crate::context::Context;
+use crate::runners::{OrchestrateCall, plan_call};
+use roaring::RoaringBitmap;
+use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_store::Tables;
+use saltern_store::command::{AutomationCommand, Command, JobCommand, Reply};
+use saltern_wire::access::Actor;
+use saltern_wire::api::{ApiError, ApiErrorCode, KillResult};
+use saltern_wire::automation::orchestration::StepStatus;
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
+use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_wire::io::draw;
+use saltern_wire::job::Progress;
+use saltern_wire::{JobId, RequestId};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Starts the orchestration that `call` asks for, once for each `request` id, and returns its id.
+pub(crate) async fn start(
+    context: &Context,
+    call: RunnerCall,
+    actor: Actor,
+    request: RequestId,
+) -> Result<JobId, ApiError> {
+    OrchestrateCall::parse(&call)?;
+    context.replica.confirm(PROPOSE_TIMEOUT).await?;
+
+    let applied = match context.tables().stored_reply(request)? {
+        Some((_, applied)) => applied,
+        None => {
+            let work = plan_call(context.tables(), &call, None)?;
+            let action = RunnerAction { jid: context.jobs.new_jid(), call, work };
+            let command = Command::Automation(AutomationCommand::Run(action));
+            let proposal = ProposeRequest::control(command).with_id(request).on_behalf_of(actor);
+            context.replica.propose(proposal).await?.applied
+        }
+    };
+
+    let Reply::Runner(ActionOutcome::Started(jid)) = applied? else {
+        let message =
+            "this request id was already used for a different write; retry with a new request id";
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
+    };
+    Ok(jid)
+}
+
+/// Kills the orchestration or rollout `jid`. The jobs of an orchestration and of its children are
+/// then killed on the minions that may be running them.
+pub(crate) async fn kill(
+    context: &Context,
+    jid: JobId,
+    actor: Actor,
+    request: RequestId,
+    timeout: Duration,
+) -> Result<KillResult, ApiError> {
+    let command = Command::Job(JobCommand::End { jid, by: actor.name.clone() });
+    let proposal = ProposeRequest::control(command).with_id(request).within(timeout);
+    context.replica.propose(proposal.on_behalf_of(actor.clone())).await?.applied?;
+
+    let tables = context.tables();
+    let mut result = KillResult { killed: jid, not_started: 0, jid: None, targeted: Vec::new() };
+    for job in interrupted_jobs(tables, jid)? {
+        // Outside of a batch, a minion may be running a job before its acceptance is committed.
+        let is_batch = tables.job(&job)?.is_some_and(|record| record.job.batched);
+        let mut running = RoaringBitmap::new();
+        for (ordinal, _, progress) in tables.progress(&job)? {
+            let is_unstarted =
+                matches!(progress, Progress::Waiting | Progress::Held | Progress::Killed);
+            result.not_started += u32::from(is_unstarted);
+            if progress == Progress::Accepted || (is_unstarted && !is_batch) {
+                running.insert(ordinal.0);
+            }
+        }
+        if running.is_empty() {
+            continue;
+        }
+
+        // Killing a job twice does no harm, so a retry needs no fixed request id.
+        let request = RequestId::from_bytes(draw(&*context.io.entropy));
+        let (killer, _) = context.jobs.kill(job, running, actor.clone(), request, timeout).await?;
+        result.jid = Some(killer.jid);
+        result.targeted.extend(killer.targeted);
+    }
+
+    result.targeted.sort();
+    result.targeted.dedup();
+    Ok(result)
+}
+
+/// Returns the jobs that may still run for the ended orchestration `jid` and its children.
+fn interrupted_jobs(tables: &Tables, jid: JobId) -> Result<BTreeSet<JobId>, ApiError> {
+    let mut jobs = BTreeSet::new();
+    let mut candidates = vec![jid];
+    while let Some(candidate) = candidates.pop() {
+        match tables.orchestration(candidate)? {
+            Some(view) => {
+                jobs.extend(tables.open_jobs_of(&WorkflowKind::Orchestration.id(candidate)));
+                let steps = view.steps.into_iter();
+                let interrupted = steps.filter(|step| step.status == StepStatus::Interrupted);
+                candidates.extend(interrupted.flat_map(|step| step.jids));
+            }
+            None => jobs.extend(tables.job_opened_at(&candidate)?.map(|_| candidate)),
+        }
+    }
+    Ok(jobs)
+}

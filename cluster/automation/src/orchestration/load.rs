@@ -1,0 +1,158 @@
+//! Creates the leader's session of an orchestration, from its files or from the tables.
+
+use super::execution::{Execution, JournalEntry};
+use super::session::{COMMENT_CHARS_MAX, Session, Upload, cut};
+use super::states;
+use crate::context::{Blocked, Context};
+use crate::runners::OrchestrateCall;
+use saltern_sls::compile::Low;
+use saltern_sls::run::StateRunOptions;
+use saltern_store::view::StoredOrchestration;
+use saltern_wire::MinionId;
+use saltern_wire::access::Grant;
+use saltern_wire::automation::orchestration::{Ending, OrchestrationRequest, SealedPart, Wait};
+use saltern_wire::automation::workflow::Workflow;
+use saltern_wire::testing::planted::{self, Planted};
+
+/// The size of one stored part of the compiled states, in bytes.
+const PART_BYTES: usize = 128 * 1024;
+
+/// The maximum number of errors that are stored for an orchestration that cannot start.
+const ERRORS_MAX: usize = 21;
+
+/// Returns a session that continues from what the tables hold. If the compiled states are not
+/// complete there, no state has run, and the files are rendered.
+///
+/// The inner error ends the orchestration. Fails if the attempt may succeed later.
+pub(super) async fn load(
+    context: &Context,
+    workflow: &Workflow,
+    grant: &Grant,
+) -> Result<Result<Session, Ending>, Blocked> {
+    let stored = context.tables().stored_orchestration(workflow.jid)?;
+    let mut stored = stored.ok_or_else(|| Blocked(format!("{workflow} has ended")))?;
+    let call = match OrchestrateCall::parse(&stored.request.call) {
+        Ok(call) => call,
+        Err(error) => return Ok(Err(Ending::Stopped(error.message))),
+    };
+
+    if !stored.record.is_compiled {
+        let (low, json) = match compile(context, workflow, grant, &call, &stored.request).await? {
+            Ok(compiled) => compiled,
+            Err(errors) => return Ok(Err(invalid(&errors))),
+        };
+        let (key, sealed) = context.sealing.seal(context.tables(), &json, &*context.io.entropy)?;
+        let parts = sealed.chunks(PART_BYTES).map(|part| SealedPart(part.to_vec())).collect();
+
+        let execution = Execution::new(low, options(&stored));
+        stored.steps.clear();
+        let upload = Upload { key: Some(key), parts };
+        return Ok(Ok(Session::new(execution, call, stored, Some(upload))));
+    }
+
+    let low = if planted::is(Planted::NewLeaderRendersOrchestration) {
+        let compiled = compile(context, workflow, grant, &call, &stored.request).await?;
+        compiled.map(|(low, _)| low).map_err(|errors| invalid(&errors))
+    } else {
+        unseal(context, &stored)?
+    };
+    if planted::is(Planted::NewLeaderRestartsStep) {
+        for step in &mut stored.steps {
+            step.wait.take_if(|wait| matches!(wait, Wait::Job { .. }));
+        }
+    }
+
+    let execution = low.and_then(|low| replay(low, &stored));
+    Ok(execution.map(|execution| Session::new(execution, call, stored, None)))
+}
+
+/// Renders and checks the states. Returns them together with the JSON that is to be stored.
+async fn compile(
+    context: &Context,
+    workflow: &Workflow,
+    grant: &Grant,
+    call: &OrchestrateCall,
+    request: &OrchestrationRequest,
+) -> Result<Result<(Low, String), Vec<String>>, Blocked> {
+    let revisions = request.revisions.clone();
+    let inputs = call.compile_request(context.tables(), revisions, grant, workflow.starter.cause());
+    let low = match context.reactions.compile_orchestration(inputs).await? {
+        Ok(low) => low,
+        Err(errors) => return Ok(Err(errors)),
+    };
+
+    // The first leader runs the states as a later one would read them.
+    let stored = serde_json::to_string(&low)
+        .and_then(|json| serde_json::from_str::<Low>(&json).map(|low| (low, json)));
+    let Ok((low, json)) = stored else {
+        return Ok(Err(vec![
+            "the orchestration cannot be stored, because an argument of a state is nested too \
+             deeply; move that data into the pillar"
+                .into(),
+        ]));
+    };
+
+    let minion = context.tables().orchestration_minion();
+    let surroundings = super::calls::surroundings(call, minion.as_ref().map(MinionId::as_str), 0);
+    Ok(states::check(&low, &surroundings).map(|()| (low, json)))
+}
+
+/// Decrypts and decodes the stored states.
+fn unseal(context: &Context, stored: &StoredOrchestration) -> Result<Result<Low, Ending>, Blocked> {
+    let json = match stored.record.key {
+        Some(key) => context.sealing.open(context.tables(), key, &stored.sealed)?,
+        None => None,
+    };
+    let low = json.and_then(|json| serde_json::from_str(&json).ok());
+    Ok(low.ok_or_else(|| {
+        Ending::Stopped(
+            "the leader cannot read the stored states, which another version of Saltern may have \
+             written; check which steps have run, and start the rest again"
+                .into(),
+        )
+    }))
+}
+
+/// Runs `low` through the stored journal.
+///
+/// Fails if the run asks for another call than the journal or a running step has recorded.
+pub(super) fn replay(low: Low, stored: &StoredOrchestration) -> Result<Execution, Ending> {
+    let mismatch = |recorded: &str| {
+        Ending::Stopped(format!(
+            "this version of Saltern would run the states differently from the one that started \
+             them, and does not get to {recorded}; check which steps have run, and start the rest \
+             again"
+        ))
+    };
+
+    let mut execution = Execution::new(low, options(stored));
+    for json in &stored.journal {
+        let entry = serde_json::from_str::<JournalEntry>(json);
+        let entry = entry.map_err(|_| mismatch("a stored result"))?;
+        if !execution.handle(&entry) {
+            return Err(mismatch(&entry.call));
+        }
+    }
+
+    for (position, stored) in (0..).zip(&stored.steps) {
+        if stored.wait.is_some() && execution.pending_at(position).is_none() {
+            return Err(mismatch(&stored.step.place()));
+        }
+    }
+    Ok(execution)
+}
+
+fn options(stored: &StoredOrchestration) -> StateRunOptions {
+    let failhard = stored.request.revisions.options.get("failhard");
+    StateRunOptions {
+        test: stored.record.summary.test,
+        failhard: failhard.is_some_and(|failhard| *failhard == true),
+        mock: false,
+    }
+}
+
+/// Returns the ending for `errors`, which a template can make as long as it likes.
+fn invalid(errors: &[String]) -> Ending {
+    let errors = errors.iter().take(ERRORS_MAX);
+    Ending::Invalid(errors.map(|error| cut(error, 2 * COMMENT_CHARS_MAX)).collect())
+}

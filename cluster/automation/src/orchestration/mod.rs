@@ -1,0 +1,135 @@
+//! Runs orchestrations on the leader (ADR 83).
+//!
+//! An orchestration is rendered and compiled once, and its states are stored. The leader then
+//! drives the same state machine as a minion does, [`saltern_sls::run::Run`], and stores the
+//! outcome of every call in a *journal*. A run is deterministic, so a new leader gets to the same
+//! point by replaying the journal.
+//!
+//! ```text
+//!   load        compiles the states, or rebuilds a session from the tables
+//!   session     fills one log entry: outcomes, results, and the calls that start next
+//!   execution   the run with its parallel states, and the journal; no I/O
+//!   calls       starts one call, and finds out whether it has ended
+//!   states      Salt's `salt.*` states, as pure functions
+//!   control     an operator's start and kill, on any master
+//! ```
+//!
+//! **Invariant.** The leader's session runs ahead of the tables while a change is on its way. Each
+//! change has a random stamp, and a session is used again only if the tables show its stamp.
+
+mod calls;
+pub(crate) mod control;
+mod execution;
+mod load;
+mod session;
+mod states;
+
+use crate::context::{Blocked, Context};
+use crate::kinds::{Kind, Next, step_from};
+use saltern_wire::automation::orchestration::{OrchestrationChange, OrchestrationRecord};
+use saltern_wire::automation::workflow::{Workflow, WorkflowChange};
+use saltern_wire::automation::{Automation, Step};
+use saltern_wire::event::Cursor;
+use saltern_wire::io::draw;
+use session::{Progress, Round, Session};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time for which an orchestration must be blocked before the reason is stored for operators.
+const BLOCKED_SHOWN_AFTER: Duration = Duration::from_secs(1);
+
+/// The logic of one orchestration.
+#[derive(Default)]
+pub(crate) struct OrchestrationKind {
+    session: Option<Session>,
+    /// The time on the monotonic clock since which the orchestration has been blocked.
+    blocked_since: Option<Duration>,
+}
+
+impl OrchestrationKind {
+    /// Moves the session on as far as one log entry allows.
+    async fn advance(
+        &mut self,
+        context: &Context,
+        workflow: &Workflow,
+        record: &OrchestrationRecord,
+        grant: &saltern_wire::access::Grant,
+    ) -> Result<Progress, Blocked> {
+        let current = self.session.take().filter(|session| session.stamp == record.stamp);
+        let mut session = match current {
+            Some(session) => session,
+            None => match load::load(context, workflow, grant).await? {
+                Ok(session) => session,
+                Err(ending) => {
+                    let change = OrchestrationChange { ending: Some(ending), ..Default::default() };
+                    return Ok(Progress::Change(Box::new(change)));
+                }
+            },
+        };
+
+        // After an error, the session may be half updated, so it is dropped.
+        let round = Round { context, workflow, record, grant, now: context.replica.now() };
+        let mut progress = session.advance(&round).await?;
+        if let Progress::Change(change) = &mut progress {
+            change.stamp = u64::from_be_bytes(draw(&*context.io.entropy));
+            session.stamp = change.stamp;
+        }
+        self.session = Some(session);
+        Ok(progress)
+    }
+}
+
+#[async_trait::async_trait]
+impl Kind for OrchestrationKind {
+    async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
+        let tables = context.tables();
+        let idle = Next::Idle { wake_after: None };
+        let Some(workflow) = row.definition.workflow() else { return Ok(idle) };
+        let Some(record) = tables.orchestration_record(workflow.jid)? else { return Ok(idle) };
+
+        // The state machine responds to any step by stopping the orchestration.
+        let Ok(grant) = tables.workflow_grant(workflow) else {
+            return Ok(Next::Step(step_from(row)));
+        };
+
+        let step_with = |change: OrchestrationChange| {
+            let workflow = Some(Box::new(WorkflowChange::Orchestration(change)));
+            Next::Step(Step { workflow, ..step_from(row) })
+        };
+        let show_blocked = |blocked: Option<String>| {
+            step_with(OrchestrationChange { stamp: record.stamp, blocked, ..Default::default() })
+        };
+
+        let blocked_since = self.blocked_since.take();
+        let blocked = match self.advance(context, workflow, &record, &grant).await {
+            Ok(Progress::Change(change)) => return Ok(step_with(*change)),
+            Ok(Progress::Idle { .. }) if record.summary.blocked.is_some() => {
+                return Ok(show_blocked(None));
+            }
+            Ok(Progress::Idle { wake_after }) => return Ok(Next::Idle { wake_after }),
+            Ok(Progress::Blocked(blocked)) | Err(blocked) => blocked,
+        };
+
+        let now = context.io.clock.monotonic();
+        let since = *self.blocked_since.insert(blocked_since.unwrap_or(now));
+        if record.summary.blocked.is_none() && now.saturating_sub(since) >= BLOCKED_SHOWN_AFTER {
+            return Ok(show_blocked(Some(session::cut(&blocked.0, session::COMMENT_CHARS_MAX))));
+        }
+        Err(blocked)
+    }
+
+    fn position(&self, _: &Automation) -> Option<Cursor> {
+        self.session.as_ref()?.event_waits().map(|(_, cursor)| cursor).min()
+    }
+
+    fn pass(&mut self, position: Cursor) {
+        if let Some(session) = &mut self.session {
+            session.pass_events(position);
+        }
+    }
+
+    fn changing_tags(&self) -> BTreeSet<String> {
+        let waits = self.session.iter().flat_map(Session::event_waits);
+        waits.map(|(tag, _)| tag.to_owned()).collect()
+    }
+}

@@ -1,0 +1,155 @@
+//! The arguments of the runners that start or show an orchestration.
+
+use super::arguments::Arguments;
+use super::invalid;
+use saltern_pillar::orchestrations::{CompileRequest, Source};
+use saltern_store::Tables;
+use saltern_wire::access::Grant;
+use saltern_wire::api::ApiError;
+use saltern_wire::automation::catalog::{Callee, Work, classify};
+use saltern_wire::automation::orchestration::{Form, OrchestrationStart};
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::config::list_items;
+use saltern_wire::event::Cause;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::Environment;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+/// The arguments of `state.orchestrate_single` that are not passed on to the state.
+const OWN_ARGUMENTS: [&str; 4] = ["fun", "test", "queue", "pillar"];
+
+/// A validated call of one of the `state.orchestrate*` runners.
+#[derive(Debug)]
+pub(crate) struct OrchestrateCall {
+    form: Form,
+    /// The name under which operators see the orchestration.
+    name: String,
+    source: Source,
+    saltenv: Environment,
+    pub(crate) pillarenv: Option<Environment>,
+    pub(crate) pillar: Map,
+    exclude: Value,
+    test: bool,
+}
+
+impl OrchestrateCall {
+    /// Validates `call`.
+    ///
+    /// Fails with `Invalid` if it is a call of another function, or if an argument is wrong.
+    pub(crate) fn parse(call: &RunnerCall) -> Result<Self, ApiError> {
+        let other = || {
+            invalid(format!(
+                "{:.128} starts no orchestration; use state.orchestrate",
+                call.function
+            ))
+        };
+        let Callee::Builtin(runner, bound) = classify(call).map_err(invalid)? else {
+            return Err(other());
+        };
+        let form = if let Work::Orchestrate(form) = runner.work {
+            form
+        } else if runner.work == Work::ShowOrchestration {
+            Form::Sls
+        } else {
+            return Err(other());
+        };
+
+        let arguments = Arguments::new(runner, bound.clone());
+        for (name, advice) in [
+            ("pillar_enc", "pass the pillar in plain text, and keep secrets in `saltern secret`"),
+            ("orchestration_jid", "remove it, because the cluster assigns the id"),
+        ] {
+            if bound.contains_key(name) {
+                return Err(arguments.wrong(name, advice));
+            }
+        }
+        if arguments.flag("queue", false)? {
+            let advice = "remove it, because orchestrations never wait for each other";
+            return Err(arguments.wrong("queue", advice));
+        }
+
+        let (name, source) = match form {
+            Form::Sls => sls_source(&arguments)?,
+            Form::Single => single_source(&arguments, &bound)?,
+            Form::High => ("(high data)".into(), Source::High(arguments.map("data")?.into())),
+        };
+        Ok(Self {
+            form,
+            name: format!("{name:.200}"),
+            source,
+            saltenv: arguments.parsed("saltenv")?.unwrap_or_default(),
+            pillarenv: arguments.parsed("pillarenv")?,
+            pillar: arguments.map("pillar")?,
+            exclude: bound
+                .get("exclude")
+                .filter(|_| form == Form::Sls)
+                .cloned()
+                .unwrap_or_default(),
+            test: arguments.flag("test", false)?,
+        })
+    }
+
+    /// Returns the start of the orchestration, at the current revisions.
+    pub(super) fn into_start(self, tables: &Tables) -> OrchestrationStart {
+        let Self { form, name, test, .. } = self;
+        OrchestrationStart { form, name, test, revisions: tables.revisions() }
+    }
+
+    /// Returns the inputs for rendering the orchestration. `cause` is the reaction or the scheduled
+    /// run that is behind the call, if one is.
+    pub(crate) fn compile_request(
+        &self,
+        tables: &Tables,
+        revisions: Revisions,
+        grant: &Grant,
+        cause: Option<&Cause>,
+    ) -> CompileRequest {
+        // Only a rule with `trust_data` can pass free text from an event to a runner.
+        let rule = cause.and_then(|cause| tables.automation(cause.rules().last()?));
+        let guards_pillar = rule.is_some_and(|rule| rule.definition.trusts_data());
+
+        CompileRequest {
+            saltenv: self.saltenv.clone(),
+            pillarenv: self.pillarenv.clone(),
+            pillar: self.pillar.clone(),
+            exclude: self.exclude.clone(),
+            test: self.test,
+            guards_pillar,
+            ..CompileRequest::new(self.source.clone(), revisions, grant.clone())
+        }
+    }
+}
+
+/// Returns the name and the source of an orchestration that the argument `mods` gives.
+fn sls_source(arguments: &Arguments) -> Result<(String, Source), ApiError> {
+    let joined = arguments.list("mods")?.join(",");
+    let mut names = Vec::new();
+    for name in list_items(&joined) {
+        names.push(String::from(name));
+    }
+
+    if names.is_empty() {
+        return Err(arguments.wrong("mods", "specify the name of an SLS file, such as orch.deploy"));
+    }
+    Ok((names.join(","), Source::Sls(names)))
+}
+
+/// Returns the name and the source of an orchestration that has one state.
+fn single_source(arguments: &Arguments, bound: &Map) -> Result<(String, Source), ApiError> {
+    let function = arguments.text_or("fun", "")?;
+    if !function.contains('.') {
+        return Err(arguments.wrong("fun", "specify a state function, such as salt.function"));
+    }
+
+    let name = arguments.text_or("name", "")?;
+    let mut declared = Vec::new();
+    for (key, value) in bound {
+        // Every state sees the call's pillar, but `salt.state` must also hand it to its minions.
+        let is_handed_on = key == "pillar" && function == "salt.state";
+        if is_handed_on || !OWN_ARGUMENTS.contains(&key.as_str()) {
+            declared.push(json!({ key: value }));
+        }
+    }
+    Ok((format!("({function})"), Source::High(json!({ name: { function: declared } }))))
+}
