@@ -9,6 +9,8 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_wire::automation::rollout::record::Wave;
+use saltern_wire::automation::rollout::{RolloutControl, RolloutSpec};
 use saltern_wire::automation::runner::RunnerAction;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::{AutomationId, Definition, Step};
@@ -452,6 +454,22 @@ pub enum AutomationCommand {
     RunSchedule(Box<saltern_wire::automation::step::Decision>),
     /// Makes the named schedule continue from the current time, whatever its next due time was.
     ResetSchedule(AutomationId),
+    /// Starts a rollout under the operator's permissions, and replies with [`Reply::Runner`], which
+    /// has its id.
+    StartRollout {
+        /// The plan and the options.
+        spec: Box<RolloutSpec>,
+        /// The waves, in order.
+        waves: Vec<Wave>,
+    },
+    /// Approves, pauses, resumes, kills or dismisses a rollout. The operator must be allowed to
+    /// apply its plan to all of its minions.
+    ControlRollout {
+        /// The id of the rollout.
+        id: JobId,
+        /// The command.
+        control: RolloutControl,
+    },
 }
 
 /// A command that freezes or unfreezes minions.

@@ -7,9 +7,10 @@ use saltern_wire::access::Actor;
 use saltern_wire::api::automation::{AutomationStatus, Explanation, Trial};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::rollout::{RolloutPreview, RolloutRequest};
 use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
-use saltern_wire::{LogIndex, RequestId};
+use saltern_wire::{JobId, LogIndex, RequestId};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -109,7 +110,7 @@ impl Automations {
         call: saltern_wire::automation::runner::RunnerCall,
         actor: Actor,
         request: RequestId,
-    ) -> Result<saltern_wire::JobId, ApiError> {
+    ) -> Result<JobId, ApiError> {
         crate::orchestration::control::start(&self.context, call, actor, request).await
     }
 
@@ -121,7 +122,7 @@ impl Automations {
     /// After `Unknown`, call again with the same `request` id.
     pub async fn kill_workflow(
         &self,
-        jid: saltern_wire::JobId,
+        jid: JobId,
         actor: Actor,
         request: RequestId,
         timeout: std::time::Duration,
@@ -158,6 +159,31 @@ impl Automations {
             )?;
         }
         Ok(())
+    }
+
+    /// Returns the waves that `request` would have if `actor` started it now. Nothing is written.
+    ///
+    /// Fails in the same ways as [`Self::start_rollout`].
+    pub async fn preview_rollout(
+        &self,
+        actor: Actor,
+        request: RolloutRequest,
+    ) -> Result<RolloutPreview, ApiError> {
+        crate::rollouts::preview(&self.context, actor, request).await
+    }
+
+    /// Starts a rollout on behalf of `actor`. Returns its id and the index of its log entry.
+    ///
+    /// Fails with `Invalid` for a malformed request, `NotFound` for an unknown plan, window or
+    /// revision, `Forbidden` if a permission is missing, and `Conflict` if another rollout holds
+    /// one of the minions. After `Unknown`, call again on any master with the same request `id`.
+    pub async fn start_rollout(
+        &self,
+        actor: Actor,
+        request: RolloutRequest,
+        id: RequestId,
+    ) -> Result<(JobId, LogIndex), ApiError> {
+        crate::rollouts::start(&self.context, actor, request, id).await
     }
 
     /// Runs the schedule `id` now, also if it is paused or disabled, and returns the record of the

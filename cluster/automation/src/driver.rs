@@ -15,6 +15,7 @@ use crate::filter::TagPattern;
 use crate::kinds::phases::{PhasesKind, value_tags};
 use crate::kinds::presence::PresenceKind;
 use crate::kinds::returner::ReturnerKind;
+use crate::kinds::rollout::RolloutKind;
 use crate::kinds::rule::RuleKind;
 use crate::kinds::schedule::ScheduleKind;
 use crate::kinds::window::{WindowKind, is_waiting_rule};
@@ -290,7 +291,7 @@ impl Supervisor {
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),
             DefinitionKind::Workflow(workflow) => match workflow.kind {
                 WorkflowKind::Orchestration => Box::new(OrchestrationKind::default()),
-                WorkflowKind::Rollout => Box::new(crate::kinds::Passive),
+                WorkflowKind::Rollout => Box::new(RolloutKind::default()),
             },
         }
     }

@@ -27,6 +27,7 @@ mod orchestration;
 mod reaction;
 mod retry;
 pub mod returners;
+mod rollouts;
 pub mod runners;
 mod schedules;
 mod status;

@@ -122,12 +122,15 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
             | AutomationCommand::MoveCursors(_)
             | AutomationCommand::RunSchedule(_)
             | AutomationCommand::ResetSchedule(_)
+            | AutomationCommand::StartRollout { .. }
             | AutomationCommand::Run(_)
             | AutomationCommand::Retry { .. },
         ) => SpaceLevel::Low,
         // An operator must be able to stop a rule that fills the disk.
         Command::Automation(
-            AutomationCommand::Push { .. } | AutomationCommand::SetPaused { .. },
+            AutomationCommand::Push { .. }
+            | AutomationCommand::SetPaused { .. }
+            | AutomationCommand::ControlRollout { .. },
         ) => SpaceLevel::Full,
         // Small administrative changes are accepted longer.
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))

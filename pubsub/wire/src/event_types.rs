@@ -464,6 +464,25 @@ pub const EVENT_TYPES: &[EventType] = &[
         fields: FREEZE_FIELDS,
     },
     EventType {
+        tag: "saltern/rollout/<id>/<change>",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A rollout has changed. `<change>` is `started`, `wave`, `minion_lost`, \
+                      `awaiting_approval`, `approved`, `paused`, `resumed`, `stopping`, \
+                      `rolling_back` or `dismissed`, or else the status with which the rollout has \
+                      ended: `succeeded`, `stopped`, `rolled_back`, `rollback_failed` or `killed`.",
+        fields: &[
+            ("rollout", "The id of the rollout."),
+            ("plan", "The id of the plan that the rollout applies."),
+            ("status", "The status of the rollout after the change."),
+            ("wave", "The number of the current wave. The first one is 1."),
+            ("failed", "The number of minions that count against the failure budget."),
+            ("budget", "The number of failed minions at which the rollout stops."),
+            ("reason", "The reason why the rollout has stopped, or null."),
+            ("user", "The operator who made the change, or null."),
+        ],
+    },
+    EventType {
         tag: "salt/master/<name>",
         salt_tag: None,
         source: Source::Log,

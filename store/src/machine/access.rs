@@ -9,7 +9,7 @@
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
 
-use super::automation::workflow;
+use super::automation::{rollout, workflow};
 use super::{ApplyError, Transaction, batch};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
@@ -210,6 +210,9 @@ pub(crate) fn authorize(
             }
         }
         Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
+            if index.automations.rollouts.contains_key(jid) {
+                return Ok(rollout::may_control(index, &granted, actor, *jid));
+            }
             if let Some(open) = workflow::find(index, *jid) {
                 return Ok(workflow::may_control(&granted, actor, open));
             }

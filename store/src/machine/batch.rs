@@ -45,7 +45,7 @@ use std::time::Duration;
 
 /// The maximum number of a job's minions that one command lets start, skips or marks as killed.
 /// Each of them costs two row writes and an item in a notification.
-const MINIONS_PER_STEP_MAX: usize = 4096;
+pub(super) const MINIONS_PER_STEP_MAX: usize = 4096;
 
 /// The minimum time between two log entries at which the log counts as having stalled. While a job
 /// is open, the leader normally proposes a `Tick` entry every second.
@@ -134,6 +134,7 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     }
 
     let time = tx.time;
+    let admitted = super::automation::rollout::admit(tx.index, jid);
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let expires = open_job.expires;
     let running = open_job.running();
@@ -144,9 +145,15 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
 
     // A slot stays taken during its cooldown, after its minion has finished.
     let free_slots = batch.size.saturating_sub(running + batch.cooldowns.len() as u64);
+
+    // In a rollout, the failure budget decides which minions may start, and how many.
+    let (candidates, free_slots) = match &admitted {
+        Some((candidates, free_places)) => (candidates, *free_places),
+        None => (&open_job.queued, free_slots),
+    };
     let free_slots = cast::saturating::<usize>(free_slots);
     let minions: RoaringBitmap =
-        open_job.queued.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
+        candidates.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
     if minions.is_empty() {
         return;
     }
@@ -307,6 +314,20 @@ pub(super) fn handle_minion_failure(tx: &mut Transaction<'_>, jid: JobId) {
         let status = JobStatus { end_reason: Some(EndReason::Failhard), ..open_job.status };
         set_status(tx, jid, status, None);
     }
+}
+
+/// Ends a rollout's batch because too many minions have failed. Unlike with `failhard`, the minions
+/// that have been offered a slot but have not accepted the job are skipped too.
+///
+/// Fails only on a storage error.
+pub(super) fn stop_after_failure(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
+    let Some(open_job) = tx.index.open.get(&jid) else { return Ok(()) };
+    let offered = open_job.waiting.clone();
+    if open_job.status.end_reason.is_none() && !open_job.queued.is_empty() {
+        let status = JobStatus { paused: false, end_reason: Some(EndReason::Failhard) };
+        set_status(tx, jid, status, None);
+    }
+    offered.iter().try_for_each(|ordinal| job::settle(tx, jid, Ordinal(ordinal), Progress::Skipped))
 }
 
 /// Pauses a batched job if the minion `ordinal`, which is about to become unreachable, was allowed

@@ -72,6 +72,7 @@ pub(super) fn apply(
 
     // Cancel the open jobs, pause the automations, and delete the secrets with which masters and
     // minions could join.
+    super::automation::rollout::cancel_all(tx)?;
     cancel_jobs(tx)?;
     super::automation::stop_all(tx)?;
     delete_join_tokens(tx)?;

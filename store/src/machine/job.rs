@@ -15,7 +15,7 @@
 //! table gives the state. Without a row it is waiting, or queued in a batch or deployment.
 //! `Index::open` mirrors the states in which a return is outstanding.
 
-use super::automation::workflow;
+use super::automation::{rollout, workflow};
 use super::{ApplyError, Transaction, batch, deployment};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
@@ -267,7 +267,10 @@ pub(super) fn mark_unreachable(
         .map(|(jid, _)| *jid)
         .collect();
     for jid in outstanding_jobs {
-        batch::pause_if_running(tx, jid, ordinal);
+        // A rollout need not pause, because the minion keeps its place in the failure budget.
+        if !rollout::lose_unreachable(tx, jid, ordinal) {
+            batch::pause_if_running(tx, jid, ordinal);
+        }
         settle(tx, jid, ordinal, Progress::Unreachable)?;
         close_if_done(tx, jid)?;
     }
@@ -374,6 +377,7 @@ fn track_failure(failed: &mut RoaringBitmap, ordinal: Ordinal, progress: Progres
 ///
 /// Fails only on a storage error.
 pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
+    rollout::review(tx, jid)?;
     batch::advance(tx, jid)?;
     if tx.index.open.get(&jid).is_some_and(|open| open.scope.is_some()) {
         deployment::offer_next_deployments(tx);

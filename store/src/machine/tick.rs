@@ -87,6 +87,7 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
     // Do the routine maintenance: note where scans for timers may start (the horizons), delete old
     // audit entries, events and file revisions, and add some rows to the hash that replicas compare
     // (the scrub).
+    super::automation::rollout::tick(tx)?;
     update_horizons(tx)?;
     audit::delete_expired(tx)?;
     super::event::delete_expired(tx)?;

@@ -8,11 +8,12 @@
 //!   r  event id, name      the record of a reaction
 //!   i  name 0 event id     an empty row that finds the same record by its rule
 //!   j  jid                 the result of a runner call
+//!   w  jid                 a rollout ([`super::rollout`])
 //! ```
 //!
 //! Records and results are the *history*. Each has a timer whose subject is that of its row.
 
-use super::{bad_key, decode, key, subject};
+use super::{bad_key, decode, key, rollout, subject};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
@@ -46,6 +47,7 @@ const SINGLE_DELETIONS_MAX: u64 = 64;
 pub(crate) struct Automations {
     pub(crate) head: HeadRow,
     pub(crate) rows: BTreeMap<AutomationId, AutomationRow>,
+    pub(crate) rollouts: rollout::Rollouts,
 }
 
 /// The counters that belong to no single automation.
@@ -116,7 +118,7 @@ pub(crate) fn load(read: &impl Read) -> Result<Automations, StoreError> {
         let row: AutomationRow = decode(TABLE, &row)?;
         rows.insert(row.automation.definition.id.clone(), row);
     }
-    Ok(Automations { head, rows })
+    Ok(Automations { head, rows, rollouts: rollout::all(read)? })
 }
 
 /// Checks that `row` is a valid value for `key_subject`, a row key without its shard prefix.
@@ -136,6 +138,7 @@ pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
         [super::orchestration::RECORD | super::orchestration::DETAIL, ..] => {
             super::orchestration::check(key_subject, row).map(|()| true)?
         }
+        [rollout::KEY_TAG, id @ ..] => rollout::is_row_of(id, row)?,
         _ => false,
     };
     if is_valid { Ok(()) } else { Err(bad_key(TABLE)) }

@@ -39,6 +39,7 @@ pub mod overlay;
 pub(crate) mod pillar;
 pub(crate) mod request;
 pub(crate) mod returns;
+pub(crate) mod rollout;
 pub(crate) mod scheduled_runs;
 pub(crate) mod timeline;
 pub(crate) mod webhook;

@@ -22,6 +22,7 @@ mod omitted;
 mod orchestrations;
 mod peers;
 mod pillar;
+mod rollouts;
 mod targets;
 mod webhooks;
 mod windows;

@@ -20,8 +20,8 @@ use saltern_wire::{MinionId, Value};
 const MINION_LIST_FIELDS: [&str; 3] = ["minions", "new", "lost"];
 
 /// The prefixes of the tags whose data can be about any minion, without naming it in a known field.
-const UNRESTRICTED_TAGS: [&str; 4] =
-    ["saltern/notice/", "salt/reactor/", "salt/run/", "salt/wheel/"];
+const UNRESTRICTED_TAGS: [&str; 5] =
+    ["saltern/notice/", "saltern/rollout/", "salt/reactor/", "salt/run/", "salt/wheel/"];
 
 impl Operator {
     /// Returns whether this operator may read the data of `minion`.

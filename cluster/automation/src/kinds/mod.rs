@@ -7,6 +7,7 @@ mod feed;
 pub(crate) mod phases;
 pub(crate) mod presence;
 pub(crate) mod returner;
+pub(crate) mod rollout;
 pub(crate) mod rule;
 pub(crate) mod runner;
 pub(crate) mod schedule;

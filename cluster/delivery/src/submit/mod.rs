@@ -16,6 +16,7 @@ mod peer;
 mod plan;
 mod reaction;
 mod resolve;
+mod rollout;
 mod scheduled;
 
 pub use reaction::{PreparedJob, StepOptions};

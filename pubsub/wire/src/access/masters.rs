@@ -128,7 +128,7 @@ pub(crate) fn masked_url(url: &str) -> String {
 }
 
 /// Returns the scheme, the host and the port of `url`.
-fn site_of(url: &str) -> String {
+pub fn site_of(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default())

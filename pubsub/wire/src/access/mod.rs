@@ -23,6 +23,7 @@ mod push;
 pub use call::CallPattern;
 pub(crate) use call::compile_anchored;
 pub(crate) use masters::masked_url;
+pub use masters::site_of;
 
 use crate::access::proof::public_key_of;
 use crate::crypto::PublicKey;

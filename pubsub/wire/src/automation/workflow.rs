@@ -5,6 +5,7 @@
 //! has no permissions of its own. Each step acts under those that its starter has at that moment.
 
 use super::orchestration::OrchestrationChange;
+use super::rollout::RolloutAction;
 use super::{AutomationId, user_of};
 use crate::JobId;
 use crate::access::{Actor, TokenId};
@@ -115,6 +116,8 @@ impl Starter {
 pub enum WorkflowChange {
     /// The progress of an orchestration.
     Orchestration(OrchestrationChange),
+    /// A step of a rollout.
+    Rollout(RolloutAction),
 }
 
 /// The reason why a workflow ends before it has done its work.

@@ -10,6 +10,7 @@
 //!   window         the maintenance windows outside of which no work begins
 //!   workflow       the rules that orchestrations and rollouts share
 //!   orchestration  the start, the progress and the end of an orchestration
+//!   rollout        the waves and the failure budget of a rollout
 //! ```
 //!
 //! # Invariants
@@ -22,6 +23,7 @@
 
 mod history;
 mod orchestration;
+pub(crate) mod rollout;
 mod runner;
 mod schedule;
 pub(crate) mod shares;
@@ -73,6 +75,12 @@ pub(super) fn apply(
         AutomationCommand::Retry { id, cause, actions } => step::retry(tx, id, cause, actions)?,
         AutomationCommand::RunSchedule(decision) => schedule::run(tx, decision, &actor.name)?,
         AutomationCommand::ResetSchedule(id) => schedule::reset(tx, id)?,
+        AutomationCommand::StartRollout { spec, waves } => {
+            reply = rollout::start(tx, actor, spec, waves)?;
+        }
+        AutomationCommand::ControlRollout { id, control } => {
+            rollout::control(tx, &actor, *id, *control)?;
+        }
         AutomationCommand::Run(action) => {
             reply = Reply::Runner(runner::run_for(tx, actor, action)?)
         }
@@ -92,6 +100,10 @@ pub(super) fn authorize(
 ) -> Result<(), Denied> {
     match command {
         AutomationCommand::Run(action) => runner::authorize(granted, actor_name, action),
+        // Applying these commands checks the rollout's functions and minions.
+        AutomationCommand::StartRollout { .. } | AutomationCommand::ControlRollout { .. } => {
+            granted.require(actor_name, Role::Operator)
+        }
         AutomationCommand::Push { .. }
         | AutomationCommand::SetPaused { .. }
         | AutomationCommand::Step(_)
@@ -120,6 +132,13 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
         }
         AutomationCommand::RunSchedule(run) => ("schedule.run", run.cause.rule.to_string()),
         AutomationCommand::ResetSchedule(id) => ("schedule.reset", id.to_string()),
+        AutomationCommand::StartRollout { spec, .. } => {
+            let (plan, minions) = (spec.request.plan, spec.minions.len());
+            ("rollout.start", format!("{} of plan {plan} on {minions} minions", spec.id))
+        }
+        AutomationCommand::ControlRollout { id, control } => {
+            (rollout::audit_action(*control), id.to_string())
+        }
         AutomationCommand::Run(action) => runner::describe(action),
     }
 }

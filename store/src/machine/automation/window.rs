@@ -49,7 +49,7 @@ pub(crate) fn is_open(index: &Index, name: &AutomationId, now: LogicalTime) -> b
 pub(in crate::machine) fn of_job(tx: &Transaction<'_>, job: &Job) -> Option<AutomationId> {
     let row = tx.index.automations.rows.get(&job.cause.as_ref()?.rule)?;
     let definition = &row.automation.definition;
-    let name = definition.window()?;
+    let name = definition.window().filter(|_| !super::rollout::ignores_window(job))?;
 
     // The steps of rules and schedules open no job outside the window. Such a job comes from an
     // operator's retry or extra run, which must not wait.

@@ -11,7 +11,7 @@
 //! - While a workflow is open, its jobs, its plan and its revisions are retained.
 //! - A workflow's row is woken whenever a minion finishes one of its jobs.
 
-use super::{history, orchestration, runner, shares, step};
+use super::{history, orchestration, rollout, runner, shares, step};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -21,6 +21,7 @@ use crate::table::{self, job};
 use saltern_wire::access::{Actor, Grant, Role, TokenId};
 use saltern_wire::audit::DONE;
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
+use saltern_wire::automation::rollout::RolloutControl;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::workflow::{
     Interruption, Starter, WORKFLOWS_MAX, Workflow, WorkflowChange, WorkflowKind,
@@ -76,7 +77,9 @@ pub(crate) fn find(index: &Index, jid: JobId) -> Option<&Workflow> {
 
 /// Returns whether `jid` is the id of a workflow that is open, or whose record is still retained.
 pub(in crate::machine) fn has_record(tx: &Transaction<'_>, jid: JobId) -> Result<bool, StoreError> {
-    Ok(find(tx.index, jid).is_some() || table::orchestration::record(&tx.overlay, jid)?.is_some())
+    Ok(find(tx.index, jid).is_some()
+        || tx.index.automations.rollouts.contains_key(&jid)
+        || table::orchestration::record(&tx.overlay, jid)?.is_some())
 }
 
 /// Gives the row of `workflow` a new version, which voids any step that is on its way and wakes the
@@ -122,6 +125,7 @@ pub(super) fn step(
 
     match step.workflow.as_deref() {
         Some(WorkflowChange::Orchestration(change)) => orchestration::step(tx, workflow, change)?,
+        Some(WorkflowChange::Rollout(action)) => rollout::step(tx, workflow, action)?,
         None => {}
     }
     touch(tx, workflow);
@@ -140,7 +144,10 @@ pub(in crate::machine) fn set_paused(
     let workflow = require_open(tx.index, jid)?;
     match workflow.kind {
         WorkflowKind::Orchestration => orchestration::set_paused(tx, &workflow, paused, by)?,
-        WorkflowKind::Rollout => {}
+        WorkflowKind::Rollout => {
+            let control = if paused { RolloutControl::Pause } else { RolloutControl::Resume };
+            rollout::apply_control(tx, jid, control, by)?;
+        }
     }
     Ok(Reply::Done)
 }
@@ -178,7 +185,7 @@ pub(in crate::machine) fn interrupt(
     }
     match workflow.kind {
         WorkflowKind::Orchestration => orchestration::interrupt(tx, workflow, interruption),
-        WorkflowKind::Rollout => close(tx, workflow),
+        WorkflowKind::Rollout => rollout::interrupt(tx, workflow.jid, interruption),
     }
 }
 

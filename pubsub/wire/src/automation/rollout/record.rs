@@ -7,13 +7,14 @@
 use super::view::{JobPurpose, RollbackTarget, RolloutStatus, Stop, StopReason};
 use super::{HEALTH_KEYWORD, RolloutRequest};
 use crate::access::Actor;
+use crate::batch::{BatchPolicy, BatchSize, OFFER_CUTOFF_MS};
 use crate::crypto::Signed;
 use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::job::{Job, Progress, bitmap};
 use crate::plan::{APPLY_PLAN, PLAN};
 use crate::target::Target;
-use crate::{JobId, LogicalTime, Map, Value, catalog};
+use crate::{JobId, LogicalTime, Map, Value, cast, catalog};
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +73,8 @@ pub struct RolloutJob {
     pub purpose: JobPurpose,
     /// The position of the wave during which the job was opened, counted from 0.
     pub wave: usize,
+    /// The cluster time at which the job expires for the minions that have not accepted it.
+    pub expires: LogicalTime,
     /// The minions that have started the job.
     #[serde(with = "bitmap")]
     pub started: RoaringBitmap,
@@ -130,6 +133,10 @@ pub struct Rollout {
     pub paused_by: Option<String>,
     /// The reason why no further minion may apply the plan.
     pub stop: Option<Stop>,
+    /// The reason why the rollout ended early after it had stopped, such as a kill of its rollback.
+    pub interrupted: Option<StopReason>,
+    /// The cluster time at which an operator dismissed the rollout.
+    pub dismissed: Option<LogicalTime>,
 }
 
 /// One step of a rollout. It carries what only the leader can do or know.
@@ -137,7 +144,7 @@ pub struct Rollout {
 pub enum RolloutAction {
     /// Opens the job that is due. `None` means that no minion is left for that job.
     OpenJob(Option<Signed<Job>>),
-    /// Skips these minions of the current job, which are offline or frozen at their turn.
+    /// Skips these minions of the current job, which are offline at their turn.
     Skip(#[serde(with = "bitmap")] RoaringBitmap),
     /// Counts these minions as failed, because they have stopped answering.
     Lose(#[serde(with = "bitmap")] RoaringBitmap),
@@ -168,6 +175,18 @@ impl RolloutSpec {
 
         keywords.insert(HEALTH_KEYWORD.into(), seconds.into());
         Invocation { function: function.into(), arguments, keywords }
+    }
+
+    /// Returns the batch options of a job with this `purpose`. A check runs everywhere at once.
+    pub fn batch_policy(&self, purpose: JobPurpose) -> Option<BatchPolicy> {
+        // In a rollback, a lost minion keeps its slot but frees its place in the budget.
+        let size = match purpose {
+            JobPurpose::Apply => BatchSize::Minions(cast::saturating::<u32>(self.budget)),
+            JobPurpose::Rollback => BatchSize::Percentage(10_000),
+            JobPurpose::Check => return None,
+        };
+        let slot_timeout_ms = self.request.timeout_ms.saturating_add(OFFER_CUTOFF_MS);
+        Some(BatchPolicy { size, wait_ms: 0, failhard: false, slot_timeout_ms })
     }
 
     /// Returns the purposes of all jobs that the rollout may open.
@@ -214,7 +233,73 @@ impl JobPurpose {
     }
 }
 
+impl RolloutJob {
+    /// Creates the record of `job`, which is opened for `purpose` during the wave at position
+    /// `wave`.
+    pub fn new(job: &Job, purpose: JobPurpose, wave: usize) -> Self {
+        Self {
+            jid: job.jid,
+            purpose,
+            wave,
+            expires: job.expires(),
+            started: RoaringBitmap::new(),
+            passed: RoaringBitmap::new(),
+            failed: RoaringBitmap::new(),
+        }
+    }
+}
+
 impl Rollout {
+    /// Creates a rollout that `actor` starts at the cluster time `now`.
+    pub fn new(spec: RolloutSpec, waves: Vec<Wave>, actor: Actor, now: LogicalTime) -> Self {
+        Self {
+            spec,
+            actor,
+            started: now,
+            waves,
+            wave: 0,
+            stage: Stage::Due(JobPurpose::Apply),
+            since: now,
+            jobs: Vec::new(),
+            lost: RoaringBitmap::new(),
+            absent: RoaringBitmap::new(),
+            frozen: RoaringBitmap::new(),
+            paused_by: None,
+            stop: None,
+            interrupted: None,
+            dismissed: None,
+        }
+    }
+
+    /// Begins `stage` at the cluster time `now`.
+    pub fn enter(&mut self, stage: Stage, now: LogicalTime) {
+        self.stage = stage;
+        self.since = now;
+    }
+
+    /// Returns the minions that are in no wave, because they did not return for the plan.
+    pub fn unplanned(&self) -> RoaringBitmap {
+        self.waves.iter().fold(self.spec.minions.clone(), |rest, wave| rest - &wave.minions)
+    }
+
+    /// Moves `available` minions from the later waves into the current one, as many as it was
+    /// started with. A later wave that becomes empty is removed.
+    pub fn refill_wave(&mut self, available: &RoaringBitmap) {
+        let planned = self.spec.minions.len() - self.unplanned().len();
+        let sizes = self.spec.request.wave_sizes(planned).unwrap_or_default();
+        let mut wanted = cast::saturating::<usize>(sizes.get(self.wave).copied().unwrap_or(1));
+
+        let mut later = self.waves.split_off((self.wave + 1).min(self.waves.len()));
+        let Some(current) = self.waves.last_mut() else { return };
+        for wave in &mut later {
+            let moved: RoaringBitmap = (&wave.minions & available).iter().take(wanted).collect();
+            wanted -= cast::saturating::<usize>(moved.len());
+            wave.minions -= &moved;
+            current.minions |= moved;
+        }
+        self.waves.extend(later.into_iter().filter(|wave| !wave.minions.is_empty()));
+    }
+
     /// Returns the rollout's status.
     pub fn status(&self) -> RolloutStatus {
         match self.stage {

@@ -1,0 +1,223 @@
+//! The leader's part of a rollout: it signs the jobs, watches the minions, and requests the URL.
+//!
+//! The state machine enforces the budget and chooses the next stage by itself. Everything here only
+//! makes a rollout go on, so a leader that is slow or gone cannot let a bad change spread.
+//!
+//! A new leader counts the time for which a minion has been offline from its own first look. After
+//! an outage of the masters, the minions therefore get the whole timeout to reconnect.
+
+use super::{Blocked, Kind, Next, step_from};
+use crate::context::Context;
+use crate::runners::OutsideCall;
+use roaring::RoaringBitmap;
+use saltern_wire::access::Grant;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::automation::rollout::record::Stage;
+use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::automation::rollout::{Rollout, RolloutAction};
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::automation::workflow::{Workflow, WorkflowChange};
+use saltern_wire::automation::{Automation, Step};
+use saltern_wire::{JobId, Map, Ordinal};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time between two looks at which minions are connected.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The time for which a minion must have been offline to lose its turn, unless the rollout's
+/// timeout is shorter. It outlasts the move to another master.
+const ABSENT_AFTER: Duration = Duration::from_secs(10);
+
+/// The time beyond the rollout's timeout within which a connected minion must finish the checks
+/// that follow a soak time.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The number of requests in a row that must fail for the check of the URL to fail.
+const URL_ATTEMPTS: u32 = 3;
+
+/// The pause between two requests of the URL.
+const URL_PAUSE: Duration = Duration::from_secs(1);
+
+/// The time limit of one request of the URL, in seconds.
+const URL_TIMEOUT_SECONDS: u64 = 10;
+
+/// The logic of an open rollout.
+#[derive(Default)]
+pub(crate) struct RolloutKind {
+    /// The monotonic time since which each offline minion has been seen offline, by ordinal.
+    offline_since: BTreeMap<u32, Duration>,
+    /// The monotonic time of the next look at the minions.
+    next_watch: Duration,
+    /// The job that checks the changed minions, and the monotonic time at which it was first seen.
+    check: Option<(JobId, Duration)>,
+}
+
+#[async_trait::async_trait]
+impl Kind for RolloutKind {
+    async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
+        let tables = context.tables();
+        let Some(workflow) = row.definition.workflow() else {
+            return Ok(Next::Idle { wake_after: None });
+        };
+
+        // Any step makes the state machine stop a rollout whose token has ended.
+        let (Ok(grant), Some(rollout)) =
+            (tables.workflow_grant(workflow), tables.rollout_record(workflow.jid))
+        else {
+            return Ok(Next::Step(step_from(row)));
+        };
+
+        let action = match (self.find_lost(context, &rollout)?, rollout.stage) {
+            (Some(lost), _) => Some(RolloutAction::Lose(lost)),
+            (None, Stage::Running) => self.find_absent(context, &rollout).map(RolloutAction::Skip),
+            (None, _) if rollout.paused_by.is_some() => None,
+            (None, Stage::Due(purpose)) => {
+                open_job(context, workflow, &rollout, purpose, grant).await?
+            }
+            (None, Stage::CheckingUrl) => {
+                Some(RolloutAction::UrlChecked(check_url(context, &rollout, &grant).await))
+            }
+            (None, Stage::AwaitingApproval | Stage::Ended(_)) => None,
+        };
+        if let Some(action) = action {
+            let change = Box::new(WorkflowChange::Rollout(action));
+            return Ok(Next::Step(Step { workflow: Some(change), ..step_from(row) }));
+        }
+
+        let soak_left = rollout.soak_end().map(|end| end.since(context.replica.now()));
+        let wake_after = soak_left.filter(|left| !left.is_zero()).unwrap_or(WATCH_INTERVAL);
+        Ok(Next::Idle { wake_after: Some(wake_after.min(WATCH_INTERVAL)) })
+    }
+}
+
+impl RolloutKind {
+    /// Looks at the minions if that is due, and returns those that have stopped answering.
+    fn find_lost(
+        &mut self,
+        context: &Context,
+        rollout: &Rollout,
+    ) -> Result<Option<RoaringBitmap>, Blocked> {
+        let now = context.io.clock.monotonic();
+        if now < self.next_watch {
+            return Ok(None);
+        }
+        self.next_watch = now + WATCH_INTERVAL;
+
+        let tables = context.tables();
+        let mut offline = rollout.spec.minions.clone();
+        for ordinal in context.presence.all().iter().filter_map(|id| tables.ordinal_of(id)) {
+            offline.remove(ordinal.0);
+        }
+        let since = |minion: u32| (minion, self.offline_since.get(&minion).copied().unwrap_or(now));
+        self.offline_since = offline.iter().map(since).collect();
+
+        let timeout = Duration::from_millis(rollout.spec.request.timeout_ms);
+        let mut lost = self.offline_for(timeout, now);
+        if !lost.is_empty() {
+            lost &= tables.watched_minions(rollout.spec.id)?;
+            let is_overdue = |minion: &u32| {
+                let since = self.offline_since.get(minion).copied().unwrap_or(now);
+                now >= since + timeout + announced_reboot(context, rollout, *minion)
+            };
+            lost = lost.iter().filter(is_overdue).collect();
+        }
+
+        // A check that cannot be made has not passed.
+        if let Some(job) = rollout.current_job().filter(|job| job.purpose == JobPurpose::Check) {
+            let known = self.check.filter(|(jid, _)| *jid == job.jid);
+            let (_, first_seen) = *self.check.insert(known.unwrap_or((job.jid, now)));
+            if now >= first_seen + timeout + CHECK_TIME_MAX {
+                lost |= tables.unfinished_minions(rollout.spec.id);
+            }
+        }
+        Ok(Some(lost).filter(|lost| !lost.is_empty()))
+    }
+
+    /// Returns the minions that have their turn in the current job, but are offline.
+    fn find_absent(&self, context: &Context, rollout: &Rollout) -> Option<RoaringBitmap> {
+        let job = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check)?;
+        let timeout = Duration::from_millis(rollout.spec.request.timeout_ms);
+        let offline = self.offline_for(timeout.min(ABSENT_AFTER), context.io.clock.monotonic());
+        Some(context.tables().waiting_for(&job.jid)? & offline).filter(|absent| !absent.is_empty())
+    }
+
+    /// Returns the minions that have been offline for `duration` at the monotonic time `now`.
+    fn offline_for(&self, duration: Duration, now: Duration) -> RoaringBitmap {
+        let long_enough = self.offline_since.iter().filter(|(_, since)| **since + duration <= now);
+        long_enough.map(|(minion, _)| *minion).collect()
+    }
+}
+
+/// Returns the time that the offline `minion` has asked for, if a state of the rollout's current
+/// job reboots it. It keeps its place in the budget meanwhile.
+fn announced_reboot(context: &Context, rollout: &Rollout, minion: u32) -> Duration {
+    let id = context.tables().name_of(Ordinal(minion));
+    let reboot = id.and_then(|id| context.presence.where_is(&id).reboot);
+    let current = rollout.current_job().map(|job| job.jid);
+    let millis = reboot.filter(|(jid, _)| Some(*jid) == current).map_or(0, |(_, millis)| millis);
+
+    // The minion has chosen the number, so it must not be able to overflow a sum.
+    Duration::from_millis(millis).min(Duration::from_secs(24 * 3600))
+}
+
+/// Returns the step that opens the job with this `purpose`, or `None` while the soak time or a
+/// closed window holds that job back.
+async fn open_job(
+    context: &Context,
+    workflow: &Workflow,
+    rollout: &Rollout,
+    purpose: JobPurpose,
+    grant: Grant,
+) -> Result<Option<RolloutAction>, Blocked> {
+    let tables = context.tables();
+    let now = context.replica.now();
+    let window = workflow.window.as_ref().filter(|_| purpose == JobPurpose::Apply);
+    if window.is_some_and(|name| !tables.is_window_open(name, now))
+        || rollout.soak_end().is_some_and(|end| now < end)
+    {
+        return Ok(None);
+    }
+
+    let minions = rollout.targets(purpose, &tables.frozen());
+    if minions.is_empty() {
+        return Ok(Some(RolloutAction::OpenJob(None)));
+    }
+
+    match context.jobs.prepare_rollout(workflow, rollout, purpose, minions, grant).await {
+        Ok(prepared) => Ok(Some(RolloutAction::OpenJob(Some(prepared.signed)))),
+        Err(error) if matches!(error.code, ApiErrorCode::Invalid | ApiErrorCode::NotFound) => {
+            Ok(Some(RolloutAction::Fail(error.message)))
+        }
+        Err(error) => Err(Blocked(error.message)),
+    }
+}
+
+/// Requests the URL of the rollout's check. Repeating a `GET` is harmless, so it needs no claim.
+///
+/// Fails with the last error unless one of the attempts gets a status below 300.
+async fn check_url(context: &Context, rollout: &Rollout, grant: &Grant) -> Result<(), String> {
+    let url = rollout.spec.request.check_url.clone().unwrap_or_default();
+    let call = RunnerCall {
+        function: "http.query".into(),
+        arguments: vec![url.into()],
+        keywords: Map::from_iter([("timeout".to_owned(), URL_TIMEOUT_SECONDS.into())]),
+        ..RunnerCall::default()
+    };
+    let outside = OutsideCall::of(&call).map_err(|error| error.message)?.ok_or_else(String::new)?;
+
+    let mut attempts = 0;
+    loop {
+        let jid = context.jobs.new_jid();
+        let Err(error) = context.runners.call_outside(jid, &call, &outside, grant).await else {
+            return Ok(());
+        };
+
+        // The remedy at the end of the message is for the caller of the runner.
+        attempts += 1;
+        if attempts == URL_ATTEMPTS {
+            return Err(error.split("; ").next().unwrap_or_default().to_owned());
+        }
+        tokio::time::sleep(URL_PAUSE).await;
+    }
+}

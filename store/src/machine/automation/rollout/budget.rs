@@ -1,0 +1,90 @@
+//! The failure budget, which decides how many minions of a rollout may start.
+//!
+//! Every minion that is unfinished may yet fail, so it takes a place in the budget, as does every
+//! minion that has failed. A minion that has cut itself off never returns, and keeps its place.
+
+use crate::index::{Index, OpenJob};
+use roaring::RoaringBitmap;
+use saltern_wire::JobId;
+use saltern_wire::automation::rollout::Rollout;
+use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_wire::job::Job;
+use saltern_wire::plan::APPLY_PLAN;
+use saltern_wire::testing::planted::{self, Planted};
+
+/// Returns the rollout that has opened the open job `jid`, if one has.
+pub(super) fn owner(index: &Index, jid: JobId) -> Option<&Rollout> {
+    let (_, id) = index.open.get(&jid)?.rule.as_ref()?.workflow()?;
+    index.automations.rollouts.get(&id)
+}
+
+/// Returns the minions that are frozen.
+pub(crate) fn frozen(index: &Index) -> RoaringBitmap {
+    index.freezes.values().fold(RoaringBitmap::new(), |all, row| all | &row.minions)
+}
+
+/// Returns whether `job` rolls a rollout back. A broken host must not wait for the next window.
+pub(in crate::machine) fn ignores_window(job: &Job) -> bool {
+    let owner = job.cause.as_ref().and_then(|cause| cause.workflow());
+    owner.is_some_and(|(kind, _)| kind == WorkflowKind::Rollout) && job.function != APPLY_PLAN
+}
+
+/// Returns the queued minions of the batch job `jid` that may start next, and the number of them
+/// that may. Returns `None` if the job does not belong to a rollout.
+pub(in crate::machine) fn admit(index: &Index, jid: JobId) -> Option<(RoaringBitmap, u64)> {
+    let rollout = owner(index, jid)?;
+    let open = index.open.get(&jid)?;
+    let is_current = rollout.current_job().is_some_and(|job| job.jid == jid);
+    if !is_current || rollout.paused_by.is_some() {
+        return Some((RoaringBitmap::new(), 0));
+    }
+
+    // A rollback repairs the failed minions first.
+    let mut candidates = &open.queued - frozen(index);
+    let failed = &candidates & rollout.failed();
+    if !failed.is_empty() {
+        candidates = failed;
+    }
+    Some((candidates, rollout.spec.budget.saturating_sub(places_taken(index, rollout, open))))
+}
+
+/// Returns the number of places in the budget that are taken while `open` is the current job.
+pub(super) fn places_taken(index: &Index, rollout: &Rollout, open: &OpenJob) -> u64 {
+    let unfinished = &open.waiting | &open.accepted;
+    match rollout.rollback_job() {
+        Some(job) => (broken_by_rollback(rollout, open) | (unfinished - &job.failed)).len(),
+
+        // Tests can switch on this deliberate bug to prove that they detect it.
+        None if planted::is(Planted::UnfinishedHostsNotCounted) => failed(index, rollout).len(),
+        None => (failed(index, rollout) | unfinished).len(),
+    }
+}
+
+/// Returns the minions that count against the budget, including those of the current job.
+pub(super) fn failed(index: &Index, rollout: &Rollout) -> RoaringBitmap {
+    // Tests can switch on this deliberate bug to prove that they detect it.
+    let counts = |purpose: JobPurpose| match purpose {
+        JobPurpose::Apply => true,
+        JobPurpose::Check => !planted::is(Planted::LateFailureIgnored),
+        JobPurpose::Rollback => false,
+    };
+
+    let mut failed = RoaringBitmap::new();
+    for job in rollout.jobs.iter().filter(|job| counts(job.purpose)) {
+        failed |= &job.failed;
+    }
+    if let Some(job) = rollout.current_job().filter(|job| counts(job.purpose))
+        && let Some(open) = index.open.get(&job.jid)
+    {
+        failed |= &open.failed;
+    }
+    failed
+}
+
+/// Returns the minions that were healthy until they failed in the rollback, whose job is `open`.
+/// They have a budget of their own, because an earlier revision can do harm too.
+pub(super) fn broken_by_rollback(rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
+    let failed = rollout.rollback_job().map(|job| &job.failed | &open.failed);
+    failed.unwrap_or_default() - rollout.failed()
+}

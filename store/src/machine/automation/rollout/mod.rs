@@ -1,0 +1,370 @@
+//! Rollouts, which apply a plan in waves under one failure budget (ADR 84).
+//!
+//! ```text
+//!   mod        operators start and control a rollout
+//!   step       the leader opens a job, or reports what only it can know
+//!   budget     the minions that may start now
+//!   stages     the change from one stage to the next, after a result or a step
+//! ```
+//!
+//! The state machine itself follows a rollout's jobs, so no leader has to act for it to stop.
+//!
+//! # Invariants
+//!
+//! - A minion starts to apply the plan only while the failed and the unfinished minions together
+//!   are fewer than the budget. A minion that has failed counts for good.
+//! - A rollout stops in the log entry that records the failure which uses up its budget.
+//! - A minion starts to apply the plan at most once, and the earlier revision at most once.
+//! - A rollout holds its minions from its start until it succeeds or is dismissed.
+
+mod budget;
+mod stages;
+mod step;
+
+pub(crate) use budget::frozen;
+pub(in crate::machine) use budget::{admit, ignores_window};
+pub(in crate::machine) use stages::{lose_unreachable, review};
+pub(super) use step::step;
+
+use super::{window, workflow};
+use crate::command::{CommandError, Effect, Reply};
+use crate::error::StoreError;
+use crate::index::Index;
+use crate::machine::{ApplyError, Transaction, access, batch, hold, job};
+use crate::table;
+use saltern_wire::access::{Actor, Grant};
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::rollout::record::{Stage, Wave};
+use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::automation::rollout::{
+    Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX,
+};
+use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
+use saltern_wire::event::{Origin, SentEvent};
+use saltern_wire::{JobId, LogicalTime, Ordinal};
+use serde_json::json;
+use std::time::Duration;
+
+/// The maximum number of stored rollouts. All are held in memory.
+const ROLLOUTS_MAX: usize = 256;
+
+/// Starts a rollout on behalf of `actor`, holds its minions, and replies with its id.
+///
+/// Fails as [`check_start`] does, and with `Limit` if too many rollouts exist.
+pub(super) fn start(
+    tx: &mut Transaction<'_>,
+    actor: Actor,
+    spec: &RolloutSpec,
+    waves: &[Wave],
+) -> Result<Reply, ApplyError> {
+    check_start(tx.index, tx.time, &actor, spec)?;
+    let is_consistent = (1..=WAVES_MAX).contains(&waves.len())
+        && spec.budget > 0
+        && waves.iter().all(|wave| wave.minions.is_subset(&spec.minions));
+    if !is_consistent {
+        let message = format!("the waves of rollout {} are malformed; this is a bug", spec.id);
+        return Err(CommandError::Invalid(message).into());
+    }
+    let evicted = record_to_evict(tx.index)?;
+
+    let mut revisions: Vec<_> = spec.back_to.iter().map(|target| target.commit).collect();
+    revisions.extend(spec.revisions.files.values().chain(spec.revisions.pillar.values()).copied());
+    let opened = Workflow {
+        jid: spec.id,
+        kind: WorkflowKind::Rollout,
+        starter: Starter::Operator(actor.clone()),
+        parent: None,
+        revisions,
+        plan: Some(spec.request.plan.jid),
+        window: spec.request.window.clone(),
+    };
+    workflow::open(tx, opened)?;
+
+    // Nothing is refused from here on.
+    if let Some(id) = evicted {
+        table::rollout::delete(&mut tx.overlay, &mut tx.index.automations.rollouts, id);
+    }
+    hold::take(tx, spec.id, &actor.name, &spec.minions);
+    let rollout = Rollout::new(spec.clone(), waves.to_vec(), actor, tx.time);
+    announce(tx, &rollout, "started", Some(&rollout.actor.name));
+    store(tx, rollout);
+    Ok(Reply::Runner(ActionOutcome::Started(spec.id)))
+}
+
+/// Checks that `actor` could start the rollout `spec` at `time`.
+///
+/// Fails with `Denied` if a permission is missing, with `NotFound` if the window or a revision does
+/// not exist, and with `Conflict` if another rollout holds a minion or has rolled this plan back.
+pub(crate) fn check_start(
+    index: &Index,
+    time: LogicalTime,
+    actor: &Actor,
+    spec: &RolloutSpec,
+) -> Result<(), CommandError> {
+    let grant = access::current_grant(index, time, actor)?;
+    for purpose in spec.purposes() {
+        may_run(index, &grant, actor, spec, purpose)?;
+        crate::machine::files::require_usable(index, &spec.revisions_for(purpose))?;
+    }
+    if let Some(url) = &spec.request.check_url {
+        let allowed = grant.may_request_url(&actor.name, url);
+        allowed.map_err(|denied| CommandError::Denied(denied.to_string()))?;
+    }
+
+    spec.request.check().map_err(CommandError::Invalid)?;
+    if let Some(name) = &spec.request.window {
+        window::require(index, name)?;
+    }
+    hold::check_free(index, &spec.minions)?;
+
+    // A minion applies a plan only once, so it would report success and keep the earlier revision.
+    let plan = spec.request.plan.jid;
+    let mut earlier = index.automations.rollouts.values();
+    match earlier
+        .find(|other| other.spec.request.plan.jid == plan && other.rollback_job().is_some())
+    {
+        Some(other) => Err(CommandError::Conflict(format!(
+            "plan {plan} cannot be rolled out again, because rollout {} has rolled it back; make a \
+             new plan with `saltern plan`",
+            other.spec.id
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Checks that `actor`, who has the permissions `granted`, may run the job with this `purpose` on
+/// all minions of the rollout.
+fn may_run(
+    index: &Index,
+    granted: &Grant,
+    actor: &Actor,
+    spec: &RolloutSpec,
+    purpose: JobPurpose,
+) -> Result<(), CommandError> {
+    let minions = spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
+    let allowed = granted.may_run(&actor.name, &spec.call(purpose), minions);
+    allowed.map_err(|denied| CommandError::Denied(denied.to_string()))
+}
+
+/// Checks that `actor`, who has the permissions `granted`, may control the rollout `id`. That takes
+/// the permission to apply its plan to all of its minions.
+pub(crate) fn may_control(
+    index: &Index,
+    granted: &Grant,
+    actor: &Actor,
+    id: JobId,
+) -> Result<(), CommandError> {
+    may_run(index, granted, actor, &find(index, id)?.spec, JobPurpose::Apply)
+}
+
+/// Returns the oldest record that a new rollout may replace, or `None` if there is room anyway.
+fn record_to_evict(index: &Index) -> Result<Option<JobId>, CommandError> {
+    let rollouts = &index.automations.rollouts;
+    if rollouts.len() < ROLLOUTS_MAX {
+        return Ok(None);
+    }
+
+    let oldest = rollouts.values().find(|rollout| is_history(index, rollout));
+    oldest.map(|rollout| Some(rollout.spec.id)).ok_or_else(|| {
+        CommandError::Limit(format!(
+            "{ROLLOUTS_MAX} rollouts are in progress or still hold minions; find them with \
+             `saltern rollout list`, and dismiss those that have stopped"
+        ))
+    })
+}
+
+/// Returns whether `rollout` has ended and holds no minion, so that its record only informs.
+fn is_history(index: &Index, rollout: &Rollout) -> bool {
+    rollout.has_ended() && !hold::exists(index, rollout.spec.id)
+}
+
+/// Carries out the command of `actor` on the rollout `id`.
+///
+/// Fails with `NotFound` for an unknown rollout, with `Denied` if `actor` may not control it, and
+/// with `Conflict` if its status does not allow the command.
+pub(super) fn control(
+    tx: &mut Transaction<'_>,
+    actor: &Actor,
+    id: JobId,
+    control: RolloutControl,
+) -> Result<(), ApplyError> {
+    let grant = access::current_grant(tx.index, tx.time, actor)?;
+    may_control(tx.index, &grant, actor, id)?;
+    apply_control(tx, id, control, &actor.name)
+}
+
+/// Returns the name of `control` in the audit log.
+pub(super) fn audit_action(control: RolloutControl) -> &'static str {
+    match control {
+        RolloutControl::Approve => "rollout.approve",
+        RolloutControl::Pause => "rollout.pause",
+        RolloutControl::Resume => "rollout.resume",
+        RolloutControl::Kill => "rollout.kill",
+        RolloutControl::Dismiss => "rollout.dismiss",
+    }
+}
+
+/// Carries out an authorized command of the operator `by`. Repeating a pause, a resumption or a
+/// dismissal changes nothing.
+pub(super) fn apply_control(
+    tx: &mut Transaction<'_>,
+    id: JobId,
+    control: RolloutControl,
+    by: &str,
+) -> Result<(), ApplyError> {
+    let mut rollout = find(tx.index, id)?.clone();
+    check_status(&rollout, control)?;
+
+    match control {
+        RolloutControl::Approve => {
+            if let Some(wave) = rollout.waves.get_mut(rollout.wave) {
+                wave.approved_by = Some(by.to_owned());
+            }
+            rollout.enter(Stage::Due(JobPurpose::Apply), tx.time);
+            announce(tx, &rollout, "approved", Some(by));
+        }
+        RolloutControl::Pause if rollout.paused_by.is_none() => {
+            rollout.paused_by = Some(by.to_owned());
+            announce(tx, &rollout, "paused", Some(by));
+        }
+        RolloutControl::Resume if rollout.paused_by.is_some() => {
+            rollout.paused_by = None;
+            announce(tx, &rollout, "resumed", Some(by));
+        }
+        RolloutControl::Kill => stages::abort(tx, &mut rollout, StopReason::Killed(by.to_owned()))?,
+        RolloutControl::Dismiss if hold::exists(tx.index, id) => {
+            hold::release(tx, id);
+            rollout.dismissed = Some(tx.time);
+            announce(tx, &rollout, "dismissed", Some(by));
+        }
+        RolloutControl::Pause | RolloutControl::Resume | RolloutControl::Dismiss => {}
+    }
+
+    // An operator may also have paused the current job by its own id.
+    let current = rollout.current_job().map(|job| job.jid);
+    store(tx, rollout);
+    if let Some(jid) = current.filter(|_| control == RolloutControl::Resume) {
+        if tx.index.open.get(&jid).is_some_and(|open| open.status.paused) {
+            batch::set_paused(tx, jid, false, by)?;
+        }
+        job::close_if_done(tx, jid)?;
+    }
+    Ok(())
+}
+
+/// Checks that the status of `rollout` allows `control`.
+fn check_status(rollout: &Rollout, control: RolloutControl) -> Result<(), CommandError> {
+    let id = rollout.spec.id;
+    let remedy = match control {
+        RolloutControl::Dismiss if rollout.has_ended() => return Ok(()),
+        RolloutControl::Dismiss => {
+            format!("wait for it to end, or first run `saltern rollout kill {id}`")
+        }
+        _ if rollout.has_ended() => "to go on, dismiss it and start another rollout".to_owned(),
+        RolloutControl::Approve if rollout.stage != Stage::AwaitingApproval => {
+            format!("no wave needs an approval now, see `saltern rollout show {id}`")
+        }
+        RolloutControl::Approve
+        | RolloutControl::Pause
+        | RolloutControl::Resume
+        | RolloutControl::Kill => return Ok(()),
+    };
+
+    Err(CommandError::Conflict(format!(
+        "cannot {} rollout {id}, because its status is \"{}\"; {remedy}",
+        control.as_str(),
+        rollout.status()
+    )))
+}
+
+/// Ends the open rollout `id` without rolling back. It keeps its hold.
+pub(super) fn interrupt(
+    tx: &mut Transaction<'_>,
+    id: JobId,
+    interruption: &Interruption,
+) -> Result<(), StoreError> {
+    let Some(mut rollout) = tx.index.automations.rollouts.get(&id).cloned() else { return Ok(()) };
+    let reason = match interruption {
+        Interruption::Killed { by } => StopReason::Killed(by.clone()),
+        Interruption::Denied(message) => StopReason::Error(message.clone()),
+        Interruption::Restored => StopReason::Restored,
+    };
+
+    stages::abort(tx, &mut rollout, reason)?;
+    store(tx, rollout);
+    Ok(())
+}
+
+/// Ends all open rollouts after a restore or a recovery. Call this before their jobs are cancelled,
+/// so that the records show which minions had started.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn cancel_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let open = tx.index.automations.rollouts.values().filter(|rollout| !rollout.has_ended());
+    let open: Vec<JobId> = open.map(|rollout| rollout.spec.id).collect();
+    open.into_iter().try_for_each(|id| interrupt(tx, id, &Interruption::Restored))
+}
+
+/// Advances the current jobs, whose minions may have been frozen or unfrozen, and deletes the
+/// records that have outlived `keep_jobs_seconds`. The periodic `Tick` command calls this.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let retention = Duration::from_secs(tx.index.settings.keep_jobs_seconds);
+    let mut current = Vec::new();
+    let mut expired = Vec::new();
+    for (id, rollout) in &tx.index.automations.rollouts {
+        current.extend(rollout.current_job().map(|job| job.jid));
+        let last_change = rollout.dismissed.unwrap_or(rollout.since);
+        if is_history(tx.index, rollout) && tx.time.since(last_change) > retention {
+            expired.push(*id);
+        }
+    }
+
+    for id in expired {
+        table::rollout::delete(&mut tx.overlay, &mut tx.index.automations.rollouts, id);
+    }
+    current.into_iter().try_for_each(|jid| job::close_if_done(tx, jid))
+}
+
+/// Returns the rollout `id`. Fails with `NotFound` if it is not stored.
+fn find(index: &Index, id: JobId) -> Result<&Rollout, CommandError> {
+    index.automations.rollouts.get(&id).ok_or_else(|| {
+        CommandError::NotFound(format!(
+            "no rollout has the id {id}; it may have ended more than keep_jobs_seconds ago, see \
+             `saltern rollout list`"
+        ))
+    })
+}
+
+/// Stores `rollout` if it has changed. That voids any step that is on its way, and wakes the row.
+fn store(tx: &mut Transaction<'_>, rollout: Rollout) {
+    let id = rollout.spec.id;
+    if tx.index.automations.rollouts.get(&id) == Some(&rollout) {
+        return;
+    }
+
+    table::rollout::put(&mut tx.overlay, &mut tx.index.automations.rollouts, rollout);
+    if let Some(open) = workflow::find(tx.index, id).cloned() {
+        workflow::touch(tx, &open);
+    }
+}
+
+/// Sends the event `saltern/rollout/ID/CHANGE`. `by` names the operator who made the change.
+fn announce(tx: &mut Transaction<'_>, rollout: &Rollout, change: &str, by: Option<&str>) {
+    let id = rollout.spec.id;
+    let data = json!({
+        "rollout": id,
+        "plan": rollout.spec.request.plan,
+        "status": rollout.status(),
+        "wave": rollout.wave + 1,
+        "failed": budget::failed(tx.index, rollout).len(),
+        "budget": rollout.spec.budget,
+        "reason": rollout.stop.as_ref().map(|stop| stop.reason.to_string()),
+        "user": by,
+    });
+
+    let tag = format!("saltern/rollout/{id}/{change}");
+    let event = SentEvent { tag, data, origin: Origin::Cluster, cause: None, age_ms: 0 };
+    tx.effects.push(Effect::Event(Box::new(event)));
+}

@@ -1,0 +1,132 @@
+//! The fenced steps of a rollout, which carry what the state machine cannot do or know by itself: a
+//! signed job, the minions that are offline, and the response of a URL.
+
+use super::{announce, find, stages, store};
+use crate::command::CommandError;
+use crate::machine::automation::workflow;
+use crate::machine::{ApplyError, Transaction, job};
+use roaring::RoaringBitmap;
+use saltern_wire::automation::reaction::ActionOutcome;
+use saltern_wire::automation::rollout::record::{RolloutJob, Stage};
+use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::automation::rollout::{Rollout, RolloutAction, StopReason};
+use saltern_wire::automation::step::Action;
+use saltern_wire::automation::workflow::Workflow;
+use saltern_wire::crypto::Signed;
+use saltern_wire::job::{Job, Progress};
+use saltern_wire::{Ordinal, cast};
+
+/// The maximum length of a stored error message, in characters.
+const MESSAGE_CHARS_MAX: usize = 1000;
+
+/// Applies a step of the rollout `open`. The step has passed the fence.
+///
+/// Fails with `Limit` if the step may succeed later.
+pub(in crate::machine) fn step(
+    tx: &mut Transaction<'_>,
+    open: &Workflow,
+    action: &RolloutAction,
+) -> Result<(), ApplyError> {
+    let mut rollout = find(tx.index, open.jid)?.clone();
+    let shorten = |message: &String| message.chars().take(MESSAGE_CHARS_MAX).collect::<String>();
+
+    match action {
+        RolloutAction::OpenJob(job) => open_job(tx, open, &mut rollout, job.as_ref())?,
+        RolloutAction::Skip(minions) => skip(tx, &mut rollout, minions)?,
+        RolloutAction::Lose(minions) => stages::lose(tx, &mut rollout, minions),
+        RolloutAction::UrlChecked(_) if rollout.stage != Stage::CheckingUrl => {
+            return Err(unexpected(&rollout).into());
+        }
+        RolloutAction::UrlChecked(Ok(())) => stages::pass_wave(tx, &mut rollout)?,
+        RolloutAction::UrlChecked(Err(message)) => {
+            stages::stop(tx, &mut rollout, StopReason::Check(shorten(message)));
+        }
+        RolloutAction::Fail(message) => {
+            stages::abort(tx, &mut rollout, StopReason::Error(shorten(message)))?;
+        }
+    }
+
+    let current = rollout.current_job().map(|job| job.jid);
+    stages::update(tx, &mut rollout)?;
+    store(tx, rollout);
+    if let Some(jid) = current {
+        job::close_if_done(tx, jid)?;
+    }
+    Ok(())
+}
+
+/// Opens the job that is due, or goes on without one if no minion is left for it.
+fn open_job(
+    tx: &mut Transaction<'_>,
+    open: &Workflow,
+    rollout: &mut Rollout,
+    signed: Option<&Signed<Job>>,
+) -> Result<(), ApplyError> {
+    let (Stage::Due(purpose), None) = (rollout.stage, &rollout.paused_by) else {
+        return Err(unexpected(rollout).into());
+    };
+    if let Some(end) = rollout.soak_end().filter(|end| tx.time < *end) {
+        let wait = cast::millis(end.since(tx.time));
+        return Err(CommandError::Limit(format!("{wait} ms of the soak time are left")).into());
+    }
+
+    let decoded = signed.map(Signed::decode_unverified).transpose();
+    let decoded = decoded.map_err(|_| unexpected(rollout))?;
+    let decoded = decoded.filter(|job| !job.targets.is_disjoint(&tx.index.accepted));
+    let (Some(signed), Some(job)) = (signed, decoded) else {
+        return Ok(stages::finish(tx, rollout, purpose)?);
+    };
+
+    let batch = rollout.spec.batch_policy(purpose);
+    let action = Action::OpenJob { job: signed.clone(), batch };
+    workflow::check_resources(tx, open, &[&action])?;
+    let token = open.starter.token();
+    if tx.index.open_jobs_by_token.check(token.as_ref(), tx.index.settings.open_jobs_max).is_err() {
+        let message =
+            format!("{open} waits for other open jobs to finish; see `saltern job active`");
+        return Err(CommandError::Limit(message).into());
+    }
+
+    // The job offers no slot yet, because the stored record does not name it.
+    let step_name = purpose.step_name(rollout.wave);
+    if let ActionOutcome::Failed(message) = workflow::perform(tx, open, &step_name, &action)? {
+        return Ok(stages::abort(tx, rollout, StopReason::Error(message))?);
+    }
+
+    rollout.jobs.push(RolloutJob::new(&job, purpose, rollout.wave));
+    rollout.enter(Stage::Running, tx.time);
+    if purpose == JobPurpose::Apply
+        && let Some(wave) = rollout.waves.get_mut(rollout.wave)
+        && wave.started.is_none()
+    {
+        wave.started = Some(tx.time);
+        announce(tx, rollout, "wave", None);
+    }
+    Ok(())
+}
+
+/// Takes the turn from those of the offline `minions` that still have not accepted the current job.
+fn skip(
+    tx: &mut Transaction<'_>,
+    rollout: &mut Rollout,
+    minions: &RoaringBitmap,
+) -> Result<(), ApplyError> {
+    let current = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check);
+    let Some((jid, purpose)) = current.map(|job| (job.jid, job.purpose)) else {
+        return Err(unexpected(rollout).into());
+    };
+
+    let absent = tx.index.open.get(&jid).map(|open| &open.waiting & minions).unwrap_or_default();
+    for minion in &absent {
+        job::settle(tx, jid, Ordinal(minion), Progress::Expired)?;
+    }
+    if purpose == JobPurpose::Apply {
+        rollout.absent |= absent;
+    }
+    Ok(())
+}
+
+fn unexpected(rollout: &Rollout) -> CommandError {
+    let id = rollout.spec.id;
+    CommandError::Invalid(format!("a step does not fit the stage of rollout {id}; this is a bug"))
+}

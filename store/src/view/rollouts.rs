@@ -1,0 +1,404 @@
+//! Reads rollouts, with their waves and the state of each minion.
+
+use crate::command::CommandError;
+use crate::error::StoreError;
+use crate::index::Index;
+use crate::machine::automation::{rollout, window};
+use crate::table;
+use crate::table::overlay::Read;
+use crate::tables::Tables;
+use roaring::RoaringBitmap;
+use saltern_wire::access::{Actor, ReadScope, site_of};
+use saltern_wire::automation::rollout::record::{RolloutJob, Stage};
+use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::automation::rollout::{
+    HEALTH_TAG, MinionState, Rollout, RolloutMinion, RolloutSpec, RolloutStatus, RolloutSummary,
+    RolloutView, RolloutWait, UNCHECKED_KEY, WaveStatus, WaveView,
+};
+use saltern_wire::freeze::{NAMED_MAX, name_some};
+use saltern_wire::{JobId, Ordinal, Value, cast};
+
+/// The maximum number of returns that one view reads to explain failures.
+const DETAILS_MAX: usize = 50;
+
+/// The maximum length of the line about one failure, in characters.
+const DETAIL_CHARS_MAX: usize = 300;
+
+impl Tables {
+    /// Returns the stored rollouts whose minions are all in `scope`, newest first.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn rollouts(&self, scope: &ReadScope) -> Result<Vec<RolloutSummary>, StoreError> {
+        let ids: Vec<JobId> = self.live().index.automations.rollouts.keys().copied().collect();
+        let mut summaries = Vec::new();
+        for id in ids.into_iter().rev() {
+            summaries.extend(self.read_checked(|live| {
+                let rollout = current(&live.kv, &live.index, id, scope)?;
+                Ok(rollout.map(|rollout| summary(&live.index, &rollout)))
+            })?);
+        }
+        Ok(summaries)
+    }
+
+    /// Returns the rollout `id`, or `None` if it is not stored or has a minion outside `scope`.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn rollout(&self, id: JobId, scope: &ReadScope) -> Result<Option<RolloutView>, StoreError> {
+        let found = self.read_checked(|live| {
+            let rollout = current(&live.kv, &live.index, id, scope)?;
+            Ok(rollout.map(|rollout| (view(&live.index, &rollout), rollout)))
+        })?;
+        let Some((mut view, rollout)) = found else { return Ok(None) };
+
+        // Returns can be large, so each one is read under a lock of its own.
+        let minions = view.waves.iter_mut().flat_map(|wave| &mut wave.minions);
+        let unexplained = minions.filter(|minion| {
+            minion.detail.is_none() && (minion.failed || minion.state == MinionState::NotRolledBack)
+        });
+        for minion in unexplained.take(DETAILS_MAX) {
+            if let (Some(jid), Some(ordinal)) = (minion.jid, self.ordinal_of(&minion.minion)) {
+                let returned = self.return_of(&jid, ordinal)?;
+                minion.detail = returned.map(|record| describe_failure(&record.outcome.value));
+            }
+        }
+
+        view.notices.extend(self.unchecked_notice(&rollout)?);
+        Ok(Some(view))
+    }
+
+    /// Returns the status of the rollout `id`, or `None` if it is not stored.
+    pub fn rollout_status(&self, id: JobId) -> Option<RolloutStatus> {
+        self.live().index.automations.rollouts.get(&id).map(Rollout::status)
+    }
+
+    /// Returns the stored record of the rollout `id`. It lacks the results of the current job.
+    pub fn rollout_record(&self, id: JobId) -> Option<Rollout> {
+        self.live().index.automations.rollouts.get(&id).cloned()
+    }
+
+    /// Returns the ordinals of the minions that count as failed in the rollout `id` if they stop
+    /// answering. The set is empty if the rollout has ended.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn watched_minions(&self, id: JobId) -> Result<RoaringBitmap, StoreError> {
+        self.read_checked(|live| {
+            let index = &live.index;
+            let rollout = current(&live.kv, index, id, &ReadScope::default())?;
+            let Some(rollout) = rollout.filter(|rollout| !rollout.has_ended()) else {
+                return Ok(RoaringBitmap::new());
+            };
+
+            // An operator may take a frozen minion down, but the rollout cannot wait for it.
+            let awaited = awaited(index, &rollout, false);
+            if rollout.is_rolling_back() {
+                return Ok(awaited);
+            }
+            let healthy = rollout.targets(JobPurpose::Check, &rollout::frozen(index));
+            Ok((healthy & &index.accepted) | awaited)
+        })
+    }
+
+    /// Returns the ordinals of the minions that may start the current job of the rollout `id`, or
+    /// are running it.
+    pub fn unfinished_minions(&self, id: JobId) -> RoaringBitmap {
+        let live = self.live();
+        let rollout = live.index.automations.rollouts.get(&id);
+        rollout.map(|rollout| awaited(&live.index, rollout, true)).unwrap_or_default()
+    }
+
+    /// Checks that `actor` could start the rollout `spec` now.
+    ///
+    /// Fails with the refusal that the state machine would give.
+    pub fn check_rollout(&self, actor: &Actor, spec: &RolloutSpec) -> Result<(), CommandError> {
+        let live = self.live();
+        rollout::check_start(&live.index, live.index.time, actor, spec)
+    }
+
+    /// Returns a notice if the first minion that has applied the plan had no health checks.
+    fn unchecked_notice(&self, rollout: &Rollout) -> Result<Option<String>, StoreError> {
+        let mut applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
+        let first = applying.find_map(|job| Some((job.jid, job.passed.min()?)));
+        let Some((jid, minion)) = first else { return Ok(None) };
+
+        let returned = self.return_of(&jid, Ordinal(minion))?;
+        let unchecked =
+            returned.filter(|record| record.outcome.value[HEALTH_TAG][UNCHECKED_KEY] == true);
+        Ok(unchecked.map(|record| {
+            format!(
+                "{} has no health checks, so the rollout only verifies that its states succeed and \
+                 that it keeps answering; add a `check` section to a .test.yaml file next to an \
+                 SLS file",
+                record.minion
+            )
+        }))
+    }
+}
+
+/// Returns the rollout `id` with the results that its newest job has so far, unless it has a minion
+/// outside `scope`.
+fn current(
+    read: &impl Read,
+    index: &Index,
+    id: JobId,
+    scope: &ReadScope,
+) -> Result<Option<Rollout>, StoreError> {
+    let is_readable =
+        |minion| index.names.get(&Ordinal(minion)).is_some_and(|id| scope.contains(id));
+    let stored = index.automations.rollouts.get(&id);
+    let stored = stored
+        .filter(|rollout| scope.is_unrestricted() || rollout.spec.minions.iter().all(is_readable));
+    let Some(mut rollout) = stored.cloned() else { return Ok(None) };
+
+    // A lost minion can keep a job open long after the rollout has left it.
+    let is_open = rollout.jobs.last().is_some_and(|job| index.open.contains_key(&job.jid));
+    if is_open && (rollout.stage == Stage::Running || rollout.has_ended()) {
+        table::rollout::absorb(read, &mut rollout)?;
+    }
+    Ok(Some(rollout))
+}
+
+/// Returns the minions for whose return `rollout` waits. A minion that has only been offered a slot
+/// in a batch is included if `with_offers` is true.
+fn awaited(index: &Index, rollout: &Rollout, with_offers: bool) -> RoaringBitmap {
+    let Some(job) = rollout.current_job() else { return RoaringBitmap::new() };
+    let Some(open) = index.open.get(&job.jid) else { return RoaringBitmap::new() };
+
+    let mut awaited = open.accepted.clone();
+    if with_offers || job.purpose == JobPurpose::Check {
+        awaited |= &open.waiting;
+    }
+    awaited - &job.failed
+}
+
+fn summary(index: &Index, rollout: &Rollout) -> RolloutSummary {
+    let spec = &rollout.spec;
+    let count = |minions: &RoaringBitmap| cast::saturating::<u32>(minions.len());
+    RolloutSummary {
+        id: spec.id,
+        plan: spec.request.plan,
+        target: spec.target.to_string(),
+        user: rollout.actor.name.clone(),
+        started: rollout.started,
+        since: rollout.since,
+        ended: rollout.has_ended().then_some(rollout.since),
+        status: rollout.status(),
+        wave: cast::saturating::<u32>(rollout.wave + 1),
+        wave_count: cast::saturating::<u32>(rollout.waves.len()),
+        minions: count(&spec.minions),
+        changed: count(&rollout.changed()),
+        failed: count(&rollout.failed()),
+        skipped: count(&(rollout.unplanned() | &rollout.absent | &rollout.frozen)),
+        budget: cast::saturating::<u32>(spec.budget),
+        held: index.holds.get(&spec.id).map_or(0, |row| count(&row.minions)),
+        stop: rollout.stop.clone(),
+        waiting_for: (!rollout.has_ended()).then(|| waiting_for(index, rollout)),
+    }
+}
+
+/// Returns the condition that the open `rollout` waits for.
+fn waiting_for(index: &Index, rollout: &Rollout) -> RolloutWait {
+    if let Some(paused_by) = rollout.paused_by.clone() {
+        return RolloutWait::Resume { paused_by };
+    }
+
+    let mut next = if let Stage::Due(purpose) = rollout.stage { Some(purpose) } else { None };
+    if let Some(RolloutJob { jid, purpose, .. }) = rollout.current_job() {
+        let mut minions = index.sorted_names(&awaited(index, rollout, true));
+        if !minions.is_empty() {
+            let count = cast::saturating::<u32>(minions.len());
+            minions.truncate(NAMED_MAX);
+            return RolloutWait::Minions { jid: *jid, purpose: *purpose, count, minions };
+        }
+        if index.open.get(jid).is_some_and(|open| open.status.paused) {
+            return RolloutWait::PausedJob { jid: *jid };
+        }
+        next = Some(*purpose);
+    }
+
+    let window = rollout.spec.request.window.as_ref();
+    if let Some(name) = window.filter(|_| next == Some(JobPurpose::Apply))
+        && !window::is_open(index, name, index.time)
+    {
+        let state = index.automations.rows.get(name).and_then(|row| row.window);
+        let opens = state.and_then(|state| state.next_opening);
+        return RolloutWait::Window { name: name.clone(), opens };
+    }
+
+    if let Some(until) = rollout.soak_end().filter(|end| index.time < *end) {
+        RolloutWait::Soak { until }
+    } else if rollout.stage == Stage::AwaitingApproval {
+        RolloutWait::Approval { wave: cast::saturating::<u32>(rollout.wave + 1) }
+    } else if rollout.stage == Stage::CheckingUrl {
+        RolloutWait::Url
+    } else {
+        RolloutWait::Leader
+    }
+}
+
+/// Builds the view of `rollout`, without what only the returns of its minions can tell.
+fn view(index: &Index, rollout: &Rollout) -> RolloutView {
+    let request = &rollout.spec.request;
+    let mut waves = Vec::new();
+    for (position, wave) in rollout.waves.iter().enumerate() {
+        let newest_jid = |purpose: JobPurpose| {
+            let mut jobs = rollout.jobs.iter().rev();
+            jobs.find(|job| job.wave == position && job.purpose == purpose).map(|job| job.jid)
+        };
+        let mut minions: Vec<RolloutMinion> =
+            wave.minions.iter().filter_map(|minion| minion_view(index, rollout, minion)).collect();
+        minions.sort_by(|one, other| one.minion.cmp(&other.minion));
+
+        let stopped = rollout.stop.as_ref().filter(|_| wave.started.is_some());
+        waves.push(WaveView {
+            number: cast::saturating::<u32>(position + 1),
+            status: match (wave.started, wave.passed) {
+                (_, Some(_)) => WaveStatus::Done,
+                (None, None) => WaveStatus::Pending,
+                (Some(_), None) => status_of_current_wave(index, rollout),
+            },
+            started: wave.started,
+            ended: wave.passed.or(stopped.map(|stop| stop.time)),
+            jid: newest_jid(JobPurpose::Apply),
+            check_jid: newest_jid(JobPurpose::Check),
+            approved_by: wave.approved_by.clone(),
+            minions,
+        });
+    }
+
+    let mut notices = Vec::new();
+    if let Some(reason) = &rollout.interrupted {
+        notices.push(format!("after it had stopped, the rollout ended early, because {reason}"));
+    }
+    let left_out = rollout.unplanned() | &rollout.absent | &rollout.frozen;
+    if rollout.status() == RolloutStatus::Succeeded && !left_out.is_empty() {
+        notices.push(format!(
+            "the rollout skipped {}; the next state run there brings the change without health \
+             checks, so consider another rollout",
+            name_some(&index.sorted_names(&left_out))
+        ));
+    }
+
+    RolloutView {
+        summary: summary(index, rollout),
+        healthy_for_ms: request.healthy_for_ms,
+        soak_ms: request.soak_ms,
+        timeout_ms: request.timeout_ms,
+        check_site: request.check_url.as_deref().map(site_of),
+        approve: request.approve,
+        window: request.window.clone(),
+        back_to: rollout.spec.back_to.clone(),
+        rollback_jid: rollout.rollback_job().map(|job| job.jid),
+        waves,
+        unplanned: index.sorted_names(&rollout.unplanned()),
+        notices,
+    }
+}
+
+/// Returns the status of the wave that has begun and has not passed.
+fn status_of_current_wave(index: &Index, rollout: &Rollout) -> WaveStatus {
+    let is_applying = rollout.stage == Stage::Due(JobPurpose::Apply)
+        || rollout.current_job().is_some_and(|job| job.purpose == JobPurpose::Apply);
+    if rollout.stop.is_some() {
+        WaveStatus::Stopped
+    } else if is_applying {
+        WaveStatus::Applying
+    } else if rollout.soak_end().is_some_and(|end| index.time < end) {
+        WaveStatus::Soaking
+    } else {
+        WaveStatus::Checking
+    }
+}
+
+/// Returns the state of the minion with the ordinal `minion` in `rollout`.
+fn minion_view(index: &Index, rollout: &Rollout, minion: u32) -> Option<RolloutMinion> {
+    let forward = || rollout.jobs.iter().filter(|job| job.purpose != JobPurpose::Rollback);
+    let applied = forward().find(|job| job.started.contains(minion));
+    let failed_in = forward().find(|job| job.failed.contains(minion));
+    let is_lost = rollout.lost.contains(minion);
+    let is_running = |job: &RolloutJob| {
+        index.open.get(&job.jid).is_some_and(|open| open.accepted.contains(minion))
+    };
+
+    let mut jid = failed_in.filter(|_| !is_lost).or(applied).map(|job| job.jid);
+    let mut detail = is_lost.then_some("stopped answering after it had started to apply the plan");
+    let mut state = match applied {
+        _ if is_lost => MinionState::Lost,
+        _ if failed_in.is_some() => MinionState::Failed,
+        Some(job) if job.passed.contains(minion) => MinionState::Healthy,
+        Some(job) if is_running(job) => MinionState::Applying,
+        Some(_) => {
+            detail = Some("started to apply the plan, but its result is unknown");
+            MinionState::Lost
+        }
+        None if rollout.frozen.contains(minion) => MinionState::Frozen,
+        None if rollout.absent.contains(minion) => MinionState::Absent,
+        None => MinionState::Pending,
+    };
+
+    if let Some(job) = rollout.rollback_job().filter(|_| applied.is_some()) {
+        let open = index.open.get(&job.jid);
+        let has_turn = !rollout.has_ended()
+            && open.is_some_and(|open| open.expects_return_from(Ordinal(minion)));
+        if job.failed.contains(minion) {
+            state = MinionState::NotRolledBack;
+            jid = Some(job.jid);
+            let was_lost = is_running(job) || job.passed.contains(minion);
+            detail = was_lost.then_some("stopped answering during the rollback");
+        } else if job.passed.contains(minion) {
+            state = MinionState::RolledBack;
+            jid = if failed_in.is_some() { jid } else { Some(job.jid) };
+        } else if has_turn || is_running(job) {
+            state = MinionState::RollingBack;
+        } else if !is_lost {
+            state = MinionState::NotRolledBack;
+            detail = Some("was offline or frozen at its turn, or the rollback had ended by then");
+        }
+    }
+
+    Some(RolloutMinion {
+        minion: index.names.get(&Ordinal(minion))?.clone(),
+        state,
+        failed: failed_in.is_some(),
+        jid,
+        detail: detail.map(str::to_owned),
+    })
+}
+
+/// Returns one line about the first failure in `value`, which a minion has returned for a state run
+/// or for `state.check`.
+fn describe_failure(value: &Value) -> String {
+    let states = value.as_object().into_iter().flat_map(|states| states.values());
+    let failed_states = states.filter(|state| state["result"] == false);
+    let first_line = |value: &Value| {
+        let text = value.as_str().or_else(|| value[0].as_str()).unwrap_or_default();
+        text.lines().next().unwrap_or_default().chars().take(DETAIL_CHARS_MAX).collect::<String>()
+    };
+
+    match failed_states.min_by_key(|state| state["__run_num__"].as_u64()) {
+        Some(state) => {
+            format!("{}: {}", first_line(&state["__id__"]), first_line(&state["comment"]))
+        }
+        None => first_line(value.get("failed").unwrap_or(value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_failure_is_described_by_its_first_cause() {
+        let state = |id: &str, number: u64, result: bool| json!({ "__id__": id, "__run_num__": number, "result": result, "comment": "no\nmore" });
+        let states = json!({
+            "c": state("late", 2, false),
+            "a": state("fine", 0, true),
+            "b": state("first", 1, false),
+        });
+
+        assert_eq!(describe_failure(&states), "first: no");
+        assert_eq!(describe_failure(&json!({ "passed": [], "failed": ["port 80"] })), "port 80");
+        assert_eq!(describe_failure(&json!(["cannot render"])), "cannot render");
+        assert_eq!(describe_failure(&json!("crashed")), "crashed");
+    }
+}
