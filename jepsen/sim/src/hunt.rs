@@ -38,7 +38,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 
 /// The search settings for each deliberately planted bug that the simulation should catch: the bug,
 /// the kind of faults, and the number of faults per run.
-pub const HUNTS: [Hunt; 28] = [
+pub const HUNTS: [Hunt; 32] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -67,6 +67,10 @@ pub const HUNTS: [Hunt; 28] = [
     hunt(Planted::RunNumberNotChecked, Nemesis::Schedules, 6),
     hunt(Planted::PositionOutsideTransaction, Nemesis::Schedules, 4),
     hunt(Planted::FailedBatchSkipped, Nemesis::Schedules, 4),
+    hunt(Planted::NewLeaderRendersOrchestration, Nemesis::Orchestration, 6),
+    hunt(Planted::NewLeaderRestartsStep, Nemesis::Orchestration, 6),
+    hunt(Planted::UnfinishedHostsNotCounted, Nemesis::Rollouts, 4),
+    hunt(Planted::LateFailureIgnored, Nemesis::Rollouts, 8),
 ];
 
 /// The result of trying to detect one deliberately planted bug. Its `Display` is a row of the table

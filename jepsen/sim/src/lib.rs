@@ -4,7 +4,7 @@
 //! ```text
 //!   shape, plan (pure) ──▶ world ── steps turmoil, injects and heals faults
 //!                            ├── machine ── real masters and minions, on net and sim_io
-//!                            ├── operator, miner, reactor_client, … ── send requests
+//!                            ├── operator, miner, script, … ── send requests
 //!                            ├── watch ── checks invariants after each step ──▶ violations
 //!                            └── history ── lines ──▶ check (pure) ──▶ violations
 //! ```
@@ -45,6 +45,7 @@ pub mod reactor_client;
 pub mod reads;
 pub mod requests;
 pub mod schedules;
+pub mod script;
 pub mod seeds;
 pub mod sim_io;
 pub mod socket;
@@ -52,6 +53,7 @@ pub mod state_runs;
 pub mod thief;
 pub mod volume;
 pub mod watch;
+pub mod workflow_jobs;
 pub mod world;
 
 pub use plan::Nemesis;

@@ -13,10 +13,13 @@ use saltern_members::bootstrap::grant::{create_token, issue, validate_join, vali
 use saltern_members::bootstrap::token;
 use saltern_node::Node;
 use saltern_store::command::{AutomationCommand, Command, EventCommand, KeyCommand};
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{
     ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
 };
+use saltern_wire::automation::rollout::RolloutRequest;
+use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::automation::{self, AutomationId};
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId, Value};
@@ -27,6 +30,9 @@ use tokio::sync::Notify;
 
 /// The lifetime of a join token, in milliseconds. It is longer than the set-up of any simulation.
 const TOKEN_TTL_MS: u64 = 600_000;
+
+/// The name of the admin who starts and controls orchestrations and rollouts.
+pub const OPERATOR: &str = "operator";
 
 /// A request from a simulated operator to a master.
 #[derive(Debug, Clone)]
@@ -106,6 +112,32 @@ pub enum OperatorRequest {
     SendEvent {
         /// The event's tag.
         tag: String,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
+    /// Pushes a state tree.
+    PushFiles {
+        /// The path and the text of each file.
+        files: Vec<(String, String)>,
+    },
+    /// Starts an orchestration.
+    Orchestrate {
+        /// The call of `state.orchestrate`.
+        call: RunnerCall,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
+    /// Starts a rollout.
+    StartRollout {
+        /// The plan and the options.
+        rollout: Box<RolloutRequest>,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
+    /// Pauses, resumes, approves or dismisses an orchestration or a rollout.
+    Control {
+        /// The command that does so.
+        command: Box<Command>,
         /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
@@ -267,11 +299,32 @@ async fn handle_request(
             let send = EventCommand::Send { tag, data: serde_json::json!({}) };
             commit(&node.consensus, Command::Event(send), request).await
         }
+        OperatorRequest::PushFiles { files } => {
+            let revision = crate::state_runs::push_texts(&node.files, "script", files).await?;
+            Ok(OperatorResponse::Written(revision, None))
+        }
+        OperatorRequest::Orchestrate { call, request } => {
+            let jid = node.automations.start_orchestration(call, admin(), request).await?;
+            Ok(OperatorResponse::Written(node.consensus.revision(), Some(jid)))
+        }
+        OperatorRequest::StartRollout { rollout, request } => {
+            let (id, revision) = node.automations.start_rollout(admin(), *rollout, request).await?;
+            Ok(OperatorResponse::Written(revision, Some(id)))
+        }
+        OperatorRequest::Control { command, request } => {
+            let write = ProposeRequest::control(*command).with_id(request).on_behalf_of(admin());
+            propose(&node.consensus, write).await
+        }
         OperatorRequest::Submit { submit, user, request } => {
             let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
             Ok(OperatorResponse::Written(revision, Some(submitted.jid)))
         }
     }
+}
+
+/// Returns the admin [`OPERATOR`], who needs no token.
+fn admin() -> Actor {
+    Actor { name: OPERATOR.into(), role: Role::Admin, token: None }
 }
 
 /// Grants a new id to the master that had the id `former_id`.
@@ -331,7 +384,14 @@ async fn commit(
     command: Command,
     request: RequestId,
 ) -> Result<OperatorResponse, ApiError> {
-    let write = ProposeRequest::control(command).with_id(request);
+    propose(consensus, ProposeRequest::control(command).with_id(request)).await
+}
+
+/// Proposes `write`, and waits for the commit. Fails as [`commit`] does.
+async fn propose(
+    consensus: &Consensus,
+    write: ProposeRequest,
+) -> Result<OperatorResponse, ApiError> {
     let committed = consensus.propose(write).await.map_err(propose_error_to_api)?;
     match committed.applied {
         Ok(_) => Ok(OperatorResponse::Written(committed.revision, None)),

@@ -74,6 +74,20 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     push_tree(files, tree, number.to_string(), write).await
 }
 
+/// Makes a tree with the paths and contents in `texts` the current state tree of the base
+/// environment. Returns and fails as [`push_tree`] does.
+pub async fn push_texts(
+    files: &Files,
+    subject: &str,
+    texts: Vec<(String, String)>,
+) -> Result<LogIndex, ApiError> {
+    push_tree(files, TreeKind::Files, subject.into(), move |repository| {
+        let entries = texts.iter().map(|(path, text)| (path.as_str(), text.as_bytes()));
+        layer::from_files(repository, &entries.collect::<Vec<_>>())
+    })
+    .await
+}
+
 /// Makes the commit that `write` creates the current revision of `tree` in the base environment.
 /// Returns the Raft log index at which the push was committed.
 ///

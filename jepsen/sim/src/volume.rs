@@ -1,13 +1,14 @@
 //! Counts what a run has exercised, so that a series of runs can show its volume.
 
 use crate::check::occurrences_of;
-use crate::history::{Op, Operation};
+use crate::history::rollouts::{self, Ending, Report};
+use crate::history::{Op, Operation, orchestrations};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::AddAssign;
 
-/// The numbers of faults, reactions and scheduled runs in one or more runs.
+/// The numbers of faults and of automated work in one or more runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     /// The number of terms that had a leader, not counting the first of each run.
@@ -28,6 +29,14 @@ pub struct Volume {
     pub deliveries: usize,
     /// The number of beacon events that minions reported as dropped.
     pub dropped: usize,
+    /// The number of orchestrations that ended.
+    pub orchestrations: usize,
+    /// The number of steps that those orchestrations report as succeeded.
+    pub steps: usize,
+    /// The number of rollouts that succeeded.
+    pub rollouts_succeeded: usize,
+    /// The number of rollouts that stopped at their budget.
+    pub rollouts_stopped: usize,
 }
 
 impl Volume {
@@ -47,6 +56,17 @@ impl Volume {
             if let Op::Dropped { count, .. } = operation.op { count } else { 0 }
         };
 
+        let steps = |operation: &Operation| {
+            let Op::Orchestration { fact, .. } = &operation.op else { return None };
+            if let orchestrations::Fact::Ended(steps) = fact { Some(steps.len()) } else { None }
+        };
+        let has_succeeded = |operation: &Operation| {
+            let Op::Rollout { fact, .. } = &operation.op else { return None };
+            let rollouts::Fact::Ended(Report { ending, .. }) = fact else { return None };
+            Some(*ending == Ending::Succeeded)
+        };
+        let rollouts = history.iter().filter_map(has_succeeded);
+
         Self {
             leader_changes: count(|op| matches!(op, Op::Lead { .. })).saturating_sub(1),
             partitions: partitions.len(),
@@ -59,6 +79,10 @@ impl Volume {
             ),
             deliveries: count(|op| matches!(op, Op::Arrive { .. })),
             dropped: history.iter().map(dropped).sum(),
+            orchestrations: history.iter().filter_map(steps).count(),
+            steps: history.iter().filter_map(steps).sum(),
+            rollouts_succeeded: rollouts.clone().filter(|succeeded| *succeeded).count(),
+            rollouts_stopped: rollouts.filter(|succeeded| !succeeded).count(),
         }
     }
 }
@@ -74,6 +98,10 @@ impl AddAssign for Volume {
         self.clock_jumps += other.clock_jumps;
         self.deliveries += other.deliveries;
         self.dropped += other.dropped;
+        self.orchestrations += other.orchestrations;
+        self.steps += other.steps;
+        self.rollouts_succeeded += other.rollouts_succeeded;
+        self.rollouts_stopped += other.rollouts_stopped;
     }
 }
 
@@ -93,6 +121,14 @@ impl fmt::Display for Volume {
                 ", {clock_jumps} clock jumps, {occurrences} scheduled runs, {skips} skipped, \
                  {deliveries} deliveries, {dropped} dropped beacon events"
             )?;
+        }
+
+        let Self { orchestrations, steps, rollouts_succeeded, rollouts_stopped, .. } = self;
+        if *orchestrations > 0 {
+            write!(f, ", {orchestrations} orchestrations with {steps} succeeded steps")?;
+        }
+        if rollouts_succeeded + rollouts_stopped > 0 {
+            write!(f, ", {rollouts_succeeded} succeeded and {rollouts_stopped} stopped rollouts")?;
         }
         Ok(())
     }

@@ -11,6 +11,8 @@
 //!   precedes it in the log.
 //! - P14: every event triggers each of its rules exactly once. Every occurrence of a schedule runs
 //!   once, or is recorded as skipped.
+//! - P14: no step of an orchestration is lost or doubled ([`orchestrations`]), and a rollout keeps
+//!   its failure budget ([`rollouts`]).
 //! - Every result of a minion's schedule, every beacon event and every row of a returner arrives
 //!   once.
 //! - P17: no batched job runs on more minions at once than its batch size allows.
@@ -22,6 +24,8 @@
 //! injected, if no master ever led, or if fewer than 30 % of the submissions were acknowledged.
 
 pub mod deliveries;
+pub mod orchestrations;
+pub mod rollouts;
 
 use crate::history::{NEVER, ObservedJob, Op, Operation, Stream};
 use saltern_history::occurrences;
@@ -78,6 +82,22 @@ pub enum Violation {
     Reaction(Breach),
     /// An occurrence of a schedule was lost or doubled, or ran when it should not have.
     Occurrence(occurrences::Breach),
+    /// A step of an orchestration was lost or doubled, or ran out of order.
+    Orchestration {
+        /// The name of the orchestration.
+        name: String,
+        /// A description of the violation.
+        cause: String,
+    },
+    /// A rollout exceeded its failure budget, or its result contradicts what the minions did.
+    Rollout {
+        /// The name of the change that was rolled out.
+        name: String,
+        /// A description of the violation.
+        cause: String,
+    },
+    /// The script of a simulated operator failed with this error.
+    Script(String),
     /// An item that a sender had stored was lost, or arrived twice.
     Delivery {
         /// The kind of item.
@@ -196,6 +216,9 @@ impl fmt::Display for Violation {
             Self::Overlap(overlap) => write!(f, "{overlap}"),
             Self::Reaction(breach) => write!(f, "{breach}"),
             Self::Occurrence(breach) => write!(f, "{breach}"),
+            Self::Orchestration { name, cause } => write!(f, "P14: orchestration {name}: {cause}"),
+            Self::Rollout { name, cause } => write!(f, "P14: rollout {name}: {cause}"),
+            Self::Script(error) => write!(f, "an operator's script failed: {error}"),
             Self::Delivery { stream, cause } => write!(f, "{stream}: {cause}"),
             Self::Differs { what, masters } => {
                 write!(f, "the masters disagree about {what}: {masters}")
@@ -293,6 +316,8 @@ impl<'a> HistoryIndex<'a> {
                 | Op::React { .. }
                 | Op::ReactionCutShort { .. }
                 | Op::Schedule { .. }
+                | Op::Orchestration { .. }
+                | Op::Rollout { .. }
                 | Op::Store { .. }
                 | Op::Arrive { .. }
                 | Op::Dropped { .. }
@@ -352,6 +377,8 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
     check_reactions(history, &mut violations);
     check_occurrences(history, &mut violations);
     violations.extend(deliveries::check(history));
+    violations.extend(orchestrations::check(history));
+    violations.extend(rollouts::check(history));
     check_outcomes(&index, &mut violations);
     check_keys(&index, &mut violations);
     check_agreement(&index, &mut violations);
@@ -599,6 +626,8 @@ fn check_outcomes(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
                     // Only a job that never started may expire. A minion that started the job had
                     // accepted it, and its return replaces any state that the masters assumed.
                     "expired" if job.may_expire && !started && !returned => {}
+                    // A rollout leaves out absent minions, and all further ones once it has stopped.
+                    "expired" | "skipped" | "killed" if job.is_of_rollout && !started => {}
                     // A minion that lost its journal counts as a new installation (incarnation).
                     // Masters do not request the old one's returns from it.
                     "unreachable" if index.corrupted.contains(minion.as_str()) => {}

@@ -20,6 +20,7 @@ fn job(request: &str) -> ObservedJob {
         request: request.into(),
         pure: false,
         may_expire: false,
+        is_of_rollout: false,
         batch_size: None,
         paused: false,
         expected: names(&["minion-1", "minion-2"]),

@@ -22,6 +22,7 @@ use crate::schedules::database::Database;
 use crate::schedules::{self, definitions};
 use crate::sim_io::{SimClock, SimDisk, SimEntropy, WallClock};
 use crate::socket::Connections;
+use crate::workflow_jobs::{orchestrations, rollouts};
 use futures::future::BoxFuture;
 use saltern_automation::returners::{Destination, Setup};
 use saltern_config::{Config, MasterKeys};
@@ -429,7 +430,7 @@ impl Master {
         };
 
         let shape = &self.sim_context.shape;
-        if shape.reactor || shape.automation.is_some() {
+        if shape.reactor || shape.automation.is_some() || shape.scripts.is_some() {
             let history = self.sim_context.history.clone();
             node.runners.replace_outside(Arc::new(OutsideServer { history: history.clone() }));
             let database = self.sim_context.database.clone();
@@ -666,6 +667,10 @@ impl Executor for RecordingExecutor {
             self.executions.record_reaction(reaction);
             let outcome = modules::outcome(&work.function, Ok(Value::Bool(true).into()), 0);
             Box::pin(std::future::ready(outcome))
+        } else if let Some(run) = orchestrations::start_job(&self.history, &work) {
+            run
+        } else if let Some(run) = rollouts::start_job(&self.history, &work) {
+            run
         } else if let Some(relay) = self.relay.get().filter(|_| work.revisions.is_some()) {
             // A job that names revisions needs the real state engine.
             Box::pin(crate::lockstep::run(work.clone(), context, relay.clone()))

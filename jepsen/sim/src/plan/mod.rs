@@ -17,6 +17,7 @@
 mod batches;
 mod choreography;
 mod classic;
+mod failovers;
 mod files;
 mod full;
 mod reactor;
@@ -123,11 +124,15 @@ pub enum Nemesis {
     /// A minion with a schedule and a beacon is cut off for an hour, and a returner's database is
     /// down for as long.
     Outage,
+    /// One leader after another fails while operators run orchestrations.
+    Orchestration,
+    /// One leader after another fails while an operator rolls out changes, of which some are bad.
+    Rollouts,
 }
 
 impl Nemesis {
     /// Every nemesis, with its name on the command line.
-    pub const ALL: [(Self, &'static str); 20] = [
+    pub const ALL: [(Self, &'static str); 22] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -148,6 +153,8 @@ impl Nemesis {
         (Self::Reactor, "reactor"),
         (Self::Schedules, "schedules"),
         (Self::Outage, "outage"),
+        (Self::Orchestration, "orchestration"),
+        (Self::Rollouts, "rollouts"),
     ];
 }
 
@@ -354,6 +361,7 @@ impl FaultPlan {
             Nemesis::Reactor => builder.reactor(faults),
             Nemesis::Schedules => builder.schedules(faults),
             Nemesis::Outage => builder.outage(faults),
+            Nemesis::Orchestration | Nemesis::Rollouts => builder.failovers(faults),
         }
 
         let mut steps = builder.steps;
@@ -384,10 +392,10 @@ impl FaultPlan {
 /// Draws the initial offset of a wall clock, in microseconds. Most are within half a second, but
 /// one in eight may be hours off.
 ///
-/// With schedules, all clocks are within half a second of the start of the run's season.
+/// With schedules or scripts, all clocks are within half a second of the start of the run's season.
 fn random_clock_skew(rng: &mut ChaCha8Rng, shape: &ClusterShape) -> i64 {
     let micros: i64 = rng.random_range(-500_000..500_000);
-    if shape.automation.is_some() {
+    if shape.automation.is_some() || shape.scripts.is_some() {
         return shape.season().offset_seconds() * 1_000_000 + micros;
     }
     if rng.random_bool(0.125) { micros * 20_000 } else { micros }

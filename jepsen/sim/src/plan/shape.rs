@@ -31,8 +31,8 @@ const STEP: Duration = Duration::from_millis(1);
 /// minutes with short steps.
 const STEP_MACHINES: usize = 16;
 
-/// The duration of one step in the plan `schedules`, whose runs last minutes.
-const SCHEDULES_STEP: Duration = Duration::from_millis(4);
+/// The duration of one step in the plans with schedules or scripts, whose runs last minutes.
+const LONG_STEP: Duration = Duration::from_millis(4);
 
 /// The duration of one step in a run that lasts an hour.
 const OUTAGE_STEP: Duration = Duration::from_millis(20);
@@ -74,6 +74,15 @@ pub enum Automation {
         /// Whether the cut-off minion's beacon events exceed the space that it has for them.
         overflows: bool,
     },
+}
+
+/// The kind of work that the operators' scripts do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScriptKind {
+    /// The scripts run orchestrations. They need three minions.
+    Orchestrations,
+    /// A script rolls out changes.
+    Rollouts,
 }
 
 /// The size, configuration and workload of a simulated cluster.
@@ -120,6 +129,8 @@ pub struct ClusterShape {
     pub reactor: bool,
     /// The workload with schedules, beacons and a returner, if the run has one.
     pub automation: Option<Automation>,
+    /// The work of the operators' scripts, if the run has any.
+    pub scripts: Option<ScriptKind>,
 }
 
 impl ClusterShape {
@@ -146,6 +157,7 @@ impl ClusterShape {
             applies_states: false,
             reactor: false,
             automation: None,
+            scripts: None,
         }
     }
 
@@ -153,6 +165,8 @@ impl ClusterShape {
     /// family of faults `nemesis`. Some families vary the shape with `seed`.
     pub fn of(nemesis: Nemesis, seed: u64) -> Self {
         let small = Self { minions: 3, torn_writes: true, ..Self::classic() };
+        let scripted =
+            Self { operators: 1, snapshot_entries: 40, log_keep_entries: 5, ..small.clone() };
         match nemesis {
             Nemesis::Classic => Self::classic(),
             Nemesis::Wide => Self::wide(seed),
@@ -215,6 +229,12 @@ impl ClusterShape {
                 automation: Some(Automation::Outage { overflows: seed.is_multiple_of(2) }),
                 ..small
             },
+            Nemesis::Orchestration => {
+                Self { scripts: Some(ScriptKind::Orchestrations), ..scripted }
+            }
+            Nemesis::Rollouts => {
+                Self { minions: 6, scripts: Some(ScriptKind::Rollouts), ..scripted }
+            }
             Nemesis::Revocations => Self { has_rejected_minion: true, ..small },
             Nemesis::Power
             | Nemesis::Elections
@@ -271,6 +291,7 @@ impl ClusterShape {
             applies_states: false,
             reactor: false,
             automation: None,
+            scripts: None,
         }
     }
 
@@ -314,11 +335,12 @@ impl ClusterShape {
     }
 
     /// Returns the simulated duration of one step, which is also the minimum latency of a message.
-    /// It is 1 ms for every 16 machines, rounded up, and longer in runs with schedules.
+    /// It is 1 ms for every 16 machines, rounded up, and longer in runs with schedules or scripts.
     pub fn step(&self) -> Duration {
         match self.automation {
-            Some(Automation::Schedules(_)) => SCHEDULES_STEP,
+            Some(Automation::Schedules(_)) => LONG_STEP,
             Some(Automation::Outage { .. }) => OUTAGE_STEP,
+            None if self.scripts.is_some() => LONG_STEP,
             None => self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum(),
         }
     }
@@ -359,6 +381,8 @@ impl fmt::Display for ClusterShape {
             (self.applies_states, "states"),
             (self.reactor, "reactor"),
             (self.automation.is_some(), "schedules"),
+            (self.scripts == Some(ScriptKind::Orchestrations), "orchestrations"),
+            (self.scripts == Some(ScriptKind::Rollouts), "rollouts"),
             (self.season() == Season::Spring, "summer time begins"),
             (self.season() == Season::Autumn, "summer time ends"),
         ] {

@@ -134,6 +134,8 @@ fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
             Nemesis::Reactor,
             Nemesis::Schedules,
             Nemesis::Outage,
+            Nemesis::Orchestration,
+            Nemesis::Rollouts,
         ] {
             check_plan(&plan(nemesis, seed, 12));
         }

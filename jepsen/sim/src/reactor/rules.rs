@@ -6,13 +6,11 @@ use crate::plan::Host;
 use saltern_fileserver::Files;
 use saltern_history::reactions::Reaction;
 use saltern_minion::executor::JobSpec;
-use saltern_repository::layer;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::files::TreeKind;
 use saltern_wire::job::Progress;
 use saltern_wire::{LogIndex, Value};
 use serde_json::json;
@@ -94,11 +92,7 @@ fn reaction_file(rule: &str) -> String {
 /// Fails if the tree cannot be written or committed.
 pub async fn push_files(files: &Files) -> Result<LogIndex, ApiError> {
     let texts = RULES.map(|rule| (format!("{rule}.sls"), reaction_file(rule)));
-    crate::state_runs::push_tree(files, TreeKind::Files, "reactions".into(), move |repository| {
-        let entries = texts.each_ref().map(|(path, text)| (path.as_str(), text.as_bytes()));
-        layer::from_files(repository, &entries)
-    })
-    .await
+    crate::state_runs::push_texts(files, "reactions", texts.into()).await
 }
 
 /// Returns the definitions of all rules, as the content of a definitions file.
@@ -139,6 +133,12 @@ pub fn cut_short(tables: &Tables) -> Result<Vec<Op>, StoreError> {
     Ok(ops)
 }
 
+/// Returns the state of an outside call that failed with `message`, if that message means that the
+/// call may never have started.
+pub fn call_excuse(message: &str) -> Option<&'static str> {
+    CALL_EXCUSES.iter().find(|(text, _)| message.contains(text)).map(|(_, state)| *state)
+}
+
 /// Returns the reason why the action with `outcome` need not have started, if there is one.
 fn excuse(tables: &Tables, outcome: &ActionOutcome) -> Result<Option<&'static str>, StoreError> {
     match outcome {
@@ -152,10 +152,7 @@ fn excuse(tables: &Tables, outcome: &ActionOutcome) -> Result<Option<&'static st
             Some(result @ ActionOutcome::Failed(_)) => excuse(tables, &result),
             Some(_) | None => Ok(None),
         },
-        ActionOutcome::Failed(message) => {
-            let found = CALL_EXCUSES.iter().find(|(text, _)| message.contains(text));
-            Ok(found.map(|(_, state)| *state))
-        }
+        ActionOutcome::Failed(message) => Ok(call_excuse(message)),
         ActionOutcome::Returned { .. } | ActionOutcome::Sent => Ok(None),
     }
 }

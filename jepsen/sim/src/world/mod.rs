@@ -15,6 +15,7 @@ pub(crate) mod faults;
 mod files;
 mod reactor;
 mod schedules;
+mod scripts;
 mod state_runs;
 pub(crate) mod vote_trap;
 
@@ -34,6 +35,7 @@ use crate::reads::record_final_state;
 use crate::requests::{OperatorRequest, OperatorResponse};
 use crate::schedules::CorrectClock;
 use crate::schedules::database::Database;
+use crate::script::Script;
 use crate::watch::InvariantChecker;
 use crate::world::schedules::Activation;
 use crate::world::vote_trap::VoteTrap;
@@ -90,6 +92,10 @@ const WRITE_BACK_EVERY: Duration = Duration::from_secs(5);
 /// The number of seconds between two bursts of the operators' jobs in a run that lasts an hour. A
 /// burst lasts two seconds.
 const OUTAGE_BURST_SECONDS: u64 = 300;
+
+/// The number of seconds between two bursts of the operators' jobs in a run with scripts, which
+/// bring most of the load themselves. A burst lasts one second.
+const SCRIPTED_BURST_SECONDS: u64 = 4;
 
 /// The maximum number of segments in flight in one direction of a connection, and of connections
 /// that wait to be accepted. turmoil panics if it is exceeded.
@@ -168,6 +174,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     simulation.form_cluster()?;
     simulation.define_rules()?;
     simulation.define_schedules()?;
+    simulation.start_scripts();
     simulation.begin_phase("quiet");
     simulation.run_for(QUIET)?;
 
@@ -197,6 +204,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     simulation.begin_phase("settling");
     simulation.wait_for_all_masters()?;
     simulation.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
+    simulation.settle_scripts()?;
     simulation.settle_reactions()?;
     simulation.settle_schedules()?;
     simulation.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
@@ -228,6 +236,8 @@ pub(super) struct Simulation {
     miner: Option<Miner>,
     pusher: Option<Pusher>,
     reactor: Option<ReactorClient>,
+    /// The scripts of the operators who run orchestrations or rollouts.
+    scripts: Vec<Script>,
     /// The point from which the schedules and the returner are active, if the run has them.
     activation: Option<Activation>,
     /// The time at which the minions' own schedules end, in Unix milliseconds.
@@ -387,6 +397,7 @@ impl Simulation {
             miner,
             pusher,
             reactor,
+            scripts: Vec::new(),
             activation: None,
             minion_schedules_end_ms,
             correct_clock: CorrectClock::new(season),
@@ -418,6 +429,7 @@ impl Simulation {
         let history = self.history.operations();
         let mut violations = self.invariants.violations();
         violations.extend(self.pusher.iter().flat_map(|pusher| pusher.violations.clone()));
+        violations.extend(self.script_failures());
         if has_final_reads {
             violations.extend(check(&history));
             violations.extend(self.check_state_runs());
@@ -451,7 +463,11 @@ impl Simulation {
 
         // Let the simulated clients act.
         let submitting = self.submitting.get();
-        let is_resting = self.shape.has_outage() && now.as_secs() % OUTAGE_BURST_SECONDS >= 2;
+        let is_resting = if self.shape.scripts.is_some() {
+            !now.as_secs().is_multiple_of(SCRIPTED_BURST_SECONDS)
+        } else {
+            self.shape.has_outage() && now.as_secs() % OUTAGE_BURST_SECONDS >= 2
+        };
         for operator in &mut self.operators {
             operator.poll(now, &self.masters, submitting && !is_resting);
         }
@@ -468,6 +484,7 @@ impl Simulation {
             reactor.poll(now, &self.masters, submitting);
         }
 
+        self.scripts.iter_mut().for_each(|script| script.poll(now));
         self.publish_trees();
 
         // Record a new leader, and check the invariants.

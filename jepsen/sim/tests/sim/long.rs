@@ -41,6 +41,32 @@ fn schedules_survive_failing_leaders_while_summer_time_ends() {
     fail_leaders_under_schedules(3);
 }
 
+/// Runs one seed of the plan `nemesis` after another, until the leader has changed 1,000 times.
+fn fail_a_thousand_leaders(nemesis: Nemesis) -> Volume {
+    let mut volume = Volume::default();
+    let mut seeds = 1..60;
+    while volume.leader_changes < 1_000 {
+        let seed = seeds.next().expect("the faults of the plan depose leaders");
+        volume += run_seeds(nemesis, seed..=seed, 50);
+    }
+
+    println!("in total: {volume}");
+    assert!(volume.partitions >= 100 && volume.snapshots >= 10, "{volume}");
+    volume
+}
+
+#[test]
+fn no_step_is_lost_or_doubled_in_a_thousand_leader_failures() {
+    let volume = fail_a_thousand_leaders(Nemesis::Orchestration);
+    assert!(volume.steps >= 1_000, "{volume}");
+}
+
+#[test]
+fn rollouts_keep_their_budget_in_a_thousand_leader_failures() {
+    let volume = fail_a_thousand_leaders(Nemesis::Rollouts);
+    assert!(volume.rollouts_succeeded >= 30 && volume.rollouts_stopped >= 30, "{volume}");
+}
+
 #[test]
 fn nothing_is_lost_or_doubled_in_an_outage_with_a_crash_every_two_minutes() {
     let volume = run_seeds(Nemesis::Outage, 3..=4, 30);

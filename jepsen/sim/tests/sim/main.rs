@@ -9,3 +9,4 @@ mod runs;
 mod schedules;
 mod seeds;
 mod support;
+mod workflows;

@@ -1,4 +1,4 @@
-//! Checks that the simulation catches 20 of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 24 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -133,4 +133,25 @@ fn a_returner_position_outside_of_the_transaction_is_caught() {
 #[test]
 fn a_returner_that_skips_a_failed_batch_is_caught() {
     assert_caught(Planted::FailedBatchSkipped, &[" never arrived"]);
+}
+
+#[test]
+fn an_orchestration_that_is_rendered_again_is_caught() {
+    assert_caught(Planted::NewLeaderRendersOrchestration, &["its steps come from the versions"]);
+}
+
+#[test]
+fn an_orchestration_step_that_is_restarted_is_caught() {
+    assert_caught(Planted::NewLeaderRestartsStep, &[" started 2 times on "]);
+}
+
+#[test]
+fn a_rollout_that_does_not_count_unfinished_minions_is_caught() {
+    assert_caught(Planted::UnfinishedHostsNotCounted, &["started beyond the budget"]);
+}
+
+#[test]
+fn a_rollout_that_ignores_a_late_failure_is_caught() {
+    let expected = ["started beyond the budget", "it succeeded at its", "is reported as healthy"];
+    assert_caught(Planted::LateFailureIgnored, &expected);
 }

@@ -3,6 +3,9 @@
 //! Times are simulated nanoseconds since the start. No line depends on the host that ran the
 //! simulation, so the same seed gives the same bytes.
 
+pub mod orchestrations;
+pub mod rollouts;
+
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};
 
 use saltern_history::occurrences::Fact;
@@ -124,6 +127,24 @@ pub enum Op {
         #[serde(rename = "v")]
         fact: Fact,
     },
+    /// An expectation or an observation about an orchestration.
+    Orchestration {
+        /// The unique name of the orchestration.
+        #[serde(rename = "k")]
+        name: String,
+        /// The steps, a start or a result.
+        #[serde(rename = "v")]
+        fact: orchestrations::Fact,
+    },
+    /// An expectation or an observation about a rollout.
+    Rollout {
+        /// The unique name of the change that is rolled out.
+        #[serde(rename = "k")]
+        name: String,
+        /// The budget, an approval, a start or a result.
+        #[serde(rename = "v")]
+        fact: rollouts::Fact,
+    },
     /// A sender stored an item that has to arrive once. If the operation did not succeed, the item
     /// may or may not have been stored.
     Store {
@@ -237,6 +258,9 @@ pub struct ObservedJob {
     pub pure: bool,
     /// Whether the job's time to live may have expired during the run.
     pub may_expire: bool,
+    /// Whether the job belongs to a rollout, which ends its jobs early when it stops.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_rollout: bool,
     /// The maximum number of minions that may run the job at once, if it is a batch.
     pub batch_size: Option<u64>,
     /// Whether the job is a paused batch.
