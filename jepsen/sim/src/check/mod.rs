@@ -626,7 +626,7 @@ fn check_outcomes(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
                     // Only a job that never started may expire. A minion that started the job had
                     // accepted it, and its return replaces any state that the masters assumed.
                     "expired" if job.may_expire && !started && !returned => {}
-                    // A rollout leaves out absent minions, and all further ones once it has stopped.
+                    // A rollout leaves out absent minions, and all others once it has stopped.
                     "expired" | "skipped" | "killed" if job.is_of_rollout && !started => {}
                     // A minion that lost its journal counts as a new installation (incarnation).
                     // Masters do not request the old one's returns from it.

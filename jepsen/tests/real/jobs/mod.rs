@@ -9,3 +9,4 @@ mod offline_minions;
 mod python_returners;
 mod reactor;
 mod returners;
+mod step_crashes;
