@@ -7,6 +7,7 @@ use saltern_wire::api::Coverage;
 use saltern_wire::api::reactor::{AutomationView, is_failing};
 use saltern_wire::api::wording::millis_text;
 use saltern_wire::automation::AutomationId;
+use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
@@ -164,6 +165,7 @@ pub fn automation_link(id: &AutomationId) -> Markup {
 pub fn automation_menu(current: &str) -> Markup {
     let lists = [
         ("/ui/reactor", "Reactor"),
+        ("/ui/orchestrations", "Orchestrations"),
         ("/ui/schedules", "Schedules"),
         ("/ui/windows", "Windows"),
         ("/ui/returners", "Returners"),
@@ -209,9 +211,40 @@ pub fn event_link(event: Cursor) -> Markup {
     html! { a href=(Path::new("/ui/events").segment(event)) { (event) } }
 }
 
-/// Renders the rule and the event that caused something, with links to both, or the schedule and
-/// the due time.
+/// Returns the path of the page of an orchestration or a rollout.
+pub fn workflow_path(kind: WorkflowKind, jid: JobId) -> Path {
+    match kind {
+        WorkflowKind::Orchestration => Path::new("/ui/orchestrations").segment(jid),
+        WorkflowKind::Rollout => Path::new("/ui/rollouts").segment(jid),
+    }
+}
+
+/// Returns the id of the element that shows the step `name`. The prefix keeps a step from taking
+/// the id of another element.
+pub fn step_anchor(name: &str) -> String {
+    format!("step-{name}")
+}
+
+/// Renders the rule, schedule, orchestration or rollout of `cause` as a link to its page.
+pub fn subject_link(cause: &Cause) -> Markup {
+    match cause.workflow() {
+        Some((kind, jid)) => html! { a href=(workflow_path(kind, jid)) { (cause.subject()) } },
+        None => automation_link(&cause.rule),
+    }
+}
+
+/// Renders the cause of something, with links: a rule and its event, a schedule and its due time,
+/// or an orchestration or a rollout and its step.
 pub fn cause_links(cause: &Cause) -> Markup {
+    if let Some((kind, jid)) = cause.workflow() {
+        return html! {
+            (subject_link(cause))
+            @if let Some(step) = &cause.step {
+                @let path = workflow_path(kind, jid).fragment(step_anchor(&step.name));
+                ", " a href=(path) { (step.name) }
+            }
+        };
+    }
     if let Some(due_ms) = cause.due_ms {
         return html! {
             "schedule " (automation_link(&cause.rule)) ", due at " (millis_text(due_ms))

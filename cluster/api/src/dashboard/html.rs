@@ -96,6 +96,14 @@ impl Path {
         self
     }
 
+    /// Appends the id of an element on the page. Nothing can be appended after it.
+    #[must_use]
+    pub fn fragment(mut self, id: impl Display) -> Self {
+        self.0.push('#');
+        self.push_encoded(id);
+        self
+    }
+
     /// Returns the encoded path and query string.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -1,7 +1,7 @@
 //! The pages for jobs: the list, one job, one minion's result, and pausing or killing a job.
 
 use super::components::{
-    Tone, automation_link, badge, cause_links, code, coverage_warning, fact, form_key_field,
+    Tone, badge, subject_link, cause_links, code, coverage_warning, fact, form_key_field,
     hidden_field, job_link, job_path, live_section, minion_path, result_link, table, timestamp,
     timestamp_with_age,
 };
@@ -161,7 +161,7 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
             td { code { (truncate(&job.target.expression, CELL_CHARS_MAX)) } }
             td class="wide" {
                 (job.user)
-                @if let Some(cause) = &job.cause { " (" (automation_link(&cause.rule)) ")" }
+                @if let Some(cause) = &job.cause { " (" (subject_link(cause)) ")" }
                 @if let Some(run) = &job.scheduled { " (" (run.name) ")" }
             }
             td { (timestamp_with_age(job.opened, now)) }
@@ -589,7 +589,7 @@ fn result_history(history: &JobHistory) -> Markup {
     }
 }
 
-/// An action on an open job.
+/// An action on an open job or orchestration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -603,7 +603,7 @@ pub enum Action {
 
 impl Action {
     /// Returns the action's name in URLs and forms.
-    fn as_str(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Kill => "kill",
             Self::Pause => "pause",
@@ -617,7 +617,7 @@ impl Action {
 pub struct ConfirmParameters {
     /// The action to confirm.
     #[serde(rename = "operation")]
-    action: Action,
+    pub(super) action: Action,
 }
 
 /// Serves `GET /ui/jobs/{jid}/change`, which describes an action and asks for confirmation.

@@ -34,6 +34,7 @@ mod login;
 mod mine;
 mod minion_activity;
 mod minions;
+mod orchestrations;
 mod reactor;
 mod run;
 pub mod session;
@@ -104,6 +105,8 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/jobs", get(jobs::list))
         .route("/ui/jobs/{jid}", get(jobs::show))
         .route("/ui/jobs/{jid}/{minion}", get(jobs::show_result))
+        .route("/ui/orchestrations", get(orchestrations::list))
+        .route("/ui/orchestrations/{jid}", get(orchestrations::show))
         .route("/ui/drift", get(states::drift))
         .route("/ui/files", get(files::show))
         .route("/ui/mine", get(mine::show))
@@ -121,6 +124,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     // A confirmation page needs the same role as the action that it confirms.
     let operator_pages = Router::new()
         .route("/ui/run", get(run::show).post(run::submit))
+        .route("/ui/orchestrations/{jid}/change", get(orchestrations::confirm).post(orchestrations::change))
         .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()

@@ -13,12 +13,14 @@ use crate::routes::key::Decision;
 use proptest::prelude::*;
 use saltern_wire::access::Role;
 use saltern_wire::api::drill_reports::ReportSummary;
+use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationView, EventReport};
 use saltern_wire::api::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
     JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView,
     MissingMinion, Presence, ReturnView,
 };
+use saltern_wire::automation::orchestration::OrchestrationView;
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
@@ -31,7 +33,7 @@ use saltern_wire::value::is_hidden;
 use saltern_wire::{
     ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const NOW: LogicalTime = LogicalTime::ZERO;
 
@@ -345,6 +347,21 @@ fn other_automations(text: &str) -> [AutomationView; 3] {
     })
 }
 
+/// Returns an orchestration with `text` in every field that comes from outside.
+fn orchestration_view(text: &str) -> OrchestrationView {
+    let step = serde_json::json!({
+        "id": text, "name": text, "function": text, "source": text, "status": "failed",
+        "comment": text, "jids": ["20261123000630290108"],
+    });
+    let view = serde_json::json!({
+        "jid": "20261123000630290107", "function": text, "name": text, "user": text,
+        "status": "paused", "started": 0, "updated": 0, "paused_by": text, "reason": text,
+        "blocked": text, "total_steps": 1, "finished_steps": 1, "failed_steps": 1,
+        "current_steps": [text], "errors": [text], "steps": [step],
+    });
+    serde_json::from_value(view).expect("an orchestration")
+}
+
 /// Returns the name and body of each page of the web UI, with `text` in every field that comes from
 /// outside. Tests use this to check that untrusted text is escaped.
 fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
@@ -377,6 +394,10 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         "target": text, "function": text, "arguments": format!("{text}.")
     }))
     .expect("a form");
+
+    let orchestration = orchestration_view(text);
+    let orchestration_list =
+        OrchestrationPage { orchestrations: vec![orchestration.summary.clone()], next: None };
 
     let defined = other_automations(text);
     let runs = Vec::from_iter(defined[0].last_run().cloned());
@@ -416,6 +437,8 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("returner", reactor::show_body(&user, &defined[1], &[], &|| request_id, NOW)),
         ("peers", automations::peers_body(&defined, NOW)),
         ("event", reactor::event_body(&user, &event, &|| request_id, NOW)),
+        ("orchestrations", orchestrations::list_body(&orchestration_list, false, NOW)),
+        ("orchestration", orchestrations::show_body(&user, &orchestration, &BTreeSet::new(), NOW)),
         ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),
         ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),

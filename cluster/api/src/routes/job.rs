@@ -352,7 +352,7 @@ pub(crate) async fn view(
     let jid: JobId = jid.parse()?;
     api.read_unpinned(move |api, tables| match job_view(tables, &api.presence, jid, &returns) {
         Ok(view) => {
-            let mut view = operator.filter_job(view.ok_or_else(|| no_such_job(jid))?)?;
+            let mut view = operator.filter_job(view.ok_or_else(|| not_a_job(tables, jid))?)?;
 
             // The view may hold only one page of returns, so its failures cannot be counted there.
             if view.summary.failed > 0
@@ -414,6 +414,19 @@ pub async fn events(
 /// Builds the `NotFound` error for a job that was never opened or has been purged.
 pub(super) fn no_such_job(jid: JobId) -> HttpError {
     saltern_delivery::watch::view::no_such_job(jid).into()
+}
+
+/// Builds the error for a `jid` that belongs to no job. If it belongs to an orchestration or a
+/// rollout, the error names the right command.
+pub(super) fn not_a_job(tables: &Tables, jid: JobId) -> HttpError {
+    let noun = match tables.workflow(jid) {
+        Some(workflow) => workflow.kind.noun(),
+        None if matches!(tables.orchestration_summary(jid), Ok(Some(_))) => "orchestration",
+        None => return no_such_job(jid),
+    };
+    let message =
+        format!("{noun} {jid} is not a job on minions; use `saltern {noun}` instead, with this id");
+    HttpError::new(ApiErrorCode::NotFound, message)
 }
 
 /// Converts a stored job into its entry in the job list.

@@ -5,7 +5,7 @@
 //! the job may be running it, and only they can stop it. A second job tells them to do so, and its
 //! returns show the outcome.
 
-use super::job::{no_such_job, submitted_before};
+use super::job::{no_such_job, not_a_job, submitted_before};
 use super::{Api, ApiResult, step_request_id};
 use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::ClientRequestId;
@@ -68,6 +68,12 @@ async fn set_paused(
 ) -> ApiResult<BatchView> {
     let request_id =
         request_id.bind(api, operator, if paused { "job.pause" } else { "job.resume" }, &jid)?;
+
+    // The command would pause an orchestration or a rollout too, but they have no batch to return.
+    if api.consensus.tables().workflow(jid).is_some() {
+        return Err(not_a_job(api.consensus.tables(), jid));
+    }
+
     let by = operator.name.clone();
     let committed = api
         .propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), request_id)

@@ -51,6 +51,7 @@ pub mod mine;
 pub mod minion;
 pub mod moves;
 mod openapi;
+pub mod orchestration;
 pub mod output;
 pub mod pillar;
 pub mod runner;

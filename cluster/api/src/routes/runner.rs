@@ -21,7 +21,8 @@ use std::sync::Arc;
 ///
 /// A function that only reads runs on this master, and returns what the operator may see. Any other
 /// function goes through the log, once for each request id. If it has not finished within a second,
-/// the response says so, and the same request gets the result later.
+/// the response says so, and the same request gets the result later. The request that starts an
+/// orchestration does not wait at all.
 ///
 /// Fails if the function is refused, its arguments are wrong, the operator lacks the permission, or
 /// the call cannot be committed.
@@ -45,7 +46,9 @@ pub async fn call(
     // A retry must not plan again, because the keys that the call selects may have changed.
     operator.require_role(Role::Operator)?;
     let request_id = request_id.bind(&api, &operator, "runner.call", &call)?;
-    let applied = match api.consensus.tables().stored_reply(request_id)? {
+    let stored_reply = api.consensus.tables().stored_reply(request_id)?;
+    let is_repeated = stored_reply.is_some();
+    let applied = match stored_reply {
         Some((_, applied)) => applied,
         None => {
             let work = plan_call(api.consensus.tables(), &call, None)?;
@@ -63,6 +66,16 @@ pub async fn call(
     let ActionOutcome::Started(jid) = outcome else {
         return Ok(api.answer(RunnerResponse::from_outcome(outcome)));
     };
+
+    // The client gets the id of a new orchestration at once, so that it can follow the steps.
+    if api.consensus.tables().orchestration_summary(jid)?.is_some() {
+        if !is_repeated {
+            return Ok(api.answer(RunnerResponse::from_outcome(ActionOutcome::Started(jid))));
+        }
+        api.wait_briefly(|tables| Ok(tables.workflow(jid).is_none())).await?;
+        return super::orchestration::read_result(&api, jid).await;
+    }
+
     let result = |tables: &Tables| -> Result<ActionOutcome, HttpError> {
         tables.runner_result(&jid)?.ok_or_else(|| super::job::no_such_job(jid))
     };

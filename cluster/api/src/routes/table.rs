@@ -4,7 +4,7 @@ use super::openapi::Route;
 use super::{
     audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
     event_history, files, forecast, freeze, history, job, job_control, key, member, mine, minion,
-    moves, output, pillar, snapshot, token, webhook,
+    moves, orchestration, output, pillar, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -89,6 +89,18 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/minions/{id}", minion::show, "Get a minion with its grains").role(Viewer),
         Route::post("/v1/runners", super::runner::call, "Call a runner or wheel function")
             .role(Viewer),
+        Route::get("/v1/orchestrations", orchestration::list, "List orchestrations, newest first")
+            .role(Viewer),
+        Route::get("/v1/orchestrations/{jid}", orchestration::show, "Get an orchestration with its steps")
+            .role(Viewer),
+        Route::get("/v1/orchestrations/{jid}/result", orchestration::result, "Get the return value of an orchestration")
+            .role(Viewer),
+        Route::post("/v1/orchestrations/{jid}/pause", orchestration::pause, "Pause an orchestration")
+            .role(Operator),
+        Route::post("/v1/orchestrations/{jid}/resume", orchestration::resume, "Resume an orchestration")
+            .role(Operator),
+        Route::post("/v1/orchestrations/{jid}/kill", orchestration::kill, "Kill an orchestration")
+            .role(Operator),
         Route::get("/v1/freezes", freeze::list, "List the frozen minions").role(Viewer),
         Route::post("/v1/freezes", freeze::freeze, "Stop state runs on minions").role(Operator),
         Route::post("/v1/freezes/lift", freeze::unfreeze, "Allow state runs on minions again")

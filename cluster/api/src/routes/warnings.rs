@@ -3,6 +3,7 @@
 use super::Api;
 use saltern_wire::api::ClusterWarning;
 use saltern_wire::api::reactor::{failure_text, is_failing, pause_text};
+use saltern_wire::automation::orchestration::OrchestrationSummary;
 use saltern_wire::automation::{Automation, DefinitionKind, PauseReason};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
@@ -55,6 +56,12 @@ pub(super) fn collect(
     warnings.extend(hidden_sls_files(api));
     warnings.extend(rule_warnings(&api.consensus.tables().automations(), api.consensus.now()));
 
+
+    // The status must stay available even if the orchestrations cannot be read.
+    let only_open = true;
+    let open = api.consensus.tables().orchestrations(None, usize::MAX, only_open, &|_| true);
+    warnings.extend(orchestration_warnings(&open.unwrap_or_default(), api.consensus.now()));
+
     // Warn about settings in a master's configuration that the replicated settings override.
     for (master, configured) in configured {
         for overridden in settings.overridden(configured) {
@@ -101,6 +108,33 @@ fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
         })
     });
     warnings.take(HIDDEN_WARNINGS_MAX).collect()
+}
+
+/// Returns a warning for the oldest few of the `open` orchestrations that are paused or blocked.
+///
+/// A warning has only the id, because every viewer can read the cluster's status.
+fn orchestration_warnings(open: &[OrchestrationSummary], now: LogicalTime) -> Vec<ClusterWarning> {
+    let warning = |summary: &OrchestrationSummary| {
+        let jid = summary.jid;
+        let (text, remedy) = if summary.paused_by.is_some() {
+            let remedy = format!("run `saltern orchestration resume {jid}`, or kill it");
+            ("the orchestration is paused", remedy)
+        } else if summary.is_stuck(now) {
+            let remedy = format!("see the reason with `saltern orchestration show {jid}`");
+            ("the orchestration is blocked, and cannot start its next step", remedy)
+        } else {
+            return None;
+        };
+
+        Some(ClusterWarning {
+            check: "orchestrations".into(),
+            subject: jid.to_string(),
+            text: text.into(),
+            remedy,
+            is_error: false,
+        })
+    };
+    open.iter().rev().filter_map(warning).take(RULE_WARNINGS_MAX).collect()
 }
 
 /// Returns warnings about the automations that are paused or failing, with errors first.
@@ -196,6 +230,24 @@ mod tests {
         let warning = rule_warning(&failed, LogicalTime::ZERO).expect("a warning");
         assert!(warning.text.ends_with(", for event 7.0"), "{warning:?}");
         assert!(rule_warning(&failed, LogicalTime::ZERO.plus(FAILING_PERIOD)).is_none());
+    }
+
+    #[test]
+    fn a_blocked_orchestration_is_reported_after_a_minute_and_without_its_reason() {
+        let summary = json!({
+            "jid": "20261123000630290107", "function": "state.orchestrate", "name": "a",
+            "user": "root", "status": "running", "started": 0, "updated": 0, "blocked": "hunter2",
+            "total_steps": 1, "finished_steps": 0, "failed_steps": 0,
+        });
+        let open: [OrchestrationSummary; 1] = [serde_json::from_value(summary).expect("a summary")];
+        let after = |seconds: u64| {
+            orchestration_warnings(&open, LogicalTime::from_unix_micros(seconds * 1_000_000))
+        };
+
+        assert!(after(59).is_empty());
+        let warnings = format!("{:?}", after(60));
+        assert!(warnings.contains("the orchestration is blocked"), "{warnings}");
+        assert!(!warnings.contains("hunter2"), "{warnings}");
     }
 
     #[test]

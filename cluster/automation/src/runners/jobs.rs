@@ -1,19 +1,23 @@
 //! The `jobs` functions, which show stored jobs with Salt's field names.
 //!
-//! A caller sees a job if it may read at least one of the job's minions, and sees only those.
+//! A caller sees a job if it may read at least one of the job's minions, and sees only those. As in
+//! Salt, an orchestration is listed as a job of the master.
 
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
 use saltern_wire::access::Role;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode, JobSummary, JobView};
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::catalog::Read;
+use saltern_wire::automation::orchestration::OrchestrationSummary;
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
 use saltern_wire::job::Progress;
 use saltern_wire::target::Budget;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, cast};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// The maximum number of jobs that `jobs.list_jobs` returns, which is about what a terminal's
 /// scrollback can hold.
@@ -52,10 +56,11 @@ impl Reading<'_> {
         let mut targets = self.arguments.globs("search_target", Budget::full())?;
 
         let only_open = false;
+        let is_in_time = |time: LogicalTime| {
+            since.is_none_or(|since| time >= since) && until.is_none_or(|until| time <= until)
+        };
         let found = self.scan(only_open, count.min(JOBS_MAX), |job| {
-            let is_in_time = since.is_none_or(|since| job.opened >= since)
-                && until.is_none_or(|until| job.opened <= until);
-            if !is_in_time || !functions.matches(&job.function)? {
+            if !is_in_time(job.opened) || !functions.matches(&job.function)? {
                 return Ok(false);
             }
 
@@ -68,8 +73,21 @@ impl Reading<'_> {
             Ok(false)
         })?;
 
-        let entry = |job: &JobSummary| (job.jid.to_string(), summary_fields(job));
-        let value: Value = found.jobs.iter().rev().map(entry).collect();
+        let mut entries: BTreeMap<JobId, Value> =
+            found.jobs.iter().map(|job| (job.jid, summary_fields(job))).collect();
+        if targets.matches(MASTER_ID)? {
+            for orchestration in self.orchestrations(only_open)? {
+                if is_in_time(orchestration.started)
+                    && functions.matches(&runner_name(&orchestration))?
+                {
+                    entries.insert(orchestration.jid, orchestration_fields(&orchestration));
+                }
+            }
+        }
+
+        let surplus = entries.len().saturating_sub(count);
+        let newest = entries.into_iter().skip(surplus);
+        let value: Value = newest.map(|(jid, fields)| (jid.to_string(), fields)).collect();
         Ok(with_cut_warning(value, found.stopped_at.filter(|_| found.jobs.len() < count)))
     }
 
@@ -97,6 +115,13 @@ impl Reading<'_> {
             fields["Returned"] = json!(returned);
             fields["Running"] = running.into();
             jobs.insert(job.jid.to_string(), fields);
+        }
+
+        for orchestration in self.orchestrations(only_open)?.iter().rev() {
+            let mut fields = orchestration_fields(orchestration);
+            fields["Returned"] = json!([]);
+            fields["Running"] = json!([{ MASTER_ID: null }]);
+            jobs.insert(orchestration.jid.to_string(), fields);
         }
         Ok(with_cut_warning(jobs.into(), found.stopped_at))
     }
@@ -128,7 +153,10 @@ impl Reading<'_> {
     /// Runs `jobs.lookup_jid`, `jobs.list_job` or `jobs.print_job`, as `read` selects.
     pub(super) fn job(&self, jid: JobId, read: Read) -> Result<RunnerResponse, ApiError> {
         let Some(view) = self.view(jid)? else {
-            return self.runner_call(jid, read);
+            return match self.tables.orchestration_summary(jid)? {
+                Some(orchestration) => self.orchestration(&orchestration, read),
+                None => self.runner_call(jid, read),
+            };
         };
 
         let mut response = RunnerResponse::default();
@@ -153,6 +181,50 @@ impl Reading<'_> {
             ..RunnerCall::default()
         });
         Ok(response)
+    }
+
+    /// Returns the newest orchestrations that the caller may read.
+    fn orchestrations(&self, only_open: bool) -> Result<Vec<OrchestrationSummary>, ApiError> {
+        let mut found = self.tables.orchestrations(None, JOBS_MAX, only_open, &|_| true)?;
+        found.retain(|summary| summary.is_visible_to(&self.scope, self.caller.actor.token));
+        Ok(found)
+    }
+
+    /// Runs `jobs.lookup_jid`, `jobs.list_job` or `jobs.print_job` for an orchestration. Fails
+    /// unless the caller is an admin or has started it.
+    fn orchestration(
+        &self,
+        orchestration: &OrchestrationSummary,
+        read: Read,
+    ) -> Result<RunnerResponse, ApiError> {
+        let jid = orchestration.jid;
+        if !orchestration.is_visible_to(&self.scope, self.caller.actor.token) {
+            return Err(self.out_of_scope(&format!("orchestration {jid}")));
+        }
+        orchestration.require_result_reader(&self.caller.actor)?;
+
+        let mut response = self.tables.orchestration_result(jid)?.ok_or_else(|| no_such_job(jid))?;
+        let is_running = std::mem::take(&mut response.running);
+        response.jid = None;
+        if is_running {
+            response.value = json!({});
+            response.warnings.push(format!(
+                "orchestration {jid} has no result yet; to see its steps, run: saltern \
+                 orchestration follow {jid}"
+            ));
+        }
+        if read == Read::Returns {
+            return Ok(response);
+        }
+
+        let RunnerResponse { value, retcode, .. } = response;
+        let result = json!({"return": value, "retcode": retcode, "success": retcode == 0});
+        let mut fields = orchestration_fields(orchestration);
+        fields["jid"] = jid.to_string().into();
+        fields["Minions"] = json!([MASTER_ID]);
+        fields["Result"] = if is_running { json!({}) } else { json!({ MASTER_ID: result }) };
+        let value = if read == Read::Job { fields } else { json!({ (jid.to_string()): fields }) };
+        Ok(value.into())
     }
 
     /// Returns the result of the runner call `jid`, which only `jobs.lookup_jid` shows. Fails
@@ -293,6 +365,23 @@ fn summary_fields(job: &JobSummary) -> Value {
         "User": job.user,
         "StartTime": job.opened.to_salt_start_time(),
     })
+}
+
+/// Returns the same fields as [`summary_fields`] for an orchestration.
+fn orchestration_fields(orchestration: &OrchestrationSummary) -> Value {
+    json!({
+        "Function": runner_name(orchestration),
+        "Arguments": [orchestration.name],
+        "Target": MASTER_ID,
+        "Target-type": "list",
+        "User": orchestration.user,
+        "StartTime": orchestration.started.to_salt_start_time(),
+    })
+}
+
+/// Returns the function of an orchestration as Salt lists it, such as `runner.state.orchestrate`.
+fn runner_name(orchestration: &OrchestrationSummary) -> String {
+    format!("runner.{}", orchestration.function)
 }
 
 /// Returns the job's summary, its minions and their returns.

@@ -44,7 +44,7 @@ pub enum Ending<T> {
 }
 
 /// Requests `GET path?wait=true` until the work has ended, and shows its progress on stderr unless
-/// `is_quiet` is set. If following stops before that, prints `hint`, which says how to follow again.
+/// `is_quiet` is set. If following stops before that, prints `hint`, which says how to go on.
 ///
 /// Fails if a master refuses the request, if no master responds for ten minutes, or if stderr
 /// cannot be written.

@@ -27,6 +27,7 @@ mod join;
 mod kill;
 pub mod member;
 pub mod moves;
+pub mod orchestration;
 pub mod reactor;
 mod region;
 pub mod runner;

@@ -340,7 +340,7 @@ pub(super) fn interrupt(
     end(tx, workflow, record, status, Some(reason))
 }
 
-/// Ends an orchestration with `status`, and reports its result to whoever started it.
+/// Ends an orchestration with `status`, and reports its result to its starter.
 fn end(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,

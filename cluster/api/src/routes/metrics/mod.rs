@@ -15,6 +15,7 @@ mod events;
 mod files;
 mod freezes;
 mod moves;
+mod orchestrations;
 mod output;
 mod pressure;
 mod reactor;
@@ -135,6 +136,7 @@ impl Metrics {
         automations::register(&mut registry, &rows, statuses, api.consensus.now());
         automations::register_minion_problems(&mut registry, api);
         automations::register_windows(&mut registry, api);
+        orchestrations::register(&mut registry, api);
         self.drift.register(&mut registry);
 
         register_counter(

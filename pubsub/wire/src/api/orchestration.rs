@@ -1,0 +1,88 @@
+//! The API's list of orchestrations, and the wording that the command line and the web UI share.
+
+use super::{ApiError, ApiErrorCode};
+use crate::access::{Actor, Role};
+use crate::automation::orchestration::{OrchestrationStep, OrchestrationSummary};
+use crate::event::Cause;
+use crate::{JobId, LogicalTime};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The time without progress after which a blocked orchestration is reported.
+const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+/// One page of the list of orchestrations.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OrchestrationPage {
+    /// The orchestrations, newest first.
+    pub orchestrations: Vec<OrchestrationSummary>,
+    /// The value of `before` that gets the next page. Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<JobId>,
+}
+
+impl OrchestrationSummary {
+    /// Returns the time for which the orchestration has run, at the cluster time `now`.
+    pub fn elapsed(&self, now: LogicalTime) -> Duration {
+        self.ended.unwrap_or(now).since(self.started)
+    }
+
+    /// Returns whether the leader has been unable to continue the orchestration for a minute.
+    pub fn is_stuck(&self, now: LogicalTime) -> bool {
+        self.blocked.is_some() && self.ended.is_none() && now.since(self.updated) >= STUCK_AFTER
+    }
+
+    /// Returns the SLS names, with a remark if the orchestration is a dry run.
+    pub fn name_text(&self) -> String {
+        let name = if self.name.is_empty() { &self.function } else { &self.name };
+        if self.test { format!("{name} (dry run)") } else { name.clone() }
+    }
+
+    /// Counts the finished steps, as in `3 of 5, 1 failed`.
+    pub fn steps_text(&self) -> String {
+        let finished = format!("{} of {}", self.finished_steps, self.total_steps);
+        match self.failed_steps {
+            0 => finished,
+            failed => format!("{finished}, {failed} failed"),
+        }
+    }
+
+    /// Names the user, or else the rule, schedule or parent, that started the orchestration.
+    pub fn starter_text(&self) -> String {
+        self.cause.as_ref().map_or_else(|| self.user.clone(), Cause::subject)
+    }
+
+    /// Checks that `reader` may read the orchestration's return value.
+    ///
+    /// Fails with `Forbidden` unless `reader` is an admin or has started the orchestration, because
+    /// the result of a runner may hold the password of another system.
+    pub fn require_result_reader(&self, reader: &Actor) -> Result<(), ApiError> {
+        if reader.role == Role::Admin || (reader.token.is_some() && reader.token == self.token) {
+            return Ok(());
+        }
+
+        let message = format!(
+            "only an admin and the token that started it can read the result of orchestration \
+             {jid}; to see its steps, run: saltern orchestration show {jid}",
+            jid = self.jid
+        );
+        Err(ApiError::new(ApiErrorCode::Forbidden, message))
+    }
+}
+
+impl OrchestrationStep {
+    /// Returns the time for which the step has run at the cluster time `now`, or `None` if it has
+    /// not started.
+    pub fn elapsed(&self, now: LogicalTime) -> Option<Duration> {
+        Some(self.finished.unwrap_or(now).since(self.started?))
+    }
+
+    /// Says what the step waits for, or else returns the comment of its result.
+    pub fn detail_text(&self) -> String {
+        match &self.waits_for {
+            Some(waits_for) => format!("waits for {waits_for}"),
+            None => self.comment.clone(),
+        }
+    }
+}
