@@ -5,6 +5,7 @@ mod automations;
 mod demo;
 mod events;
 mod orchestration_states;
+mod orchestrations;
 mod reactor;
 mod recorded;
 mod runners;

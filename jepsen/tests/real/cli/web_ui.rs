@@ -20,7 +20,7 @@ use std::path::PathBuf;
 const MINIONS: usize = 3;
 
 /// The pages of the web UI that need no parameters.
-const PAGES: [&str; 13] = [
+const PAGES: &[&str] = &[
     "/ui/",
     "/ui/minions",
     "/ui/keys",
@@ -30,6 +30,7 @@ const PAGES: [&str; 13] = [
     "/ui/mine",
     "/ui/events",
     "/ui/reactor",
+    "/ui/orchestrations",
     "/ui/schedules",
     "/ui/returners",
     "/ui/windows",
@@ -176,7 +177,7 @@ impl WebUiVisit {
         let job_link = self.browser.evaluate(
             "document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')",
         )?;
-        let mut pages: Vec<String> = PAGES.map(str::to_owned).to_vec();
+        let mut pages: Vec<String> = PAGES.iter().copied().map(str::to_owned).collect();
         pages.push("/ui/minions/minion-1".into());
         pages.push(format!("/ui/drills/{}", self.report.name));
         pages.push("/ui/files?environment=base".into());

@@ -161,7 +161,8 @@ impl Printable for Events {
         for event in &self.0 {
             let cause = event.cause.as_ref();
             let cause = cause.map(|cause| match cause.due_ms {
-                Some(_) => format!("schedule {}", cause.rule),
+                Some(_) => cause.subject(),
+                None if cause.workflow().is_some() => cause.subject(),
                 None => format!("rule {} on {}", cause.rule, cause.event),
             });
             table.row([

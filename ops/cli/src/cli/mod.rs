@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · rollout · window · holds
+//!     returner · peer · orchestration · rollout · window · holds
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -44,6 +44,7 @@ pub mod manual;
 pub(crate) mod migration;
 mod mine;
 mod minion;
+pub(crate) mod orchestration;
 mod pillar;
 mod plan;
 pub mod progress;
@@ -200,6 +201,9 @@ enum ApiCommand {
     Run(run::RunArguments),
     /// Call a runner or wheel function on the masters
     Runner(runner::RunnerArguments),
+    /// Start, follow, pause, resume and kill orchestrations
+    #[command(subcommand, visible_alias = "orchestrate")]
+    Orchestration(orchestration::OrchestrationCommand),
     #[command(flatten)]
     Plan(plan::PlanCommand),
     /// Apply a plan in waves, with health checks and a failure budget
@@ -441,6 +445,7 @@ impl Command {
                     | ApiCommand::Rollout(rollout::RolloutCommand::Follow(_))
                     | ApiCommand::Event(event::EventCommand::Watch { .. })
                     | ApiCommand::Pillar(_)
+                    | ApiCommand::Orchestration(orchestration::OrchestrationCommand::Follow(_))
                     | ApiCommand::Secret(secret::SecretCommand::List)
             );
         !is_upload && !is_read
@@ -479,6 +484,7 @@ impl ApiCommand {
             Self::Key(command) => key::run(command, session).await,
             Self::Run(arguments) => run::run(arguments, session).await,
             Self::Runner(arguments) => runner::run(arguments, session).await,
+            Self::Orchestration(command) => orchestration::run(command, session).await,
             Self::Plan(command) => plan::run(command, session).await,
             Self::Rollout(command) => rollout::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,

@@ -1,12 +1,13 @@
 //! `saltern runner`: calls a runner or wheel function on the masters, also for `salt-run`.
 
-use super::{CliError, Session};
+use super::progress::Ending;
+use super::{CliError, Session, orchestration};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, nested};
 use crate::termination::termination_signal;
 use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::automation::catalog::{Callee, RUNNERS, classify};
+use saltern_wire::automation::catalog::{Callee, RUNNERS, Work, classify};
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::{RequestId, Value};
 
@@ -32,6 +33,17 @@ pub struct RunnerArguments {
     is_async: bool,
 }
 
+/// The way in which a command waits for the result of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Waiting {
+    /// The command prints the call's id, and does not wait.
+    No,
+    /// The command waits without showing any progress.
+    Quietly,
+    /// The command waits, and shows the steps of an orchestration on stderr.
+    WithProgress,
+}
+
 /// Runs `saltern runner`, and returns the function's exit code.
 ///
 /// Fails if the call is invalid or not permitted, a request fails, or output cannot be written.
@@ -43,8 +55,9 @@ pub async fn run(arguments: RunnerArguments, session: &mut Session) -> Result<u8
     };
 
     let (runner_call, _) = parse(&function, &arguments.arguments)?;
-    let response = call(&runner_call, arguments.is_async, session).await?;
-    if response.errors.is_empty() {
+    let waiting = if arguments.is_async { Waiting::No } else { Waiting::WithProgress };
+    let response = call(&runner_call, waiting, session).await?;
+    if has_output(&response) {
         session.screen.show(&Returned(response.value))?;
     }
     Ok(response.retcode)
@@ -59,18 +72,29 @@ pub fn parse(function: &str, words: &[String]) -> Result<(RunnerCall, Callee), C
     Ok((call, callee))
 }
 
-/// Makes `call`, prints its warnings and errors, and returns its complete result. With `is_async`,
-/// the value is the call's id unless the call has already failed.
+/// Returns whether the value in `response` should be printed. An orchestration that was ended early
+/// has both an error and the results of its finished steps.
+pub fn has_output(response: &RunnerResponse) -> bool {
+    !response.running && (response.errors.is_empty() || response.value["outputter"].is_string())
+}
+
+/// Makes `call`, prints its warnings and errors, and returns its complete result. With
+/// [`Waiting::No`], the value is the call's id unless the call has already failed. If a signal
+/// interrupts the waiting, the response is still `running` and has the signal's exit code.
 ///
-/// Fails if a request fails, or if a signal interrupts the waiting. With `is_async`, fails with a
-/// usage error if the function only reads, because it then has no id.
+/// Fails if a request fails. With [`Waiting::No`], fails with a usage error if the function only
+/// reads, because it then has no id.
 pub async fn call(
     call: &RunnerCall,
-    is_async: bool,
+    waiting: Waiting,
     session: &mut Session,
 ) -> Result<RunnerResponse, CliError> {
-    let only_reads =
-        matches!(classify(call), Ok(Callee::Builtin(runner, _)) if runner.work.only_reads());
+    let work = match classify(call) {
+        Ok(Callee::Builtin(runner, _)) => Some(runner.work),
+        Ok(Callee::Python) | Err(_) => None,
+    };
+    let is_async = waiting == Waiting::No;
+    let only_reads = work.is_some_and(|work| work.only_reads());
     if only_reads && is_async {
         return Err(CliError::Usage(format!(
             "{} only reads, so it returns at once and has no job id; remove --async",
@@ -83,14 +107,25 @@ pub async fn call(
     if let Some(jid) = response.jid {
         if is_async {
             response.value = jid.to_string().into();
+            response.running = false;
         } else if response.running {
-            let waited = tokio::select! {
-                result = wait(call, request, session) => result,
-                code = termination_signal() => Err(CliError::Interrupted(code)),
+            let ending = if matches!(work, Some(Work::Orchestrate(..))) {
+                orchestration::wait_for_result(jid, waiting == Waiting::Quietly, session).await?
+            } else {
+                let ending = tokio::select! {
+                    result = wait(call, request, session) => result.map(Ending::Ended),
+                    code = termination_signal() => Ok(Ending::Detached(code)),
+                };
+                if !matches!(ending, Ok(Ending::Ended(_))) {
+                    super::lookup::note_job_was_submitted(jid, "salt-run jobs.lookup_jid", session);
+                }
+                ending?
             };
-            response = waited.inspect_err(|_| {
-                super::lookup::note_job_was_submitted(jid, "salt-run jobs.lookup_jid", session);
-            })?;
+
+            match ending {
+                Ending::Ended(result) => response = result,
+                Ending::Detached(code) => response.retcode = code,
+            }
         }
     }
 
@@ -137,6 +172,9 @@ impl Printable for Returned {
     }
 
     fn nested(&self) -> String {
+        if self.0["outputter"] == "highstate" {
+            return orchestration::result_text(&self.0);
+        }
         nested::text(&self.0, nested::SALT)
     }
 

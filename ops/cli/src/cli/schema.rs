@@ -13,12 +13,14 @@ use saltern_wire::access::TokenRecord;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_wire::api::member::SecretsView;
+use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationChanges, AutomationView, EventReport};
 use saltern_wire::api::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
     MinionList, MinionView, WhoAmI,
 };
 use saltern_wire::audit::AuditEntry;
+use saltern_wire::automation::orchestration::{OrchestrationSummary, OrchestrationView};
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::enrolment::Enrolment;
 use saltern_wire::environment::FileRevision;
@@ -80,6 +82,8 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("minion-list", with_lines::<MinionList, MinionView>()),
         ("minion-move", single::<minion::moving::MoveReport>()),
         ("minion-show", single::<MinionView>()),
+        ("orchestration-list", with_lines::<OrchestrationPage, OrchestrationSummary>()),
+        ("orchestration-show", single::<OrchestrationView>()),
         ("peer-list", list::<saltern_wire::api::wording::PeerPermissionView>()),
         ("plan", single::<JobChanges>()),
         ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),

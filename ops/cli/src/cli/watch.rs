@@ -41,6 +41,9 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     if let ApiCommand::Automation(command) = command {
         return command.is_read_only();
     }
+    if let ApiCommand::Orchestration(command) = command {
+        return command.is_watchable();
+    }
     if let ApiCommand::Schedule(command) = command {
         return command.is_read_only();
     }

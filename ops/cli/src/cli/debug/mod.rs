@@ -20,8 +20,10 @@ use crate::output::{Printable, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
 use saltern_client::Client;
 use saltern_pubsub::clock::SystemClock;
+use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationList, AutomationView, kind_word};
 use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};
+use saltern_wire::automation::orchestration::OrchestrationSummary;
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};
 use schemars::JsonSchema;
@@ -198,6 +200,14 @@ async fn collect_from_masters(
             .map_err(|error| error.to_string()),
     ));
 
+    let orchestrations = client.get::<OrchestrationPage>("/v1/orchestrations", "").await;
+    parts.push((
+        "orchestrations.json",
+        orchestrations
+            .map(|response| orchestrations_without_names(&response.value))
+            .map_err(|error| error.to_string()),
+    ));
+
     for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
         parts.push((name, download_text(client, path).await));
     }
@@ -257,6 +267,24 @@ fn automations_without_messages(list: &AutomationList) -> Value {
         })
     };
     list.automations.iter().map(describe).collect()
+}
+
+/// Lists the progress of each orchestration. Its names and messages are left out, because they come
+/// from the operator's files.
+fn orchestrations_without_names(page: &OrchestrationPage) -> Value {
+    let describe = |summary: &OrchestrationSummary| {
+        json!({
+            "jid": summary.jid,
+            "parent": summary.parent,
+            "status": summary.status,
+            "is_blocked": summary.blocked.is_some(),
+            "started": summary.started,
+            "updated": summary.updated,
+            "ended": summary.ended,
+            "steps": summary.steps_text(),
+        })
+    };
+    page.orchestrations.iter().map(describe).collect()
 }
 
 /// Lists each job's function, user and progress, but not its arguments.

@@ -14,6 +14,7 @@ mod congestion;
 mod holds;
 mod judge;
 mod minion_events;
+mod orchestrations;
 mod pillar;
 mod probe;
 mod reactor;
@@ -23,6 +24,7 @@ use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
 use saltern_wire::Value;
+use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::io::Entropy;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
@@ -199,6 +201,12 @@ pub(super) async fn examine(
         if let Ok(runs) = client.get::<saltern_wire::api::JobPage>("/v1/jobs", &query).await {
             findings.extend(reactor::judge_returners(&runs.value.jobs, &views));
         }
+    }
+
+    // An error is ignored, because an older master has no orchestrations.
+    let newest = client.get::<OrchestrationPage>("/v1/orchestrations", "limit=1000");
+    if let Ok(newest) = newest.await {
+        findings.extend(orchestrations::judge(&newest.value.orchestrations, newest.as_of));
     }
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.

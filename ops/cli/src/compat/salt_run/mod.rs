@@ -5,6 +5,7 @@
 mod event;
 
 use super::{CommonOptions, UnsupportedFlag};
+use crate::cli::runner::Waiting;
 use crate::cli::{CliError, Session, files, runner};
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::automation::catalog::{Callee, RUNNERS, Runner, Work};
@@ -41,13 +42,14 @@ pub struct Arguments {
     /// Print the id of the call instead of waiting for its result
     #[arg(long = "async")]
     is_async: bool,
-    /// Ignored, since no runner waits for minions; accepted so that existing scripts work
+    /// Ignored, and accepted so that existing scripts work. The steps of an orchestration have
+    /// timeouts of their own
     #[arg(short, long, value_name = "TIMEOUT")]
     timeout: Option<u64>,
     /// Show the documentation of a runner or module, or of all runners
     #[arg(short, long, visible_alias = "documentation")]
     doc: bool,
-    /// Print only the result (this is the default)
+    /// Do not show the progress of an orchestration
     #[arg(long)]
     quiet: bool,
     #[command(flatten)]
@@ -97,16 +99,22 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
             RunnerResponse { retcode: u8::from(!is_current), ..Value::from(is_current).into() }
         }
         Callee::Builtin(..) | Callee::Python => {
-            runner::call(&call, arguments.is_async, session).await?
+            let waiting = match (arguments.is_async, arguments.quiet) {
+                (true, _) => Waiting::No,
+                (false, true) => Waiting::Quietly,
+                (false, false) => Waiting::WithProgress,
+            };
+            runner::call(&call, waiting, session).await?
         }
     };
 
     // Like Salt's `nested` outputter, print nothing at all for an empty result.
-    let RunnerResponse { value, retcode, errors, .. } = response;
+    let has_output = runner::has_output(&response);
+    let RunnerResponse { value, retcode, .. } = response;
     let is_empty =
         value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
     let is_hidden = is_empty && output_format.outputter == super::form::Outputter::Nested;
-    if errors.is_empty() && !is_hidden {
+    if has_output && !is_hidden {
         session.screen.write_data(&output_format.value(&value))?;
     }
     Ok(retcode)

@@ -146,6 +146,10 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let rules = env.cluster.fleet.masters[0].dir.join("rules.yaml").display().to_string();
     let event = cause_a_failed_reaction(env, &rules)?;
 
+    // The orchestration fails, because there is no such file.
+    let started = run_expecting(env, 1, &["orchestration", "start", "absent", "-o", "json"])?;
+    let orchestration = parse_stdout(&started)?["jid"].as_str().context("a jid")?.to_owned();
+
     // Each entry is the name of a schema and a command whose output must match it.
     let commands: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
@@ -208,6 +212,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("beacon-list", vec!["beacon", "list", "minion-1"]),
         ("returner-list", vec!["returner", "list"]),
         ("returner-show", vec!["returner", "show", "pgjsonb"]),
+        ("orchestration-list", vec!["orchestration", "list"]),
+        ("orchestration-show", vec!["orchestration", "show", &orchestration]),
         ("peer-list", vec!["peer", "list"]),
         ("window-list", vec!["window", "list"]),
         ("holds", vec!["holds"]),
@@ -474,6 +480,7 @@ fn check_bundle_has_no_secrets(env: &OperatorCluster) -> anyhow::Result<()> {
         "jobs.json",
         "minions.json",
         "automations.json",
+        "orchestrations.json",
     ] {
         assert!(text.contains(part), "the bundle has no {part}");
     }

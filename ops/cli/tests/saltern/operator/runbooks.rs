@@ -12,10 +12,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// The prefixes of the runbook commands that the test runs. All other commands are skipped.
-const RUNNABLE_PREFIXES: [&str; 29] = [
+const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern automation export",
     "saltern automation resume --all",
     "saltern reactor list",
+    "saltern orchestration list",
     "saltern schedule list",
     "saltern returner list",
     "saltern cluster status",

@@ -1,0 +1,71 @@
+//! Reports orchestrations whose failure may have gone unnoticed, without any I/O. The masters
+//! themselves report paused and blocked orchestrations, as warnings in the cluster's status.
+
+use super::Finding;
+use saltern_wire::LogicalTime;
+use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
+use saltern_wire::time::human;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The time after its end for which a failed orchestration is reported. It spans a night.
+const REPORTED_FOR: Duration = Duration::from_secs(12 * 3600);
+
+/// The maximum number of orchestrations that get a warning.
+const WARNINGS_MAX: usize = 5;
+
+/// Returns a warning for each SLS whose latest orchestration has recently failed or been stopped.
+/// `newest` is sorted newest first. Dry runs and children do not count.
+pub fn judge(newest: &[OrchestrationSummary], now: LogicalTime) -> Vec<Finding> {
+    let mut seen = BTreeSet::new();
+    let mut findings = Vec::new();
+    for summary in newest.iter().filter(|summary| !summary.test && summary.parent.is_none()) {
+        let is_latest = seen.insert(&summary.name);
+        let has_failed =
+            matches!(summary.status, OrchestrationStatus::Failed | OrchestrationStatus::Stopped);
+        let age = now.since(summary.ended.unwrap_or(now));
+        if !is_latest || !has_failed || age > REPORTED_FOR {
+            continue;
+        }
+
+        // The text has no name and no reason, because it is also written to the debug bundle.
+        let jid = summary.jid;
+        let text = format!(
+            "the orchestration of {} {} {} ago",
+            summary.starter_text(),
+            summary.status.as_str(),
+            human(age)
+        );
+        let remedy = format!("see the reason with `saltern orchestration show {jid}`");
+        findings.push(Finding::warning("orchestrations", &jid.to_string(), text, remedy));
+    }
+
+    findings.truncate(WARNINGS_MAX);
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn ended(name: &str, status: &str) -> OrchestrationSummary {
+        let summary = json!({
+            "jid": "20261123000630290107", "function": "state.orchestrate", "name": name,
+            "user": "alice", "status": status, "started": 0, "updated": 0, "ended": 0,
+            "total_steps": 1, "finished_steps": 1, "failed_steps": 0,
+        });
+        serde_json::from_value(summary).expect("a summary")
+    }
+
+    #[test]
+    fn a_failure_is_reported_until_the_same_sls_runs_again_or_half_a_day_passes() {
+        let newest = [ended("a", "succeeded"), ended("a", "failed"), ended("b", "stopped")];
+        let now = LogicalTime::ZERO.plus(REPORTED_FOR);
+
+        let texts: Vec<String> = judge(&newest, now).into_iter().map(|found| found.text).collect();
+
+        assert_eq!(texts, ["the orchestration of alice stopped 12 h ago"]);
+        assert!(judge(&newest, now.plus(Duration::from_secs(1))).is_empty());
+    }
+}
