@@ -420,6 +420,51 @@ groups:
             `saltern automation resume --all`.
           runbook: ops/docs/runbook/schedule.md
 
+      - alert: SalternOrchestrationFailed
+        expr: >-
+          max by (job, status)
+          (increase(saltern_orchestrations_ended_total{status=~"failed|stopped"}[15m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: an orchestration has {{ $labels.status }}
+          description: >-
+            Run `saltern orchestration list` to find it, and `saltern orchestration show` to see the
+            step and the reason.
+          runbook: ops/docs/runbook/orchestration.md
+
+      - alert: SalternOrchestrationBlocked
+        expr: >-
+          max by (job) (saltern_orchestrations_blocked
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: an orchestration is blocked
+          description: >-
+            The leader cannot start the next step, and keeps trying. Run `saltern orchestration list
+            --active` to find the orchestration.
+          runbook: ops/docs/runbook/orchestration.md
+
+      - alert: SalternOrchestrationStalled
+        expr: >-
+          max by (job) (saltern_orchestration_idle_seconds
+          and on (job, instance) saltern_quorum_fresh == 1) > 6 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: an orchestration has made no progress for six hours
+          description: >-
+            It is paused, or a step waits for a minion or an event. Run `saltern orchestration list
+            --active` to find the orchestration.
+          runbook: ops/docs/runbook/orchestration.md
+
       - alert: SalternReturnerFailing
         expr: >-
           max by (job, returner) (saltern_returner_failing

@@ -795,6 +795,69 @@ tests:
                 failed.
               runbook: ops/docs/runbook/schedule.md
 
+  - name: an orchestration has failed
+    interval: 1m
+    input_series:
+      - series: saltern_orchestrations_ended_total{job="saltern", instance="m1", status="failed"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternOrchestrationFailed
+      - eval_time: 11m
+        alertname: SalternOrchestrationFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, status: failed }
+            exp_annotations:
+              summary: "saltern: an orchestration has failed"
+              description: >-
+                Run `saltern orchestration list` to find it, and `saltern orchestration show` to see
+                the step and the reason.
+              runbook: ops/docs/runbook/orchestration.md
+
+  - name: an orchestration is blocked
+    interval: 1m
+    input_series:
+      - series: saltern_orchestrations_blocked{job="saltern", instance="m1"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternOrchestrationBlocked
+      - eval_time: 15m
+        alertname: SalternOrchestrationBlocked
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: an orchestration is blocked"
+              description: >-
+                The leader cannot start the next step, and keeps trying. Run `saltern orchestration
+                list --active` to find the orchestration.
+              runbook: ops/docs/runbook/orchestration.md
+
+  - name: an orchestration has made no progress for six hours
+    interval: 1m
+    input_series:
+      - series: saltern_orchestration_idle_seconds{job="saltern", instance="m1"}
+        values: 0x5 22000x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternOrchestrationStalled
+      - eval_time: 15m
+        alertname: SalternOrchestrationStalled
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: an orchestration has made no progress for six hours"
+              description: >-
+                It is paused, or a step waits for a minion or an event. Run `saltern orchestration
+                list --active` to find the orchestration.
+              runbook: ops/docs/runbook/orchestration.md
+
   - name: the schedule nightly has found drift
     interval: 1m
     input_series:
