@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   o  jid              the record
+//!   p                   the totals of the orchestrations that have ended
 //!   p  jid c 0          the request                       ┐
 //!   p  jid k number     a part of the compiled states     │ deleted at the end
 //!   p  jid j number     an entry of the journal           ┘
@@ -15,7 +16,7 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::{
-    Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, SealedPart, StateEntry,
+    Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary, OrchestrationTotals, SealedPart, StateEntry,
     StepRecord,
 };
 use saltern_wire::codec::{Encoded, encode_as};
@@ -80,6 +81,13 @@ impl Encoded for RecordRow {
 }
 
 #[derive(Serialize, Deserialize)]
+struct TotalsRow(OrchestrationTotals);
+
+impl Encoded for TotalsRow {
+    const KIND: u8 = 194;
+}
+
+#[derive(Serialize, Deserialize)]
 struct DetailRow<T>(T);
 
 impl<T: Detail> Encoded for DetailRow<T> {
@@ -94,6 +102,7 @@ pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
 
     let is_valid = match key_subject {
         [RECORD, jid @ ..] => decode::<RecordRow>(TABLE, row)?.0.summary.jid.to_bytes() == jid,
+        [DETAIL] => decode::<TotalsRow>(TABLE, row).map(|_| true)?,
         [DETAIL, jid @ .., tag, _, _, _, _] if jid.len() == JID_BYTES => {
             is_valid::<OrchestrationRequest>(*tag, row)?
                 || is_valid::<SealedPart>(*tag, row)?
@@ -131,6 +140,35 @@ pub(crate) fn records_before(
 
 pub(crate) fn put_record(overlay: &mut Overlay, record: &OrchestrationRecord) {
     overlay.put(TABLE, record_key(record.summary.jid), encode_as::<RecordRow>(record));
+}
+
+/// Returns the numbers of orchestrations that have ended.
+pub(crate) fn totals(read: &impl Read) -> Result<OrchestrationTotals, StoreError> {
+    let row = super::get::<TotalsRow>(read, TABLE, &key(&[&[DETAIL]]))?;
+    Ok(row.map(|row| row.0).unwrap_or_default())
+}
+
+/// Adds an orchestration that has just ended to the totals, unless it is a dry run or a child.
+pub(crate) fn count_ended(
+    overlay: &mut Overlay,
+    summary: &OrchestrationSummary,
+) -> Result<(), StoreError> {
+    if summary.test || summary.parent.is_some() {
+        return Ok(());
+    }
+
+    let mut totals = totals(&*overlay)?;
+    match summary.status {
+        OrchestrationStatus::Succeeded => totals.succeeded += 1,
+        OrchestrationStatus::Failed => totals.failed += 1,
+        OrchestrationStatus::Killed => totals.killed += 1,
+        OrchestrationStatus::Stopped => totals.stopped += 1,
+        OrchestrationStatus::Starting
+        | OrchestrationStatus::Running
+        | OrchestrationStatus::Paused => {}
+    }
+    overlay.put(TABLE, key(&[&[DETAIL]]), encode_as::<TotalsRow>(&totals));
+    Ok(())
 }
 
 /// Returns the item `number` of one of the lists of the orchestration `jid`.

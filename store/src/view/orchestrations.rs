@@ -10,7 +10,7 @@ use saltern_wire::access::Grant;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::automation::orchestration::{
     LISTED_MAX, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus,
-    OrchestrationSummary, OrchestrationView, SealedPart, StepRecord, Wait, WaitsFor,
+    OrchestrationSummary, OrchestrationTotals, OrchestrationView, SealedPart, StepRecord, Wait, WaitsFor,
 };
 use saltern_wire::automation::workflow::{Workflow, WorkflowKind};
 use saltern_wire::automation::{Automation, AutomationId};
@@ -95,6 +95,13 @@ impl Tables {
 
         found.truncate(limit);
         Ok(found)
+    }
+
+    /// Returns the numbers of orchestrations that have ended in this cluster.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn orchestration_totals(&self) -> Result<OrchestrationTotals, StoreError> {
+        self.read_checked(|live| table::totals(&live.kv))
     }
 
     /// Returns the orchestration `jid` without its steps, or `None` if it is not retained.

@@ -523,7 +523,8 @@ impl Printable for ResultPage {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
 
         // The value under the master's id has the results, or else the errors of compiling.
-        for results in self.0["data"].as_object().into_iter().flat_map(Map::values) {
+        let data = self.0.get("data").unwrap_or(&self.0);
+        for results in data.as_object().into_iter().flat_map(Map::values) {
             for result in results.as_object().into_iter().flat_map(Map::values) {
                 table.row(["__id__", "result", "comment"].map(|field| text(&result[field])));
             }

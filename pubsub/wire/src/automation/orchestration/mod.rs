@@ -140,6 +140,19 @@ impl OrchestrationSummary {
     }
 }
 
+/// The numbers of orchestrations that have ended in a cluster, without dry runs and children.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrchestrationTotals {
+    /// The number of orchestrations that have succeeded.
+    pub succeeded: u64,
+    /// The number of orchestrations that have failed.
+    pub failed: u64,
+    /// The number of orchestrations that an operator has killed.
+    pub killed: u64,
+    /// The number of orchestrations that the cluster has stopped.
+    pub stopped: u64,
+}
+
 /// An orchestration with its steps. It is the same on every master.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OrchestrationView {
