@@ -16,8 +16,8 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::{
-    Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary, OrchestrationTotals, SealedPart, StateEntry,
-    StepRecord,
+    Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary,
+    OrchestrationTotals, SealedPart, StateEntry, StepRecord,
 };
 use saltern_wire::codec::{Encoded, encode_as};
 use saltern_wire::{JobId, Map, Value};

@@ -10,7 +10,8 @@ use saltern_wire::access::Grant;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::automation::orchestration::{
     LISTED_MAX, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus,
-    OrchestrationSummary, OrchestrationTotals, OrchestrationView, SealedPart, StepRecord, Wait, WaitsFor,
+    OrchestrationSummary, OrchestrationTotals, OrchestrationView, SealedPart, StepRecord, Wait,
+    WaitsFor,
 };
 use saltern_wire::automation::workflow::{Workflow, WorkflowKind};
 use saltern_wire::automation::{Automation, AutomationId};

@@ -1,8 +1,8 @@
 //! The pages for jobs: the list, one job, one minion's result, and pausing or killing a job.
 
 use super::components::{
-    Tone, badge, subject_link, cause_links, code, coverage_warning, fact, form_key_field,
-    hidden_field, job_link, job_path, live_section, minion_path, result_link, table, timestamp,
+    Tone, badge, cause_links, code, coverage_warning, fact, form_key_field, hidden_field, job_link,
+    job_path, live_section, minion_path, result_link, subject_link, table, timestamp,
     timestamp_with_age,
 };
 use super::html::Path;

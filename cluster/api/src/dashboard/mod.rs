@@ -124,7 +124,10 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     // A confirmation page needs the same role as the action that it confirms.
     let operator_pages = Router::new()
         .route("/ui/run", get(run::show).post(run::submit))
-        .route("/ui/orchestrations/{jid}/change", get(orchestrations::confirm).post(orchestrations::change))
+        .route(
+            "/ui/orchestrations/{jid}/change",
+            get(orchestrations::confirm).post(orchestrations::change),
+        )
         .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()

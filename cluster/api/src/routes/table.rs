@@ -91,14 +91,30 @@ pub(super) fn routes() -> Vec<Route> {
             .role(Viewer),
         Route::get("/v1/orchestrations", orchestration::list, "List orchestrations, newest first")
             .role(Viewer),
-        Route::get("/v1/orchestrations/{jid}", orchestration::show, "Get an orchestration with its steps")
-            .role(Viewer),
-        Route::get("/v1/orchestrations/{jid}/result", orchestration::result, "Get the return value of an orchestration")
-            .role(Viewer),
-        Route::post("/v1/orchestrations/{jid}/pause", orchestration::pause, "Pause an orchestration")
-            .role(Operator),
-        Route::post("/v1/orchestrations/{jid}/resume", orchestration::resume, "Resume an orchestration")
-            .role(Operator),
+        Route::get(
+            "/v1/orchestrations/{jid}",
+            orchestration::show,
+            "Get an orchestration with its steps",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/orchestrations/{jid}/result",
+            orchestration::result,
+            "Get the return value of an orchestration",
+        )
+        .role(Viewer),
+        Route::post(
+            "/v1/orchestrations/{jid}/pause",
+            orchestration::pause,
+            "Pause an orchestration",
+        )
+        .role(Operator),
+        Route::post(
+            "/v1/orchestrations/{jid}/resume",
+            orchestration::resume,
+            "Resume an orchestration",
+        )
+        .role(Operator),
         Route::post("/v1/orchestrations/{jid}/kill", orchestration::kill, "Kill an orchestration")
             .role(Operator),
         Route::get("/v1/freezes", freeze::list, "List the frozen minions").role(Viewer),

@@ -56,7 +56,6 @@ pub(super) fn collect(
     warnings.extend(hidden_sls_files(api));
     warnings.extend(rule_warnings(&api.consensus.tables().automations(), api.consensus.now()));
 
-
     // The status must stay available even if the orchestrations cannot be read.
     let only_open = true;
     let open = api.consensus.tables().orchestrations(None, usize::MAX, only_open, &|_| true);

@@ -203,7 +203,8 @@ impl Reading<'_> {
         }
         orchestration.require_result_reader(&self.caller.actor)?;
 
-        let mut response = self.tables.orchestration_result(jid)?.ok_or_else(|| no_such_job(jid))?;
+        let mut response =
+            self.tables.orchestration_result(jid)?.ok_or_else(|| no_such_job(jid))?;
         let is_running = std::mem::take(&mut response.running);
         response.jid = None;
         if is_running {

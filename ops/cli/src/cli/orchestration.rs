@@ -14,8 +14,8 @@ use saltern_salt_cli::form::SaltFormat;
 use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::automation::orchestration::{
-    ORCHESTRATE, OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView, StepStatus,
-    WaitsFor,
+    ORCHESTRATE, OrchestrationStatus, OrchestrationStep, OrchestrationSummary, OrchestrationView,
+    StepStatus, WaitsFor,
 };
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::time::human;
