@@ -51,6 +51,7 @@ pub(super) async fn load(
     }
 
     let low = if planted::is(Planted::NewLeaderRendersOrchestration) {
+        stored.request.revisions = context.tables().revisions();
         let compiled = compile(context, workflow, grant, &call, &stored.request).await?;
         compiled.map(|(low, _)| low).map_err(|errors| invalid(&errors))
     } else {

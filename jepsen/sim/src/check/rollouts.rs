@@ -6,7 +6,8 @@
 //! - A wave begins only after the earlier ones have been checked again, and after its approval.
 //! - No minion applies the plan twice, or rolls back twice.
 //! - The rollout ends. It succeeds only below its budget, and after it has reached every minion
-//!   that it does not report as absent or failed. It stops only at its budget.
+//!   that it does not report as absent or failed. It stops only at its budget, or if all minions
+//!   are absent.
 //! - Only changed minions are rolled back, and all of them are if the rollout says so.
 
 use super::Violation;
@@ -87,11 +88,16 @@ impl<'a> Ledger<'a> {
             self.problems.push(format!("{minion} started before its wave was approved"));
         }
 
-        // A healthy minion is checked after its own wave, and after each later one.
+        // A healthy minion is checked after its own wave, and after each later one that has changed
+        // a minion.
+        let starts = &self.starts;
+        let is_changed = |member: &'a String| starts.contains_key(&(Stage::Apply, member.as_str()));
         for (earlier_wave, members) in report.waves[..wave].iter().enumerate() {
+            let waves_since = report.waves[earlier_wave..wave].iter();
+            let due = waves_since.filter(|members| members.iter().any(is_changed)).count();
             for member in members.iter().filter(|member| report.claims_healthy(member)) {
                 let checks = self.successes.get(&(Stage::Check, member.as_str())).copied();
-                if checks.unwrap_or(0) < wave - earlier_wave {
+                if checks.unwrap_or(0) < due.max(1) {
                     self.problems.push(format!("{minion} started before {member} was checked"));
                 }
             }
@@ -116,10 +122,12 @@ impl<'a> Ledger<'a> {
 
         let Self { budget, failed, .. } = &self;
         let mut problems = self.problems.clone();
-        if report.ending == Ending::Succeeded && failed.len().max(report.failed.len()) >= *budget {
+        let has_succeeded = report.ending == Ending::Succeeded;
+        let all_are_absent = report.waves.iter().flatten().all(|id| report.absent.contains(id));
+        if has_succeeded && failed.len().max(report.failed.len()) >= *budget {
             problems
                 .push(format!("it succeeded at its budget of {budget}, with {failed:?} failed"));
-        } else if report.ending != Ending::Succeeded && report.failed.len() < *budget {
+        } else if !has_succeeded && !all_are_absent && report.failed.len() < *budget {
             problems.push(format!("it stopped below its budget of {budget}"));
         }
         problems
