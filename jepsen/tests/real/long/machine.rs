@@ -1,11 +1,13 @@
 //! A minion that runs as a systemd service on a throwaway machine, which really reboots.
 
+use crate::states::orchestration::{self, show, statuses};
 use crate::states::runs::reboot::{finish, start};
 use crate::support::machine::{Machine, REPOSITORY, master_addresses, run_in_network};
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::ensure;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use saltern_wire::automation::orchestration::StepStatus;
 use std::fs;
 
 const SECRET: &str = "correct-horse-battery";
@@ -32,21 +34,24 @@ touch /srv/go
 systemctl enable --now saltern-minion
 rm /srv/go"#;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<()> {
-    if !namespace::is_inside() {
-        return run_in_network(
-            "long::machine::a_run_continues_after_its_own_reboot_and_no_other",
-            &[],
-        );
-    }
+/// An orchestration that reboots the machine between two steps, which record its boot id.
+const ORCHESTRATION: &str = "\
+{% set note = 'cat /proc/sys/kernel/random/boot_id >> /srv/boots' %}
+before: {salt.function: [name: cmd.run, tgt: web-1, arg: ['{{ note }}']]}
+reboot: {salt.function: [name: system.reboot, tgt: web-1, require: [before]]}
+start:
+  salt.wait_for_event: [name: 'salt/minion/*/start', id_list: [web-1], require: [reboot]]
+after: {salt.function: [name: cmd.run, tgt: web-1, arg: ['{{ note }}'], require: [start]]}
+";
 
+/// Starts three masters, and a machine whose minion `web-1` is connected to them.
+async fn start_cluster_with_machine() -> anyhow::Result<(RealCluster, Shell, Machine)> {
     let options = RealClusterOptions {
         masters: 3,
         addresses: master_addresses(3),
         ..RealClusterOptions::default()
     };
-    let mut cluster = RealCluster::start_masters_only(options).await?;
+    let cluster = RealCluster::start_masters_only(options).await?;
     let shell = Shell::of(&cluster)?;
     let mounts = [
         format!("-m{}:/opt/saltern-minion", cluster.cluster.fleet.binaries().minion.display()),
@@ -56,6 +61,28 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
     machine.run(&format!("pin={}{INSTALL}", cluster.cluster.ca_fingerprint)).await?;
     shell.retry("saltern key accept web-1")?;
     shell.retry("salt web-1 test.ping")?;
+    Ok((cluster, shell, machine))
+}
+
+/// Waits until the machine is in its second boot, in which the minion has not started yet.
+async fn wait_for_second_boot(machine: &Machine) -> anyhow::Result<()> {
+    eventually(async || {
+        ensure!(machine.run("echo $MACHINE_BOOT").await? == "2", "the machine has not rebooted");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return run_in_network(
+            "long::machine::a_run_continues_after_its_own_reboot_and_no_other",
+            &[],
+        );
+    }
+
+    let (mut cluster, shell, machine) = start_cluster_with_machine().await?;
 
     shell.run("mkdir $LAB/salt $LAB/pillar")?;
     let lab = cluster.dir.path().to_owned();
@@ -72,13 +99,8 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
     let push = "saltern files push $LAB/salt && saltern files push $LAB/pillar --pillar";
     shell.retry(push)?;
 
-    // Wait until the machine is in its second boot, in which the minion has not started yet.
     let command = start(&shell, "web-1 state.apply app")?;
-    eventually(async || {
-        ensure!(machine.run("echo $MACHINE_BOOT").await? == "2", "the machine has not rebooted");
-        Ok(())
-    })
-    .await?;
+    wait_for_second_boot(&machine).await?;
     machine.run("ls /var/lib/saltern/minion/jobs/*.sealed").await?;
     let search = format!("grep -rlF -e {SECRET} -e {PILLAR_VALUE} /var /etc /root || true");
     assert_eq!(machine.run(&search).await?, "");
@@ -103,4 +125,35 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
     eventually(async || machine.run("test -e /srv/slow").await).await?;
     machine.reboot().await?;
     shell.retry(&format!("saltern job show {jid} -o json | grep '\"interrupted\"'")).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orchestration_reboots_its_host_and_waits_for_the_start() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return run_in_network(
+            "long::machine::an_orchestration_reboots_its_host_and_waits_for_the_start",
+            &[],
+        );
+    }
+
+    let (mut cluster, shell, machine) = start_cluster_with_machine().await?;
+    orchestration::push(&shell, &[("reboot.sls", ORCHESTRATION)])?;
+    let jid = shell.run("saltern orchestration start reboot --async")?;
+
+    // The start event of the first boot does not end the wait.
+    wait_for_second_boot(&machine).await?;
+    let view = show(&shell, &jid)?;
+    ensure!(statuses(&view).last() == Some(&StepStatus::Pending), "{view:#?}");
+    ensure!(view.steps.iter().any(|step| step.waits_for.is_some()), "{view:#?}");
+
+    // The leader dies while the host is away.
+    let leader = cluster.leader(0).await?;
+    cluster.kill_master(leader)?;
+    machine.run("touch /srv/go").await?;
+
+    shell.run(&format!("saltern orchestration follow {jid}"))?;
+    assert_eq!(statuses(&show(&shell, &jid)?), [StepStatus::Succeeded; 4]);
+    assert_eq!(machine.run("uniq /srv/boots | wc -l; wc -l < /srv/boots").await?, "2\n2");
+    assert_eq!(machine.run("echo $MACHINE_BOOT").await?, "2");
+    Ok(())
 }

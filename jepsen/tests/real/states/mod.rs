@@ -2,6 +2,7 @@
 
 mod freeze;
 mod holds;
+pub mod orchestration;
 pub mod pillar;
 mod plan;
 pub mod runs;

@@ -1,0 +1,76 @@
+//! The templates of orchestrations in real worker processes: hostile events, runaway templates and
+//! Python.
+
+use super::push;
+use crate::support::shell::Shell;
+use anyhow::ensure;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
+use serde_json::json;
+
+const RULES: &str = "reactor: [note: {files: [salt://react.sls], trust_data: true}]";
+
+/// A reaction that passes free text from its event to an orchestration.
+const REACT: &str = "\
+start:
+  runner.state.orchestrate:
+    - mods: note
+    - pillar: {text: {{ data.text | json }}}
+";
+
+/// An orchestration that prints its text without quoting it.
+const NOTE: &str = "\
+note:
+  salt.function:
+    - name: cmd.run
+    - tgt: minion-1
+    - arg: ['cat > LAB/note.new; mv LAB/note.new LAB/note']
+    - kwarg:
+        stdin: {{ pillar.text }}
+";
+
+/// A template that doubles a string until its worker has no memory left.
+const RUNAWAY: &str = "\
+{% set text = namespace(value='x') %}
+{% for _ in range(40) %}{% set text.value = text.value ~ text.value %}{% endfor %}
+";
+
+const PYTHON: &str = "\
+#!py
+def run():
+    arguments = [{'name': 'test.echo'}, {'tgt': 'minion-1'}, {'arg': [__pillar__['word'] * 2]}]
+    return {__grains__['id']: {'salt.function': arguments}}
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    push(&shell, &[("react.sls", REACT), ("note.sls", NOTE), ("runaway.sls", RUNAWAY)])?;
+
+    let limit = "runaway.sls: the orchestration's templates exceed the limit of";
+    shell.check_output("salt-run state.orchestrate runaway", 1, &[limit])?;
+
+    let text = "a\nadded: test.fail_without_changes";
+    std::fs::write(test_cluster.dir.path().join("rules.yaml"), RULES)?;
+    shell.run("saltern automation push $LAB/rules.yaml --yes")?;
+    shell.run(&format!("saltern event send note '{}'", json!({ "text": text })))?;
+    assert_eq!(shell.retry("cat $LAB/note")?, text);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_renders_an_orchestration_in_stock_salt() -> anyhow::Result<()> {
+    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
+    let installed = std::process::Command::new(setup).output()?;
+    ensure!(installed.status.success(), "{}", describe_output(&installed));
+    let python = String::from_utf8(installed.stdout)?;
+    let master_extra =
+        format!("salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n", python.trim());
+    let options = RealClusterOptions { masters: 1, minions: 1, master_extra, ..Default::default() };
+    let test_cluster = RealCluster::start_with(options).await?;
+    let shell = Shell::of(&test_cluster)?;
+    push(&shell, &[("python.sls", PYTHON)])?;
+
+    let line = "salt-run state.orchestrate python pillar='{word: salt}'";
+    shell.check_output(line, 0, &["ID: saltern_master", "saltsalt"]).map(drop)
+}
