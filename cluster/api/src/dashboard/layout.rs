@@ -20,12 +20,13 @@ use saltern_wire::io::Address;
 use saltern_wire::time::human_millis;
 
 /// The entries of the navigation bar: tab, path and label.
-const NAVIGATION: [(Tab, &str, &str); 11] = [
+const NAVIGATION: [(Tab, &str, &str); 12] = [
     (Tab::Cluster, "/ui/", "Cluster"),
     (Tab::Minions, "/ui/minions", "Minions"),
     (Tab::Keys, "/ui/keys", "Keys"),
     (Tab::Jobs, "/ui/jobs", "Jobs"),
     (Tab::Run, "/ui/run", "Run"),
+    (Tab::Rollouts, "/ui/rollouts", "Rollouts"),
     (Tab::Drift, "/ui/drift", "Drift"),
     (Tab::Files, "/ui/files", "Files"),
     (Tab::Mine, "/ui/mine", "Mine"),
@@ -47,6 +48,8 @@ pub enum Tab {
     Jobs,
     /// The form that starts a job.
     Run,
+    /// Plans that are applied in waves.
+    Rollouts,
     /// Changes on hosts since their states were applied.
     Drift,
     /// Environments and their revisions.

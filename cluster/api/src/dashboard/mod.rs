@@ -36,6 +36,7 @@ mod minion_activity;
 mod minions;
 mod orchestrations;
 mod reactor;
+mod rollouts;
 mod run;
 pub mod session;
 mod states;
@@ -108,6 +109,8 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/orchestrations", get(orchestrations::list))
         .route("/ui/orchestrations/{jid}", get(orchestrations::show))
         .route("/ui/drift", get(states::drift))
+        .route("/ui/rollouts", get(rollouts::list))
+        .route("/ui/rollouts/{jid}", get(rollouts::show))
         .route("/ui/files", get(files::show))
         .route("/ui/mine", get(mine::show))
         .route("/ui/events", get(events::show))
@@ -128,6 +131,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
             "/ui/orchestrations/{jid}/change",
             get(orchestrations::confirm).post(orchestrations::change),
         )
+        .route("/ui/rollouts/{jid}/change", get(rollouts::confirm).post(rollouts::change))
         .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()

@@ -54,6 +54,7 @@ mod openapi;
 pub mod orchestration;
 pub mod output;
 pub mod pillar;
+pub mod rollout;
 pub mod runner;
 pub mod snapshot;
 mod table;

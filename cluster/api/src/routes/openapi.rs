@@ -7,6 +7,7 @@ use super::event::MaySendEvents;
 use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
 use super::freeze::MayFreeze;
+use super::rollout::MayRollOut;
 use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::extract::State;
 use axum::handler::Handler;
@@ -254,6 +255,8 @@ impl Describe for axum::body::Body {
 impl Describe for MayFreeze {}
 
 impl Describe for MayPush {}
+
+impl Describe for MayRollOut {}
 
 impl Describe for MaySendEvents {}
 

@@ -4,7 +4,7 @@ use super::openapi::Route;
 use super::{
     audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
     event_history, files, forecast, freeze, history, job, job_control, key, member, mine, minion,
-    moves, orchestration, output, pillar, snapshot, token, webhook,
+    moves, orchestration, output, pillar, rollout, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -123,6 +123,29 @@ pub(super) fn routes() -> Vec<Route> {
             .role(Operator),
         Route::get("/v1/holds", freeze::holds, "List the minions that rollouts hold").role(Viewer),
         Route::get("/v1/windows", automation::windows, "List the maintenance windows").role(Viewer),
+        Route::get("/v1/rollouts", rollout::list, "List rollouts, newest first").role(Viewer),
+        Route::post("/v1/rollouts", rollout::start, "Apply a plan in waves").role(Operator),
+        Route::post("/v1/rollouts/preview", rollout::preview, "Preview the waves of a rollout")
+            .role(Operator),
+        Route::get("/v1/rollouts/{jid}", rollout::show, "Get a rollout with its waves and minions")
+            .role(Viewer),
+        Route::post(
+            "/v1/rollouts/{jid}/approve",
+            rollout::approve,
+            "Let a rollout's next wave begin",
+        )
+        .role(Operator),
+        Route::post("/v1/rollouts/{jid}/pause", rollout::pause, "Pause a rollout").role(Operator),
+        Route::post("/v1/rollouts/{jid}/resume", rollout::resume, "Resume a rollout")
+            .role(Operator),
+        Route::post("/v1/rollouts/{jid}/kill", rollout::kill, "End a rollout without rolling back")
+            .role(Operator),
+        Route::post(
+            "/v1/rollouts/{jid}/dismiss",
+            rollout::dismiss,
+            "Release the minions of a rollout that has ended",
+        )
+        .role(Operator),
         Route::post("/v1/minions/{id}/labels", pillar::label, "Set or remove a minion's labels"),
         Route::get(
             "/v1/minions/{id}/pillar",

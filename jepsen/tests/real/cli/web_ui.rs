@@ -26,6 +26,7 @@ const PAGES: &[&str] = &[
     "/ui/keys",
     "/ui/jobs",
     "/ui/run",
+    "/ui/rollouts",
     "/ui/files",
     "/ui/mine",
     "/ui/events",

@@ -20,6 +20,7 @@ mod output;
 mod pressure;
 mod reactor;
 mod regions;
+mod rollouts;
 mod traffic;
 
 pub(super) use reactor::automation_statuses;
@@ -131,6 +132,7 @@ impl Metrics {
         files::register(&mut registry, api);
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);
+        rollouts::register(&mut registry, api);
         let rows = api.consensus.tables().automations();
         reactor::register(&mut registry, &rows, statuses, api.consensus.now());
         automations::register(&mut registry, &rows, statuses, api.consensus.now());
