@@ -22,13 +22,17 @@ use saltern_wire::target::Target;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The number of minions with changes from which a plan also suggests a rollout. With fewer, an
+/// operator can easily apply it to one minion after another.
+const ROLLOUT_HINT_MINIONS_MIN: usize = 4;
+
 /// The commands that plan or apply state changes.
 #[derive(Debug, clap::Subcommand)]
 pub enum PlanCommand {
     /// Show what applying states would change, without changing anything
     ///
     /// The command shows each change, the minions that it affects and its cause. It prints a plan
-    /// id that you can pass to `saltern apply`.
+    /// id that you can pass to `saltern apply` or `saltern rollout start`.
     #[command(
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev\n  \
                       saltern plan '*' --at 3f2a9c"
@@ -318,6 +322,13 @@ async fn show_changes(
     // Suggest the next command: apply the plan, or inspect the job.
     match (command, report.plan) {
         (_, Some(plan)) if !report.changes.is_empty() => {
+            let changed: BTreeSet<_> =
+                report.changes.iter().flat_map(|change| &change.minions).collect();
+            if changed.len() >= ROLLOUT_HINT_MINIONS_MIN {
+                session.screen.note(&format!(
+                    "To apply this plan in waves, run: saltern rollout start {plan}"
+                ))?;
+            }
             session.screen.note(&format!("To apply this plan, run: saltern apply {plan}"))?
         }
         (PlanCommand::Deploy(_), _)

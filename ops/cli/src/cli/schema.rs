@@ -22,6 +22,7 @@ use saltern_wire::api::{
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::automation::orchestration::{OrchestrationSummary, OrchestrationView};
 use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::rollout::{RolloutPreview, RolloutSummary, RolloutView};
 use saltern_wire::enrolment::Enrolment;
 use saltern_wire::environment::FileRevision;
 use saltern_wire::event::Event;
@@ -93,6 +94,9 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("reactor-try", list::<saltern_wire::api::automation::Trial>()),
         ("returner-list", list::<AutomationView>()),
         ("returner-show", single::<AutomationView>()),
+        ("rollout-list", list::<RolloutSummary>()),
+        ("rollout-preview", single::<RolloutPreview>()),
+        ("rollout-show", single::<RolloutView>()),
         ("run", with_lines::<tally::RunDocument, tally::RunLine>()),
         ("schedule-history", list::<ReactionRecord>()),
         ("schedule-list", list::<AutomationView>()),

@@ -251,7 +251,7 @@ async fn follow(id: JobId, session: &mut Session) -> Result<u8, CliError> {
     session.screen.show(&Outcome(&view))?;
 
     let summary = &view.summary;
-    let is_complete = summary.failed == 0 && summary.skipped == 0 && view.unplanned.is_empty();
+    let is_complete = summary.failed == 0 && summary.skipped == 0;
     Ok(match (summary.status == RolloutStatus::Succeeded, is_complete) {
         (true, true) => 0,
         (true, false) => EXIT_MISSING,

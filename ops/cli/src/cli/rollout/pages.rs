@@ -164,11 +164,14 @@ impl Followed for RolloutView {
         }
         notes.extend(advice(summary));
 
-        Frame {
-            title: format!("Rollout {} of plan {}", summary.id, summary.plan),
-            rows: self.waves.iter().map(|wave| wave_row(wave, summary, now)).collect(),
-            notes,
+        let mut rows: Vec<Row> =
+            self.waves.iter().map(|wave| wave_row(wave, summary, now)).collect();
+        if !self.unplanned.is_empty() {
+            let detail = format!("did not return for the plan: {}", name_some(&self.unplanned));
+            rows.push(Row::new(Mark::Skipped, "no wave", detail));
         }
+
+        Frame { title: format!("Rollout {} of plan {}", summary.id, summary.plan), rows, notes }
     }
 
     fn has_ended(&self) -> bool {

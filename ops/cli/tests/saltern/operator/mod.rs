@@ -145,6 +145,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
 
     let rules = env.cluster.fleet.masters[0].dir.join("rules.yaml").display().to_string();
     let event = cause_a_failed_reaction(env, &rules)?;
+    let (plan, rollout) = finish_a_rollout(env)?;
 
     // The orchestration fails, because there is no such file.
     let started = run_expecting(env, 1, &["orchestration", "start", "absent", "-o", "json"])?;
@@ -166,6 +167,10 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("freezes", freeze.to_vec()),
         ("freezes", vec!["freezes"]),
         ("unfreeze", vec!["unfreeze", "minion-1"]),
+        ("rollout-list", vec!["rollout", "list"]),
+        ("rollout-preview", vec!["rollout", "start", &plan, "--dry-run"]),
+        ("rollout-show", vec!["rollout", "show", &rollout]),
+        ("rollout-show", vec!["rollout", "follow", &rollout]),
         ("key-list", vec!["key", "list"]),
         ("key-show", vec!["key", "show", "*"]),
         ("job-list", vec!["job", "list"]),
@@ -280,6 +285,23 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let stamped = parse_stdout(&run_expecting(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
+}
+
+/// Rolls out a state that changes nothing. Returns the id of another plan for that state, and the
+/// id of the rollout.
+fn finish_a_rollout(env: &OperatorCluster) -> anyhow::Result<(String, String)> {
+    let tree = tempfile::tempdir()?;
+    std::fs::write(tree.path().join("idle.sls"), "idle: test.succeed_with_changes")?;
+    let tree = tree.path().to_str().context("UTF-8")?;
+    run_expecting(env, 0, &["files", "push", tree, "--env", "rollout"])?;
+
+    let text_of = |arguments: &[&str], field: &str| {
+        let document = parse_stdout(&run_expecting(env, 0, arguments)?)?;
+        document[field].as_str().map(str::to_owned).with_context(|| format!("{document}"))
+    };
+    let plan = || text_of(&["plan", "*", "idle", "saltenv=rollout", "-o", "json"], "plan");
+    let rollout = text_of(&["rollout", "start", &plan()?, "--yes", "-o", "json"], "id")?;
+    Ok((plan()?, rollout))
 }
 
 /// Pushes a rule whose reaction file is missing, and makes it react to an event. Returns the id of

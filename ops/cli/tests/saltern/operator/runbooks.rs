@@ -19,6 +19,7 @@ const RUNNABLE_PREFIXES: &[&str] = &[
     "saltern orchestration list",
     "saltern schedule list",
     "saltern returner list",
+    "saltern rollout list",
     "saltern cluster status",
     "saltern cluster forecast",
     "saltern cluster join-token",
