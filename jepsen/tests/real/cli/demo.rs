@@ -39,6 +39,12 @@ fn the_demo_loses_no_returns_when_its_leader_dies() {
     let reactions = ["events", "lost", "duplicates"].map(|name| report["reactions"][name].as_u64());
     assert_eq!(reactions, [Some(20), Some(0), Some(0)], "{report}");
 
+    // The rollout lost its leader too. It stopped at its budget, and restored the changed minions.
+    let rollout = serde_json::json!({
+        "status": "rolled_back", "budget": 2, "broken": 2, "spared": 5, "restored": true
+    });
+    assert_eq!(report["rollout"], rollout, "{stderr}");
+
     // The text for the operator shows the demo's state run and the drift that it detects.
     for part in [
         "intended: file.managed /etc/shop.conf",
@@ -46,6 +52,7 @@ fn the_demo_loses_no_returns_when_its_leader_dies() {
         "drift: file.managed",
         "-workers = 64",
         "$ saltern event why",
+        "was rolled back, because its failure budget is used up: 3 of 8 minions changed",
     ] {
         assert!(stderr.contains(part), "{part}: {stderr}");
     }

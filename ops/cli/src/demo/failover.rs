@@ -136,6 +136,7 @@ pub async fn kill_leader_during_burst(
         minions_moved: orphaned.len(),
         reactions,
         schedule,
+        rollout: None,
         load: load(),
     })
 }

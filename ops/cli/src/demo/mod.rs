@@ -1,7 +1,7 @@
 //! `saltern demo` starts a new cluster of real processes on this machine, shows some commands, and
 //! then kills the leader to show that no job and no reaction is lost.
 //!
-//! The demo has five steps:
+//! The demo has six steps:
 //!
 //! 1. Start the masters and minions.
 //! 2. Show keys, `test.ping`, `cmd.run`, targeting by grain, and the mine.
@@ -9,19 +9,23 @@
 //!    reactor rule and a schedule.
 //! 4. Kill the leader with `kill -9` during a burst of jobs, while the plan is being applied and
 //!    the rule is reacting to events.
-//! 5. Show drift detection, and report the returns that the surviving masters have stored.
+//! 5. Show drift detection.
+//! 6. Roll out a broken change, and kill the leader again. The rollout stops at its failure budget
+//!    and rolls back.
 //!
 //! With `--rtt`, the traffic between the masters is delayed as if they were in different regions,
 //! and the demo shows the loss of a region instead (see [`regions`]).
 //!
 //! Every figure that the demo prints was reported by a master or counted on disk. The exit code is
 //! 0 only if every targeted minion returned exactly once per job, every event had exactly one
-//! reaction, and every occurrence of the schedule had exactly one job.
+//! reaction, every occurrence of the schedule had exactly one job, and the rollout broke no more
+//! minions than its budget allows.
 
 pub mod failover;
 pub mod reactor;
 pub mod regions;
 pub mod report;
+pub mod rollout;
 pub mod schedule;
 pub mod states;
 pub mod tour;
@@ -39,7 +43,7 @@ use saltern_wire::text::plural;
 use std::time::Duration;
 
 /// The maximum time that starting the cluster and running the demo may take with `--once`.
-const ONCE_TIMEOUT: Duration = Duration::from_secs(48);
+const ONCE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The maximum time that the multi-region demo may take with `--once`. Between distant regions,
 /// every election and every join of a master takes seconds.
@@ -174,7 +178,6 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
 /// The report of whichever variant of the demo was run.
 #[derive(Debug, serde::Serialize)]
 #[serde(untagged)]
-#[expect(clippy::large_enum_variant, reason = "the demo creates only one report")]
 enum DemoOutcome {
     /// The report on killing the leader during a burst of jobs.
     Failover(FailoverReport),
@@ -263,9 +266,10 @@ async fn start_and_demonstrate(
     tour::run_tour(&mut cluster, narrator).await?;
     let mut states = states::StatesDemo::plan(&cluster, narrator).await?;
     let reactor = reactor::ReactorDemo::define(&cluster, narrator).await?;
-    let report =
+    let mut report =
         failover::kill_leader_during_burst(&mut cluster, &mut states, reactor, clock, narrator)
             .await?;
     states.finish(narrator).await?;
+    report.rollout = rollout::demonstrate(&mut cluster, narrator).await?;
     Ok((DemoOutcome::Failover(report), cluster))
 }

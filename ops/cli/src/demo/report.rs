@@ -2,6 +2,7 @@
 
 use super::DemoNarrator;
 use super::reactor::ReactorReport;
+use super::rollout::RolloutReport;
 use super::schedule::ScheduleReport;
 use saltern_wire::text::plural;
 use serde::Serialize;
@@ -37,6 +38,8 @@ pub struct FailoverReport {
     pub reactions: ReactorReport,
     /// The jobs of the schedule that was due every second.
     pub schedule: ScheduleReport,
+    /// The rollout of a broken change, or `None` if the cluster has too few minions for it.
+    pub rollout: Option<RolloutReport>,
     /// The machine's one-minute load average when the report was made.
     pub load: f64,
 }
@@ -44,7 +47,8 @@ pub struct FailoverReport {
 impl FailoverReport {
     /// Returns whether the demo passed: at least 100 returns were expected, none was lost or
     /// executed twice, all surviving masters store the same returns, every event had exactly one
-    /// reaction, and every occurrence of the schedule had exactly one job.
+    /// reaction, every occurrence of the schedule had exactly one job, and the rollout kept to its
+    /// budget.
     pub fn passed(&self) -> bool {
         self.returned == self.targeted
             && self.targeted >= 100
@@ -56,6 +60,7 @@ impl FailoverReport {
             && self.schedule.occurrences > 0
             && self.schedule.lost == 0
             && self.schedule.duplicates == 0
+            && self.rollout.as_ref().is_none_or(RolloutReport::passed)
     }
 
     /// Prints the measurements as sentences, followed by the verdict.
@@ -84,6 +89,13 @@ impl FailoverReport {
             "{} of the schedule; {lost} lost, {duplicates} run twice.",
             plural(occurrences, "occurrence")
         ));
+        if let Some(RolloutReport { budget, broken, spared, restored, .. }) = self.rollout {
+            narrator.print_line(&format!(
+                "The rollout broke {} with a budget of {budget}, and spared {spared}; {}.",
+                plural(broken, "minion"),
+                if restored { "all are restored" } else { "NOT all are restored" }
+            ));
+        }
         narrator.print_line(&format!(
             "Writes paused for {:.0} ms. The killed master's {} reconnected within {:.0} ms (99th \
              percentile). Load average: {:.1}.",
@@ -105,6 +117,7 @@ impl FailoverReport {
 mod tests {
     use super::*;
     use saltern_lab::measure::percentile;
+    use saltern_wire::automation::rollout::RolloutStatus;
 
     #[test]
     fn percentiles_are_nearest_ranks() {
@@ -129,6 +142,7 @@ mod tests {
             minions_moved: 3,
             reactions: ReactorReport::default(),
             schedule: ScheduleReport { occurrences: 5, lost: 0, duplicates: 0 },
+            rollout: None,
             load: 1.0,
         };
 
@@ -138,6 +152,11 @@ mod tests {
             assert!(!FailoverReport { reactions, ..good.clone() }.passed());
             let schedule = ScheduleReport { occurrences: 5, lost, duplicates };
             assert!(!FailoverReport { schedule, ..good.clone() }.passed());
+        }
+        for (broken, restored, passes) in [(2, true, true), (3, true, false), (2, false, false)] {
+            let status = RolloutStatus::RolledBack;
+            let rollout = Some(RolloutReport { status, budget: 2, broken, spared: 4, restored });
+            assert_eq!(FailoverReport { rollout, ..good.clone() }.passed(), passes);
         }
         assert!(!FailoverReport { schedule: ScheduleReport::default(), ..good.clone() }.passed());
         assert!(!FailoverReport { returned: 127, lost: 1, ..good.clone() }.passed());

@@ -31,10 +31,16 @@ reload:
       - file: /etc/shop.conf
 ";
 
+/// The test file of the demo's state. A rollout runs its checks on each minion that it has changed.
+const HEALTH_CHECKS: &str = "\
+check:
+  - cmd.run: sh $SALTERN_FLEET_DIR/root/shop-health
+";
+
 /// The file that the states manage, relative to a minion's [`ROOT`].
-const CONFIG_FILE: &str = "etc/shop.conf";
+pub(super) const CONFIG_FILE: &str = "etc/shop.conf";
 /// The content that the states give the managed file.
-const DESIRED_CONFIG: &str = "port = 8080\nworkers = 4\n";
+pub(super) const DESIRED_CONFIG: &str = "port = 8080\nworkers = 4\n";
 
 /// A stand-in for the operator's terminal, which runs `saltern` commands against the demo's
 /// cluster.
@@ -71,9 +77,12 @@ impl StatesDemo {
             std::fs::create_dir_all(root)?;
         }
         std::fs::create_dir_all(dir.join("salt"))?;
-        for (name, text) in
-            [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", DESIRED_CONFIG)]
-        {
+        for (name, text) in [
+            ("top.sls", "base: {'*': [shop]}\n"),
+            ("shop.sls", SLS),
+            ("shop.test.yaml", HEALTH_CHECKS),
+            ("shop.conf", DESIRED_CONFIG),
+        ] {
             std::fs::write(dir.join("salt").join(name), text)?;
         }
 
@@ -153,7 +162,7 @@ impl Terminal {
     }
 
     /// Prints `saltern <line>` as if it had been typed, and starts that command with piped output.
-    fn start(&self, line: &str, narrator: &mut DemoNarrator) -> anyhow::Result<Child> {
+    pub(super) fn start(&self, line: &str, narrator: &mut DemoNarrator) -> anyhow::Result<Child> {
         narrator.print_line(&format!("\n$ saltern {line}"));
         let mut command = Command::new(&self.program);
         command.args(line.split(' ').map(|word| word.trim_matches('\''))).current_dir(&self.dir);
@@ -175,7 +184,7 @@ impl Terminal {
 
 /// Waits for `command`, prints its output, and fails unless it exits with `exit_code`. Returns the
 /// last word on its stderr, which is the plan id if the command made a plan.
-async fn wait_and_print_output(
+pub(super) async fn wait_and_print_output(
     command: Child,
     exit_code: i32,
     narrator: &mut DemoNarrator,
