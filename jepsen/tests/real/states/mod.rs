@@ -5,4 +5,6 @@ mod holds;
 pub mod orchestration;
 pub mod pillar;
 mod plan;
+mod rollout;
+mod rollout_cut_off;
 pub mod runs;
