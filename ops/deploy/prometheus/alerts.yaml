@@ -465,6 +465,38 @@ groups:
             --active` to find the orchestration.
           runbook: ops/docs/runbook/orchestration.md
 
+      - alert: SalternRolloutStopped
+        expr: >-
+          max by (job, status)
+          (saltern_rollouts_active{status=~"stopped|rolled_back|rollback_failed|killed"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: a rollout has ended without success ({{ $labels.status }})
+          description: >-
+            Schedules and rules apply no states to its minions until it is dismissed. Run `saltern
+            rollout list --active` to find it.
+          runbook: ops/docs/runbook/rollout.md
+
+      - alert: SalternRolloutWaiting
+        expr: >-
+          max by (job, status)
+          (saltern_rollouts_active{status=~"awaiting_approval|paused"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: a rollout has waited an hour for an operator ({{ $labels.status }})
+          description: >-
+            Only some of its minions have the change. Run `saltern rollout list --active` to find
+            it, and then approve, resume or kill it.
+          runbook: ops/docs/runbook/rollout.md
+
       - alert: SalternReturnerFailing
         expr: >-
           max by (job, returner) (saltern_returner_failing

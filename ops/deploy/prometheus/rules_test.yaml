@@ -858,6 +858,43 @@ tests:
                 list --active` to find the orchestration.
               runbook: ops/docs/runbook/orchestration.md
 
+  - name: one rollout was rolled back, and another one waits for approval
+    interval: 1m
+    input_series:
+      - series: saltern_rollouts_active{job="saltern", instance="m1", status="running"}
+        values: 1x95
+      - series: saltern_rollouts_active{job="saltern", instance="m1", status="rolled_back"}
+        values: 0x5 1x90
+      - series: saltern_rollouts_active{job="saltern", instance="m1", status="awaiting_approval"}
+        values: 0x5 1x90
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternRolloutStopped
+      - eval_time: 10m
+        alertname: SalternRolloutStopped
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, status: rolled_back }
+            exp_annotations:
+              summary: "saltern: a rollout has ended without success (rolled_back)"
+              description: >-
+                Schedules and rules apply no states to its minions until it is dismissed. Run
+                `saltern rollout list --active` to find it.
+              runbook: ops/docs/runbook/rollout.md
+      - eval_time: 60m
+        alertname: SalternRolloutWaiting
+      - eval_time: 70m
+        alertname: SalternRolloutWaiting
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, status: awaiting_approval }
+            exp_annotations:
+              summary: "saltern: a rollout has waited an hour for an operator (awaiting_approval)"
+              description: >-
+                Only some of its minions have the change. Run `saltern rollout list --active` to
+                find it, and then approve, resume or kill it.
+              runbook: ops/docs/runbook/rollout.md
+
   - name: the schedule nightly has found drift
     interval: 1m
     input_series:
