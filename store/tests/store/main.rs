@@ -27,6 +27,7 @@ mod levels;
 mod logs;
 mod marks;
 mod minion_events;
+mod orchestrations;
 mod properties;
 mod requests;
 mod retention;

@@ -189,3 +189,50 @@ impl Execution {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two compiled states, the second of which requires the first. An orchestration continues
+    /// through an upgrade of the masters, so every later version must be able to read this.
+    const FROZEN_STATES: &str = r#"{
+        "states": [
+            {"id": "a", "name": "test.ping", "module": "salt", "function": "function", "sls": "o",
+             "location": {"environment": null, "file": "o.sls", "line": 1},
+             "chunk": [
+                ["tgt", {"Scalar": "web-1"}],
+                ["arg", {"List": [{"Bytes": [1]}]}],
+                ["kwarg", {"Map": {"is_ordered": true,
+                                   "entries": [[{"Scalar": "k"}, {"Scalar": 1}]]}}]],
+             "name_order": 0, "is_one_of_names": false, "reacts_to_watch": false},
+            {"id": "b", "name": "b", "module": "salt", "function": "state", "sls": "o",
+             "location": {"environment": null, "file": "o.sls", "line": 5},
+             "chunk": [], "name_order": 0, "is_one_of_names": false, "reacts_to_watch": false}],
+        "steps": [
+            {"state": 0, "is_dry_run": false, "dependencies": []},
+            {"state": 1, "is_dry_run": false, "dependencies": [["Require", 0]]}],
+        "listeners": [], "missing_listen_targets": [], "reactions": []
+    }"#;
+
+    /// The journal entry for the first of those states, which must stay readable, too.
+    const FROZEN_ENTRY: &str = r#"{
+        "position": 0, "call": "salt.function of a", "elapsed_micros": 5000,
+        "outcome": {"State": {
+            "result": true, "changes": {"omitted": ""}, "comment": "", "may_run": false,
+            "refused": false, "skip_req": false, "still_reacts": false, "warnings": []}}
+    }"#;
+
+    #[test]
+    fn the_states_and_the_journal_of_an_earlier_version_lead_to_the_same_call() {
+        let low = serde_json::from_str(FROZEN_STATES).expect("readable states");
+        let entry = serde_json::from_str(FROZEN_ENTRY).expect("a readable entry");
+        let mut execution = Execution::new(low, StateRunOptions::default());
+
+        assert!(execution.handle(&entry));
+        assert!(!execution.handle(&entry), "an outcome counts only for a pending call");
+
+        let pending: Vec<String> = execution.pending().map(|pending| pending.name()).collect();
+        assert_eq!(pending, ["salt.state of b"]);
+    }
+}

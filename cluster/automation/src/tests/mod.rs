@@ -1,6 +1,7 @@
 //! Tests of the driver with real tables, a log in memory, a paused clock and a fake renderer.
 
 mod operators;
+mod orchestrations;
 mod phases;
 mod python;
 mod returners;

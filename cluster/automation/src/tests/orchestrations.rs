@@ -1,0 +1,579 @@
+//! Tests of orchestrations, whose jobs the tests answer in the place of the minions.
+
+use super::{Driver, World, admin, assert_failed, minion, pass, runner_call, shop};
+use crate::Context;
+use crate::context::{Blocked, Renderer};
+use crate::runners::plan_call;
+use parking_lot::Mutex;
+use saltern_consensus::replica::Replica;
+use saltern_pillar::orchestrations::{CompileRequest, Rendered, Source};
+use saltern_sls::compile::Low;
+use saltern_store::command::{AccessCommand, Applied, AutomationCommand, Command, JobCommand};
+use saltern_wire::access::{Actor, Grant, Role, TokenId};
+use saltern_wire::automation::MASTER_ID;
+use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationView, StepStatus};
+use saltern_wire::automation::reaction::{ActionOutcome, RenderedFile, SkipReason};
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::event::Event;
+use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::settings::Settings;
+use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A renderer whose SLS files are high data. Every reaction file starts the orchestration `main`.
+struct Files {
+    files: Mutex<Value>,
+    is_unavailable: Mutex<bool>,
+}
+
+#[async_trait::async_trait]
+impl Renderer for Files {
+    async fn render(
+        &self,
+        _: &[String],
+        events: &[Event],
+        _: &Grant,
+        _: &Map,
+    ) -> Result<Vec<Vec<RenderedFile>>, Blocked> {
+        let call = runner_call(json!({ "function": "state.orch", "arguments": ["main"] }), false);
+        let file = RenderedFile { file: "start.sls".into(), calls: Ok(vec![call]) };
+        Ok(vec![vec![file]; events.len()])
+    }
+
+    async fn evaluate(&self, _: &[String], _: &Map) -> Result<Vec<Result<bool, String>>, Blocked> {
+        Ok(Vec::new())
+    }
+
+    async fn compile_orchestration(
+        &self,
+        mut request: CompileRequest,
+    ) -> Result<Rendered<Low>, Blocked> {
+        if *self.is_unavailable.lock() {
+            return Err(Blocked("the revision has not arrived".into()));
+        }
+        if let Source::Sls(names) = &request.source {
+            let Some(high) = self.files.lock().get(&names[0]).cloned() else {
+                return Ok(Err(vec![format!("{}.sls:1: no such file", names[0])]));
+            };
+            request.source = Source::High(high);
+        }
+        Ok(request.compile_without_files())
+    }
+}
+
+struct Scene {
+    world: World,
+    files: Arc<Files>,
+}
+
+/// Returns a state that pings `target`, with further `arguments`.
+fn ping(target: &str, arguments: &[Value]) -> Value {
+    let own = [json!({ "name": "test.ping" }), json!({ "tgt": target })];
+    json!({ "salt.function": ([own.as_slice(), arguments].concat()) })
+}
+
+fn orchestrate(name: &str) -> Value {
+    json!({ "salt.runner": [{ "name": "state.orchestrate" }, { "mods": name }] })
+}
+
+fn call(function: &str, keywords: &Value) -> RunnerCall {
+    serde_json::from_value(json!({ "function": function, "keywords": keywords })).unwrap()
+}
+
+fn step_of(job: &Job) -> String {
+    job.cause.as_ref().unwrap().step.as_ref().unwrap().name.clone()
+}
+
+impl Scene {
+    fn new(files: Value) -> Self {
+        Self::in_world(World::new(&json!({})), files)
+    }
+
+    fn in_world(world: World, files: Value) -> Self {
+        let files = Files { files: Mutex::new(files), is_unavailable: Mutex::new(false) };
+        Self { world, files: Arc::new(files) }
+    }
+
+    /// Starts a driver, as a new leader does.
+    fn lead(&self) -> Driver {
+        let reactions = Arc::clone(&self.files) as Arc<dyn Renderer>;
+        Driver::start(Context { reactions, ..self.world.context() })
+    }
+
+    fn start_call(&self, actor: Actor, call: RunnerCall) -> JobId {
+        let jid = self.world.jobs.new_jid();
+        let work = plan_call(self.world.replica.tables(), &call, None).unwrap();
+        let run = Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work }));
+        self.world.replica.apply_as(Some(actor), run, None).applied.unwrap();
+        jid
+    }
+
+    fn start_as(&self, actor: Actor) -> JobId {
+        self.start_call(actor, call("state.orchestrate", &json!({ "mods": "main" })))
+    }
+
+    fn start(&self) -> JobId {
+        self.start_as(admin("ann"))
+    }
+
+    /// Creates a token that may start orchestrations, and ping web-1.
+    fn token(&self, name: &str, number: u8) -> Actor {
+        let id = TokenId([number; 8]);
+        let grant = Grant {
+            functions: vec!["test.ping".into()],
+            targets: vec!["web-1".into()],
+            runners: vec!["state.orchestrate".into()],
+            ..Grant::from_role(Role::Operator)
+        };
+        let public_key = PublicKey([number; 32]);
+        let create =
+            AccessCommand::Create { id, public_key, name: name.into(), grant, ttl_ms: 3_600_000 };
+        self.world.replica.apply(Command::Access(create), None).applied.unwrap();
+        Actor { name: name.into(), role: Role::Operator, token: Some(id) }
+    }
+
+    fn set_paused(&self, actor: Actor, jid: JobId, paused: bool) -> Applied {
+        let pause = Command::Job(JobCommand::Pause { jid, paused, by: actor.name.clone() });
+        self.world.replica.apply_as(Some(actor), pause, None).applied
+    }
+
+    /// Returns `value` from every minion of the newest job of `step`, and lets the driver react.
+    async fn answer(&self, step: &str, value: Value) {
+        let job = self.world.opened().into_iter().rfind(|job| step_of(job) == step).unwrap();
+        let outcome = Outcome {
+            kind: OutcomeKind::Finished,
+            success: true,
+            retcode: 0,
+            value,
+            duration_ms: 1,
+        };
+        let part = ReturnPart::split(job.jid, &outcome).unwrap().remove(0);
+        let returns = job.targets.iter().map(|ordinal| (Ordinal(ordinal), part.clone())).collect();
+        let record = Command::Job(JobCommand::Record { returns });
+        self.world.replica.apply(record, None).applied.unwrap();
+        pass(1).await;
+    }
+
+    /// Returns the step of each job that was opened, oldest first.
+    fn started(&self) -> Vec<String> {
+        self.world.opened().iter().map(step_of).collect()
+    }
+
+    fn view(&self, jid: JobId) -> OrchestrationView {
+        self.world.replica.tables().orchestration(jid).unwrap().unwrap()
+    }
+
+    fn statuses(&self, jid: JobId) -> Vec<StepStatus> {
+        self.view(jid).steps.iter().map(|step| step.status).collect()
+    }
+
+    fn waits_for(&self, jid: JobId, position: usize) -> String {
+        self.view(jid).steps[position].waits_for.as_ref().unwrap().to_string()
+    }
+
+    fn result(&self, jid: JobId) -> Value {
+        self.world.replica.tables().orchestration_result(jid).unwrap().unwrap().value
+    }
+
+    #[track_caller]
+    fn assert_ended(&self, jid: JobId, status: OrchestrationStatus, reason: &str) {
+        let summary = self.view(jid).summary;
+        assert_eq!(summary.status, status, "{summary:?}");
+        assert!(summary.reason.as_deref().unwrap_or_default().contains(reason), "{summary:?}");
+        assert_eq!(self.world.events(&format!("salt/run/{jid}/ret")).len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_step_starts_once_although_the_leader_and_the_files_change() {
+    let scene = Scene::new(json!({ "main": { "a": ping("web-*", &[]), "b": ping("web-1", &[]) } }));
+    let jid = scene.start();
+    let first = [scene.lead(), scene.lead()];
+    pass(1).await;
+    assert_eq!(scene.waits_for(jid, 0), "2 of 2 minions: web-1, web-2");
+
+    drop(first);
+    *scene.files.files.lock() = json!({});
+    let second = scene.lead();
+    pass(1).await;
+    scene.answer("a", true.into()).await;
+    drop(second);
+    scene.answer("b", true.into()).await;
+    let _third = scene.lead();
+    pass(1).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    assert_eq!(scene.started(), ["a", "b"]);
+    let last_job = scene.world.opened().remove(1);
+    assert_eq!(last_job.user, "ann");
+    assert_eq!(last_job.cause.unwrap().to_string(), format!("orchestration {jid}, step b"));
+    let entry = &scene.result(jid)["data"][MASTER_ID]["salt_|-b_|-test.ping_|-function"];
+    assert_eq!(entry["changes"]["ret"], json!({ "web-1": true }));
+    assert_eq!(entry["__jid__"], last_job.jid.to_string());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_and_the_start_of_the_next_step_are_one_log_entry() {
+    let scene = Scene::new(json!({ "main": { "a": ping("web-1", &[]), "b": ping("web-1", &[]) } }));
+    let _leader = scene.lead();
+    scene.start();
+    pass(1).await;
+    scene.answer("a", true.into()).await;
+    scene.answer("b", true.into()).await;
+
+    let proposed = scene.world.replica.proposed_commands();
+    let is_step = |each: &&Command| matches!(each, Command::Automation(AutomationCommand::Step(_)));
+    assert_eq!(proposed.iter().filter(is_step).count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn parallel_steps_run_together_and_finish_in_any_order() {
+    let parallel = [json!({ "parallel": true })];
+    let requires = [json!({ "require": [{ "salt": "a" }, { "salt": "b" }] })];
+    let scene = Scene::new(json!({ "main": {
+        "a": ping("web-1", &parallel), "b": ping("web-2", &parallel), "c": ping("web-1", &requires),
+    }}));
+    let jid = scene.start();
+    let first = scene.lead();
+    pass(1).await;
+    assert_eq!(scene.view(jid).summary.current_steps, ["a", "b"]);
+
+    scene.answer("b", true.into()).await;
+    drop(first);
+    let _second = scene.lead();
+    pass(1).await;
+    assert_eq!(scene.started(), ["a", "b"]);
+
+    scene.answer("a", true.into()).await;
+    scene.answer("c", true.into()).await;
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_is_retried_and_its_last_failure_decides_the_requisites() {
+    let retry = [json!({ "retry": { "attempts": 2, "interval": 30 } })];
+    let scene = Scene::new(json!({ "main": {
+        "a": ping("web-1", &retry),
+        "b": ping("web-1", &[json!({ "require": [{ "salt": "a" }] })]),
+        "c": { "test.nop": [{ "onfail": [{ "salt": "a" }] }, { "fire_event": "rescued" }] },
+    }}));
+    let jid = scene.start();
+    let first = scene.lead();
+    pass(1).await;
+    scene.answer("a", false.into()).await;
+    assert!(scene.waits_for(jid, 0).starts_with("the next attempt, at "));
+
+    drop(first);
+    let _second = scene.lead();
+    pass(35).await;
+    scene.answer("a", false.into()).await;
+
+    assert_eq!(scene.started(), ["a", "a"]);
+    assert_eq!(
+        scene.statuses(jid),
+        [StepStatus::Failed, StepStatus::Skipped, StepStatus::Succeeded]
+    );
+    scene.assert_ended(jid, OrchestrationStatus::Failed, "failed: Attempt 1: Returned a result");
+    assert_eq!(scene.result(jid)["retcode"], 1);
+    let fired = scene.world.events(&format!("salt/state_result/{jid}/{MASTER_ID}/rescued"));
+    assert_eq!(fired[0].data["data"]["ret"]["result"], true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_sees_the_events_since_the_step_before_it_began() {
+    let wait = json!([{ "name": "up/*" }, { "id_list": ["x", "y", "z"] }, { "timeout": 600 }]);
+    let scene = Scene::new(
+        json!({ "main": { "a": ping("web-1", &[]), "b": { "salt.wait_for_event": wait } } }),
+    );
+    let jid = scene.start();
+    scene.world.send_as("bob", "up/early", json!({ "id": "z" }));
+    let first = scene.lead();
+    pass(1).await;
+
+    scene.world.send_as("bob", "up/1", json!({ "id": "x" }));
+    scene.answer("a", true.into()).await;
+    pass(2).await;
+    assert!(scene.waits_for(jid, 1).starts_with("the event up/* from y, z, until "));
+
+    drop(first);
+    scene.world.send_as("bob", "up/2", json!({ "id": "y" }));
+    let _second = scene.lead();
+    pass(3).await;
+    scene.world.send_as("bob", "up/3", json!({ "id": "z" }));
+    pass(1).await;
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_reaches_children_and_starts_no_further_step() {
+    let scene = Scene::new(json!({
+        "main": { "child": orchestrate("child") },
+        "child": { "a": ping("web-1", &[]), "b": ping("web-1", &[]) },
+    }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+    let child = scene.view(jid).steps[0].jids[0];
+
+    let refused = scene.set_paused(scene.token("ci", 1), jid, true).unwrap_err().to_string();
+    assert!(refused.contains("ci is not allowed to pause, resume or kill"), "{refused}");
+    scene.set_paused(admin("bob"), jid, true).unwrap();
+    scene.answer("a", true.into()).await;
+    assert_eq!(scene.view(child).summary.paused_by.as_deref(), Some("bob"));
+    assert_eq!(scene.statuses(child), [StepStatus::Succeeded, StepStatus::Pending]);
+
+    scene.set_paused(admin("bob"), jid, false).unwrap();
+    pass(1).await;
+    scene.answer("b", true.into()).await;
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    let refused = scene.set_paused(admin("bob"), jid, true).unwrap_err().to_string();
+    assert!(refused.contains("has already ended, so it cannot be paused"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kill_ends_the_children_and_their_jobs() {
+    let scene = Scene::new(json!({
+        "main": { "a": orchestrate("child"), "b": ping("web-2", &[]) },
+        "child": { "c": ping("web-1", &[]) },
+    }));
+    let leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+    let child = scene.view(jid).steps[0].jids[0];
+    let job = scene.world.opened().remove(0).jid;
+
+    let on_minions = json!({
+        "target": { "expression": "*" }, "function": "saltutil.kill_job", "arguments": [jid],
+    });
+    let on_minions = serde_json::from_value(on_minions).unwrap();
+    let refused = scene.world.jobs.submit(on_minions, "bob", RequestId::from_bytes([1; 16])).await;
+    assert!(refused.unwrap_err().message.contains("runs on the masters, so no minion can kill it"));
+
+    let request = RequestId::from_bytes([2; 16]);
+    let timeout = Duration::from_secs(5);
+    let killed = leader.automations.kill_workflow(jid, admin("bob"), request, timeout).await;
+    pass(1).await;
+
+    assert_eq!(killed.unwrap().targeted, [minion("web-1")]);
+    assert!(scene.world.replica.tables().is_killed(&job));
+    scene.assert_ended(jid, OrchestrationStatus::Killed, "stopped at step \"a\"");
+    scene.assert_ended(child, OrchestrationStatus::Killed, "bob killed it");
+    assert_eq!(scene.statuses(jid), [StepStatus::Interrupted, StepStatus::Pending]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn steps_act_under_the_starters_token_and_stop_when_it_is_revoked() {
+    let scene = Scene::new(json!({ "main": {
+        "a": ping("web-2", &[]),
+        "b": { "salt.runner": [{ "name": "test.arg" }] },
+        "c": ping("web-1", &[]),
+        "d": ping("web-1", &[]),
+    }}));
+    let _leader = scene.lead();
+    let starter = scene.token("ci", 1);
+    let jid = scene.start_as(starter.clone());
+    pass(2).await;
+
+    let revoke = Command::Access(AccessCommand::Revoke { id: starter.token.unwrap() });
+    scene.world.replica.apply(revoke, None).applied.unwrap();
+    scene.answer("c", true.into()).await;
+
+    let steps = scene.view(jid).steps;
+    assert!(steps[0].comment.contains("ci is not allowed to access web-2"), "{steps:?}");
+    assert_eq!(steps[1].status, StepStatus::Succeeded, "reading needs no permission");
+    assert_eq!(scene.started(), ["c"]);
+    scene.assert_ended(jid, OrchestrationStatus::Stopped, "stopped at step \"c\"");
+    scene.assert_ended(jid, OrchestrationStatus::Stopped, "has expired or was revoked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_ignores_the_work_of_its_orchestration_and_stops_it_when_deleted() {
+    let world = World::new(&shop("s*", json!({ "files": "start.sls" })));
+    let files = json!({ "main": { "a": ping("web-1", &[]), "b": ping("web-1", &[]) } });
+    let scene = Scene::in_world(world, files);
+    let _leader = scene.lead();
+    let event = scene.world.send("shop");
+    pass(1).await;
+    scene.answer("a", true.into()).await;
+
+    let ActionOutcome::Started(jid) = scene.world.record(event).actions[0].outcome else {
+        panic!("the rule has started nothing");
+    };
+    assert_eq!(scene.started(), ["a", "b"]);
+    assert!(scene.world.skipped(SkipReason::OwnCause) > 0);
+    let job = scene.world.opened().remove(0);
+    assert!(job.user == "Reactor" && job.cause.unwrap().is_automatic());
+
+    scene.world.push(&json!({}));
+    let reason = "rule shop, under whose permissions it ran, has been deleted";
+    scene.assert_ended(jid, OrchestrationStatus::Stopped, reason);
+    assert_failed(&scene.world.record(event).actions[0].outcome, "did not succeed: stopped at");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orchestration_that_starts_itself_fails_at_the_limit() {
+    let scene = Scene::new(json!({ "main": { "again": orchestrate("main") } }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(5).await;
+
+    let all = scene.world.replica.tables().orchestrations(None, 99, false, &|_| true).unwrap();
+    assert_eq!(all.len(), 8);
+    scene.assert_ended(all[0].jid, OrchestrationStatus::Failed, "may be nested only 8 deep");
+    scene.assert_ended(jid, OrchestrationStatus::Failed, "step \"again\"");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_start_shows_its_reason_and_a_broken_file_ends_it() {
+    let scene = Scene::new(json!({}));
+    *scene.files.is_unavailable.lock() = true;
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(5).await;
+    assert_eq!(scene.view(jid).summary.blocked.as_deref(), Some("the revision has not arrived"));
+
+    *scene.files.is_unavailable.lock() = false;
+    pass(5).await;
+    scene.assert_ended(jid, OrchestrationStatus::Failed, "main.sls:1: no such file");
+    assert_eq!(scene.result(jid)["data"][MASTER_ID], json!(["main.sls:1: no such file"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn parallel_steps_wait_for_their_share_of_the_open_jobs() {
+    let world =
+        World::with_settings(&json!({}), Settings { open_jobs_max: 2, ..Settings::default() });
+    let parallel = [json!({ "parallel": true })];
+    let files = json!({ "main": { "a": ping("web-1", &parallel), "b": ping("web-2", &parallel) } });
+    let scene = Scene::in_world(world, files);
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(5).await;
+    assert!(scene.view(jid).summary.blocked.unwrap().contains("waiting for a free job slot"));
+
+    scene.answer("a", true.into()).await;
+    pass(2).await;
+    assert_eq!(scene.view(jid).summary.blocked, None);
+    assert_eq!(scene.started(), ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn states_and_results_that_exceed_a_log_entry_are_stored_in_parts() {
+    let text = "x".repeat(1000);
+    let state = json!({ "test.show_notification": [{ "text": text }] });
+    let mut states: Map = (0..600).map(|number| (format!("n{number}"), state.clone())).collect();
+    states.insert("z".into(), ping("web-1", &[]));
+    let scene = Scene::new(json!({ "main": states }));
+    let jid = scene.start();
+    let first = scene.lead();
+    pass(1).await;
+
+    drop(first);
+    let _second = scene.lead();
+    scene.answer("z", true.into()).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    let result = scene.result(jid);
+    let results = result["data"][MASTER_ID].as_object().unwrap();
+    assert_eq!(results.values().filter(|entry| entry["comment"] == text).count(), 600);
+    for command in scene.world.replica.proposed_commands() {
+        assert!(
+            crate::reaction::encoded_size(&command) < saltern_wire::limits::LOG_ENTRY_BYTES_MAX
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_states_and_high_data_run_or_are_shown() {
+    let scene = Scene::new(json!({}));
+    let leader = scene.lead();
+    let single = json!({ "fun": "test.succeed_without_changes", "name": "a", "comment": "fine" });
+    let single = call("state.orchestrate_single", &single);
+    let request = RequestId::from_bytes([1; 16]);
+    let start = || leader.automations.start_orchestration(single.clone(), admin("ann"), request);
+    let jid = start().await.unwrap();
+    assert_eq!(start().await.unwrap(), jid, "a retry starts nothing");
+
+    let high = json!({ "data": { "a": ping("web-1", &[]) }, "test": true });
+    let dry_run = scene.start_call(admin("ann"), call("state.orchestrate_high", &high));
+    let show = call("state.orchestrate_show_sls", &json!({ "mods": "absent" }));
+    let shown = scene.start_call(admin("ann"), show);
+    pass(2).await;
+
+    let entry = &scene.result(jid)[MASTER_ID]["test_|-a_|-a_|-succeed_without_changes"];
+    assert_eq!(entry["comment"], "fine");
+    scene.assert_ended(dry_run, OrchestrationStatus::Succeeded, "");
+    assert!(scene.started().is_empty());
+    assert_failed(&scene.world.replica.tables().runner_result(&shown).unwrap().unwrap(), "absent");
+}
+
+#[tokio::test(start_paused = true)]
+async fn arguments_that_cannot_be_obeyed_are_refused() {
+    let scene = Scene::new(json!({}));
+    let leader = scene.lead();
+    for (function, keywords, message) in [
+        ("state.orch", json!({ "mods": "," }), "specify the name of an SLS file"),
+        (
+            "state.orch",
+            json!({ "mods": "a", "pillar_enc": "gpg" }),
+            "pass the pillar in plain text",
+        ),
+        (
+            "state.sls",
+            json!({ "mods": "a", "orchestration_jid": "1" }),
+            "the cluster assigns the id",
+        ),
+        (
+            "state.orchestrate_high",
+            json!({ "data": {}, "queue": true }),
+            "never wait for each other",
+        ),
+        (
+            "state.orchestrate_single",
+            json!({ "fun": "a", "name": "b" }),
+            "specify a state function",
+        ),
+        ("test.sleep", json!({}), "starts no orchestration; use state.orchestrate"),
+    ] {
+        let request = RequestId::from_bytes([1; 16]);
+        let call = call(function, &keywords);
+        let refused = leader.automations.start_orchestration(call, admin("ann"), request).await;
+        let refused = refused.unwrap_err().message;
+        assert!(refused.contains(message), "{refused}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_cannot_follow_the_stored_run_stops_it() {
+    use saltern_wire::automation::Step;
+    use saltern_wire::automation::orchestration::{OrchestrationChange, SealedPart};
+    use saltern_wire::automation::workflow::{WorkflowChange, WorkflowKind};
+
+    let entry = json!({
+        "position": 0, "call": "salt.state of a", "elapsed_micros": 1, "outcome": { "Failed": "" },
+    });
+    let other_call = OrchestrationChange { journal: vec![entry.to_string()], ..Default::default() };
+    let other_format =
+        OrchestrationChange { parts: vec![SealedPart(vec![0])], ..Default::default() };
+
+    for (change, reason) in [
+        (other_call, "differently from the one that started them, and does not get to salt.state"),
+        (other_format, "the leader cannot read the stored states"),
+    ] {
+        let scene = Scene::new(json!({ "main": { "a": ping("web-1", &[]) } }));
+        let _leader = scene.lead();
+        let jid = scene.start();
+        pass(1).await;
+
+        let row = scene.world.row(&WorkflowKind::Orchestration.id(jid).0);
+        let workflow = Some(Box::new(WorkflowChange::Orchestration(change)));
+        let step = Step { workflow, ..crate::kinds::step_from(&row) };
+        scene.world.apply(AutomationCommand::Step(step));
+        pass(1).await;
+
+        scene.assert_ended(jid, OrchestrationStatus::Stopped, reason);
+        assert_eq!(scene.started(), ["a"]);
+    }
+}

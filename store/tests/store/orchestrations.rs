@@ -1,0 +1,183 @@
+//! Tests the retention of orchestrations, their limit, and their end at a recovery.
+
+use crate::world::{
+    TestReplica, TestStorage, bootstrap, cluster, job, master_list, outcome, record_return,
+    return_parts, set_setting, sign,
+};
+use saltern_store::command::{Applied, AutomationCommand, Command, JobCommand, MasterCommand};
+use saltern_wire::access::{Actor, Role};
+use saltern_wire::automation::Step;
+use saltern_wire::automation::orchestration::{
+    Ending, Form, OrchestrationChange, OrchestrationStart, OrchestrationStatus, OrchestrationStep,
+    SealedPart, StateEntry, StepRecord, StepStatus, StepUpdate, Wait,
+};
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
+use saltern_wire::automation::step::Action;
+use saltern_wire::automation::workflow::{WorkflowChange, WorkflowKind};
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::event::Cursor;
+use saltern_wire::feature_level::LEVEL;
+use saltern_wire::fetch::Revisions;
+use saltern_wire::job::Job;
+use saltern_wire::{JobId, LogicalTime};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+fn start_command(jid: JobId) -> Command {
+    let call = RunnerCall { function: "state.orchestrate".into(), ..RunnerCall::default() };
+    let start = OrchestrationStart {
+        form: Form::Sls,
+        name: "deploy".into(),
+        test: false,
+        revisions: Revisions::default(),
+    };
+    let work = RunnerWork::Orchestrate(Box::new(start));
+    Command::Automation(AutomationCommand::Run(RunnerAction { jid, call, work }))
+}
+
+/// Returns the change that stores the compiled states, and opens `job` for the first step.
+fn first_change(job: &Job) -> OrchestrationChange {
+    let step = OrchestrationStep {
+        id: "ping".into(),
+        name: "test.ping".into(),
+        function: "salt.function".into(),
+        source: "deploy.sls:1".into(),
+        status: StepStatus::Running,
+        changed: false,
+        started: Some(job.opened),
+        finished: None,
+        jids: vec![job.jid],
+        comment: String::new(),
+        waits_for: None,
+    };
+    let wait = Some(Wait::Job { jid: job.jid, deadline: None });
+    let record = StepRecord { step, began: Some(Cursor::default()), wait, refusals: Vec::new() };
+    let actions = vec![(job.jid, Action::OpenJob { job: sign(job), batch: None })];
+
+    OrchestrationChange {
+        stamp: 1,
+        key: Some(PublicKey([7; 32])),
+        parts: vec![SealedPart(vec![1, 2, 3])],
+        is_compiled: true,
+        steps: vec![StepUpdate { position: 0, record, actions }],
+        ..OrchestrationChange::default()
+    }
+}
+
+fn step_command(jid: JobId, version: u64, change: OrchestrationChange) -> Command {
+    Command::Automation(AutomationCommand::Step(Step {
+        id: WorkflowKind::Orchestration.id(jid),
+        version,
+        cursor: Cursor::default(),
+        memory: BTreeMap::new(),
+        decisions: Vec::new(),
+        workflow: Some(Box::new(WorkflowChange::Orchestration(change))),
+    }))
+}
+
+/// Returns samples of the commands of an orchestration, with the names of their fixture files.
+pub fn sample_commands(opened: LogicalTime) -> [(&'static str, Command); 2] {
+    let jid = JobId::mint(opened, 8);
+    let result = StateEntry { tag: "a".into(), entry: json!({}), event: Some("done".into()) };
+    let change = OrchestrationChange {
+        journal: vec!["{}".into()],
+        results: vec![result],
+        abandoned: vec![jid],
+        blocked: Some("busy".into()),
+        ending: Some(Ending::Failed("broken".into())),
+        ..first_change(&job(opened, 9, &[2], 60_000))
+    };
+    [
+        ("orchestration_start", start_command(jid)),
+        ("orchestration_step", step_command(jid, 7, change)),
+    ]
+}
+
+fn replica(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["web1"]);
+    replica
+}
+
+fn start_as(replica: &mut TestReplica, name: &str) -> (JobId, Applied) {
+    replica.now = replica.now.plus(Duration::from_millis(1));
+    let jid = JobId::mint(replica.now, 2);
+    let actor = Actor { name: name.into(), role: Role::Admin, token: None };
+    (jid, replica.run_as(actor, start_command(jid)))
+}
+
+/// Starts an orchestration and its first step. Returns the ids of the orchestration and of the job.
+fn start_with_job(replica: &mut TestReplica) -> (JobId, JobId) {
+    let (jid, started) = start_as(replica, "ann");
+    started.unwrap();
+
+    let cause = Some(replica.tables.workflow(jid).unwrap().cause("ping"));
+    let ping = Job { cause, ..job(replica.now, 1, &[1], 60_000) };
+    let version = replica.tables.workflows()[0].version;
+    replica.run(step_command(jid, version, first_change(&ping))).unwrap();
+    (jid, ping.jid)
+}
+
+#[test]
+fn jobs_are_retained_while_their_orchestration_is_open_and_its_record_as_long_as_a_job() {
+    let mut replica = replica(&TestStorage::memory());
+    replica.run(set_setting("keep_jobs_seconds", json!(3600))).unwrap();
+    let (jid, ping) = start_with_job(&mut replica);
+    replica.run(record_return(1, return_parts(ping, &outcome("true", true)))).unwrap();
+    let pass_two_hours = |replica: &mut TestReplica| {
+        replica.advance_seconds(7200);
+        replica.run(Command::Tick).unwrap();
+    };
+
+    pass_two_hours(&mut replica);
+    assert!(replica.tables.job(&ping).unwrap().is_some());
+    assert_eq!(replica.tables.orchestration_keys().unwrap(), [PublicKey([7; 32])]);
+
+    replica.run(Command::Job(JobCommand::End { jid, by: "bob".into() })).unwrap();
+    replica.run(Command::Tick).unwrap();
+    assert!(replica.tables.orchestration(jid).unwrap().is_some());
+
+    pass_two_hours(&mut replica);
+    assert_eq!(replica.tables.job(&ping).unwrap(), None);
+    assert_eq!(replica.tables.orchestration(jid).unwrap(), None);
+    assert_eq!(replica.tables.orchestration_step(jid, 0).unwrap(), None);
+}
+
+#[test]
+fn a_recovery_stops_every_orchestration_at_its_step() {
+    let mut replica = replica(&TestStorage::memory());
+    let (jid, _) = start_with_job(&mut replica);
+
+    let recovery = MasterCommand::ForceNewCluster {
+        cluster: cluster(),
+        ca_certificate_pem: "fresh".into(),
+        secret_check: vec![9],
+        ca: None,
+        level: LEVEL,
+        master_list: master_list(2, 1, &[(1, "alpha")]),
+    };
+    replica.run(Command::Master(recovery)).unwrap();
+
+    let summary = replica.tables.orchestration_summary(jid).unwrap().unwrap();
+    let reason = summary.reason.unwrap();
+    let expected = "stopped at step \"ping\" (deploy.sls:1): the cluster was restored or recovered";
+    assert_eq!(summary.status, OrchestrationStatus::Stopped);
+    assert!(reason.starts_with(expected), "{reason}");
+    assert!(replica.tables.workflows().is_empty());
+}
+
+#[test]
+fn one_operator_leaves_half_of_the_open_workflows_to_others() {
+    let mut replica = replica(&TestStorage::memory());
+    for _ in 0..500 {
+        start_as(&mut replica, "ann").1.unwrap();
+    }
+
+    let refused = start_as(&mut replica, "ann").1.unwrap_err().to_string();
+
+    assert!(refused.contains("orchestrations and rollouts that may be open"), "{refused}");
+    start_as(&mut replica, "bob").1.unwrap();
+    assert!(replica.tables.automations().is_empty(), "an orchestration is not a definition");
+}
