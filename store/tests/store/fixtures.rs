@@ -99,6 +99,7 @@ fn sample_commands() -> Vec<(&'static str, Command)> {
     commands.push(("minion_scheduled_run", scheduled_run));
     commands.extend(sample_automation_commands(opened));
     commands.extend(sample_schedule_commands());
+    commands.extend(crate::rollouts::sample_commands(jid));
     commands.extend(crate::orchestrations::sample_commands(opened));
     commands
 }

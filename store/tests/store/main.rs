@@ -31,6 +31,7 @@ mod orchestrations;
 mod properties;
 mod requests;
 mod retention;
+mod rollouts;
 mod rot;
 mod rot_cases;
 mod scheduled_runs;

@@ -5,6 +5,7 @@ mod orchestrations;
 mod phases;
 mod python;
 mod returners;
+mod rollouts;
 mod rules;
 mod runners;
 mod schedules;

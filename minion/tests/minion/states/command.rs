@@ -453,7 +453,12 @@ fn test_mode_refuses_plans_deployments_and_startup_states() {
              runs; remove that setting, or run state.apply with test=False"
         );
 
-        for line in ["state.apply_plan 1 a", "state.deploy a", "state.sls a __startup__=True"] {
+        for line in [
+            "state.apply_plan 1 a",
+            "state.deploy a",
+            "state.sls a __startup__=True",
+            "state.apply a __healthy_for__=0",
+        ] {
             sandbox.assert_fails(line, 1, &[&reason]);
         }
         sandbox.call("state.plan a");

@@ -476,6 +476,42 @@ render: {}";
 }
 
 #[test]
+fn the_health_checks_of_a_rollout_must_keep_passing_after_the_states() {
+    // The second check passes only once, because it deletes its own file.
+    let files = "
+-- salt/app/init.sls
+include: [.config]
+-- salt/app/config.sls
+TMP/port: {file.managed: [contents: '80']}
+-- salt/app/config.test.yaml
+check: [cmd.run: {args: [cat TMP/port], equals: 80}]
+-- salt/flaky.sls
+TMP/once: {file.managed: [contents: up]}
+-- salt/flaky.test.yaml
+check: [cmd.run: {args: [rm TMP/once]}]
+-- salt/invalid.sls
+a: {test.nop: []}
+-- salt/invalid.test.yaml
+unknown: []
+-- salt/bare.sls
+a: {test.nop: []}";
+    let sandbox = MinionSandbox::new("", files);
+
+    for (call, code, expected) in [
+        ("apply app __healthy_for__=1", 0, "1 check passed for"),
+        ("apply flaky __healthy_for__=0", 0, "1 check passed"),
+        ("apply flaky __healthy_for__=600", 1, "flaky.test.yaml: cmd.run rm"),
+        ("apply invalid __healthy_for__=0", 1, "The health checks could not be made"),
+        ("apply bare __healthy_for__=0", 0, "The applied SLS files have no health checks"),
+        ("check app __healthy_for__=0", 0, "app/config.test.yaml: cmd.run"),
+        ("check bare __healthy_for__=0", 0, "passed"),
+        ("check app.config exclude='app.*'", 1, "nothing was checked"),
+    ] {
+        sandbox.assert_shell(&format!("salt-call state.{call}"), code, &[expected]);
+    }
+}
+
+#[test]
 fn state_tests_of_included_and_misnamed_files_are_not_skipped_silently() {
     let files = "
 -- salt/top.sls

@@ -1,0 +1,609 @@
+//! Tests of rollouts. The test plays the minions web-1 to web-8, which have the ordinals 1 to 8.
+
+use super::*;
+use crate::runners::Outside;
+use saltern_consensus::mesh::presence::AttachedMinion;
+use saltern_store::command::{
+    AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
+};
+use saltern_wire::access::{ReadScope, TokenId};
+use saltern_wire::api::ApiError;
+use saltern_wire::automation::rollout::{
+    HEALTH_KEYWORD, HEALTH_TAG, MinionState, RolloutControl, RolloutRequest, RolloutStatus,
+    RolloutView, RolloutWait, StopReason, UNCHECKED_KEY,
+};
+use saltern_wire::automation::runner::RunnerCall;
+use saltern_wire::environment::{Advance, FilesCommand, Source, SourceKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
+use saltern_wire::plan::PlanId;
+use saltern_wire::{JobId, MasterId, Ordinal, RequestId};
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use MinionState::{Absent, Failed, Frozen, Healthy, Lost, NotRolledBack, Pending, RolledBack};
+
+/// The id of the only API token in these tests.
+const TOKEN: TokenId = TokenId([7; 8]);
+
+/// A web server that responds with an error.
+struct BrokenServer;
+
+#[async_trait::async_trait]
+impl Outside for BrokenServer {
+    async fn call(&self, _: JobId, _: &RunnerCall) -> Result<Value, String> {
+        Err("HTTP status 503; pass raise_error=False".into())
+    }
+}
+
+/// A cluster with two revisions of the state tree, eight connected minions and a plan.
+struct Fleet {
+    world: World,
+    driver: Driver,
+    presence: Presence,
+    plan: PlanId,
+    requests: AtomicU8,
+}
+
+/// A rollout that has been started.
+struct Run<'a> {
+    fleet: &'a Fleet,
+    id: JobId,
+}
+
+fn web(number: u32) -> MinionId {
+    minion(&format!("web-{number}"))
+}
+
+fn key_of(number: u8) -> Identity {
+    Identity::from_seed([10 + number; 32])
+}
+
+fn commit(number: u8) -> ObjectId {
+    ObjectId([number; 20])
+}
+
+/// Starts a driver that sees all minions connected.
+fn lead(world: &World) -> (Driver, Presence) {
+    let context = world.context();
+    context.runners.replace_outside(Arc::new(BrokenServer));
+    let presence = context.presence.clone();
+    for number in 1..=8 {
+        presence.attach(AttachedMinion {
+            minion: web(number),
+            ordinal: Ordinal(number),
+            since: world.replica.now(),
+            version: String::new(),
+            round_trip_us: None,
+            agent: Default::default(),
+        });
+    }
+    (Driver::start(context), presence)
+}
+
+/// Publishes a revision of the state tree whose id consists of `number`.
+fn publish(world: &World, number: u8) {
+    let current = world.replica.tables().environment(TreeKind::Files, &Environment::base());
+    let source = Source {
+        kind: SourceKind::Push,
+        name: "main".into(),
+        rank: 0,
+        layer: commit(number),
+        commit: None,
+        master: None,
+        top_file: None,
+    };
+    let advance = Advance {
+        tree: TreeKind::Files,
+        environment: Environment::base(),
+        previous: current.map(|record| record.current.version),
+        commit: commit(number),
+        sources: vec![source],
+        subject: format!("change {number}"),
+        forced: false,
+        hidden: Vec::new(),
+        restores: None,
+    };
+
+    let held_until = world.replica.now().plus(Duration::from_secs(30));
+    let command = FilesCommand::Advance { advance, holders: vec![MasterId(1)], held_until };
+    world.replica.apply(Command::Files(command), None).applied.unwrap();
+}
+
+fn record(world: &World, jid: JobId, number: u32, success: bool, value: Value) {
+    let retcode = i32::from(!success);
+    let outcome = Outcome { kind: OutcomeKind::Finished, success, retcode, value, duration_ms: 1 };
+    let parts = ReturnPart::split(jid, &outcome).unwrap();
+    let returns = parts.into_iter().map(|part| (Ordinal(number), part)).collect();
+    world.replica.apply(Command::Job(JobCommand::Record { returns }), None).applied.unwrap();
+}
+
+/// Makes a plan for all minions, for which only `answering` return.
+async fn make_plan(world: &World, request: u8, answering: &[u32]) -> PlanId {
+    let submit = json!({
+        "target": { "expression": "*" },
+        "function": "state.plan",
+        "arguments": ["app"],
+        "keywords": { "pillar": { "port": 80 } },
+    });
+    let submit = serde_json::from_value(submit).unwrap();
+    let submitted = world.jobs.submit(submit, "ann", RequestId::from_bytes([request; 16])).await;
+    let jid = submitted.unwrap().0.jid;
+
+    let change = json!({ "file_|-a_|-a_|-managed": { "result": null, "changes": {} } });
+    for number in answering {
+        record(world, jid, *number, true, change.clone());
+    }
+    PlanId { jid, within: None }
+}
+
+impl Fleet {
+    async fn new() -> Self {
+        Self::with(&json!({}), Settings::default()).await
+    }
+
+    async fn with(config: &Value, settings: Settings) -> Self {
+        let world = World::with_settings(config, settings);
+        for number in 3..=8 {
+            world.replica.enrol(&web(number.into()), &key_of(number));
+        }
+        publish(&world, 1);
+        publish(&world, 2);
+
+        let plan = make_plan(&world, 200, &[1, 2, 3, 4, 5, 6, 7, 8]).await;
+        let (driver, presence) = lead(&world);
+        Self { world, driver, presence, plan, requests: AtomicU8::new(1) }
+    }
+
+    /// Returns a request for the plan with the `options` of its JSON form.
+    fn request(&self, mut options: Value) -> RolloutRequest {
+        options.as_object_mut().unwrap().entry("plan").or_insert(json!(self.plan));
+        serde_json::from_value(options).unwrap()
+    }
+
+    async fn try_start(&self, actor: Actor, options: Value) -> Result<Run<'_>, ApiError> {
+        let request = RequestId::from_bytes([self.requests.fetch_add(1, Ordering::SeqCst); 16]);
+        let started = self.driver.automations.start_rollout(actor, self.request(options), request);
+        let (id, _) = started.await?;
+        self.pass(2).await;
+        Ok(Run { fleet: self, id })
+    }
+
+    async fn start(&self, options: Value) -> Run<'_> {
+        self.try_start(admin("ann"), options).await.unwrap()
+    }
+
+    async fn refusal(&self, actor: Actor, options: Value) -> String {
+        self.try_start(actor, options).await.map(|run| run.id).unwrap_err().message
+    }
+
+    /// Lets `seconds` pass, with a tick in each.
+    async fn pass(&self, seconds: u64) {
+        for _ in 0..seconds {
+            pass(1).await;
+            self.apply(Command::Tick).unwrap();
+        }
+    }
+
+    fn apply(&self, command: Command) -> Applied {
+        self.world.replica.apply(command, None).applied
+    }
+
+    fn disconnect(&self, number: u32) {
+        self.presence.detach(&web(number), self.world.replica.now());
+    }
+
+    fn freeze(&self, minions: &[u32]) {
+        let action = FreezeAction::Freeze { reason: "disk swap".into(), duration_ms: None };
+        let minions = minions.iter().copied().collect();
+        self.apply(Command::Freeze(FreezeCommand { minions, target: "*".into(), action })).unwrap();
+    }
+
+    /// Creates a token with the permissions `grant` of an operator.
+    fn token(&self, mut grant: Value) -> Actor {
+        grant["role"] = "operator".into();
+        let create = AccessCommand::Create {
+            id: TOKEN,
+            public_key: key_of(99).public_key(),
+            name: "ci".into(),
+            grant: serde_json::from_value(grant).unwrap(),
+            ttl_ms: 3_600_000,
+        };
+        self.apply(Command::Access(create)).unwrap();
+        Actor { name: "ci".into(), role: Role::Operator, token: Some(TOKEN) }
+    }
+}
+
+impl Run<'_> {
+    fn tables(&self) -> &Tables {
+        self.fleet.world.replica.tables()
+    }
+
+    fn view(&self) -> RolloutView {
+        self.tables().rollout(self.id, &ReadScope::default()).unwrap().unwrap()
+    }
+
+    fn status(&self) -> RolloutStatus {
+        self.view().summary.status
+    }
+
+    fn reason(&self) -> StopReason {
+        self.view().summary.stop.unwrap().reason
+    }
+
+    /// Returns the states of web-1 to web-8.
+    fn states(&self) -> Vec<MinionState> {
+        let mut minions: Vec<_> = self.view().waves.into_iter().flat_map(|w| w.minions).collect();
+        minions.sort_by(|one, other| one.minion.cmp(&other.minion));
+        minions.into_iter().map(|minion| minion.state).collect()
+    }
+
+    /// Returns the newest job.
+    fn job(&self) -> Job {
+        let jid = self.tables().rollout_record(self.id).unwrap().jobs.last().unwrap().jid;
+        self.tables().job(&jid).unwrap().unwrap().job
+    }
+
+    /// Returns the minions that may start the newest job.
+    fn offered(&self) -> Vec<u32> {
+        self.tables().waiting_for(&self.job().jid).unwrap_or_default().iter().collect()
+    }
+
+    /// Lets a minion start the newest job, which it must be allowed to.
+    fn accept(&self, number: u32) {
+        let jid = self.job().jid;
+        let accepted = vec![(jid, Ordinal(number))];
+        self.fleet.apply(Command::Job(JobCommand::Accept { accepted })).unwrap();
+        let (progress, _) = self.tables().progress_of(&jid, Ordinal(number)).unwrap().unwrap();
+        assert_eq!(progress, Progress::Accepted, "web-{number}");
+    }
+
+    fn answer(&self, number: u32, success: bool) {
+        self.accept(number);
+        let entry = json!({
+            "__id__": "health_checks", "result": success, "comment": "port 80 is closed",
+            UNCHECKED_KEY: true,
+        });
+        record(&self.fleet.world, self.job().jid, number, success, json!({ HEALTH_TAG: entry }));
+    }
+
+    /// Lets every minion succeed in the newest job, and lets the leader take its next steps.
+    async fn finish_job(&self) {
+        while let Some(number) = self.offered().first() {
+            self.answer(*number, true);
+        }
+        self.fleet.pass(1).await;
+    }
+
+    /// Lets a wave without a soak time succeed.
+    async fn finish_wave(&self) {
+        self.finish_job().await;
+        self.finish_job().await;
+    }
+
+    fn control_as(&self, actor: Actor, control: RolloutControl) -> Result<(), String> {
+        let command =
+            Command::Automation(AutomationCommand::ControlRollout { id: self.id, control });
+        let committed = self.fleet.world.replica.apply_as(Some(actor), command, None);
+        committed.applied.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn control(&self, control: RolloutControl) -> Result<(), String> {
+        self.control_as(admin("bob"), control)
+    }
+
+    /// Returns the last part of the tag of each event of the rollout.
+    fn changes(&self) -> Vec<String> {
+        let prefix = format!("saltern/rollout/{}/", self.id);
+        let is_own = |tag: &str| tag.starts_with(&prefix);
+        let events = self.tables().events_after(Cursor::default(), 10_000, &is_own).unwrap().events;
+        assert!(events.iter().all(saltern_wire::event_types::is_documented));
+        events.iter().map(|event| event.tag[prefix.len()..].to_owned()).collect()
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, expected: &str) {
+    assert!(text.contains(expected), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waves_soak_and_wait_for_approval_and_the_hold_ends_with_the_last_check() {
+    let fleet = Fleet::new().await;
+    let options = json!({
+        "waves": ["1", "100%"], "budget": "3", "healthy_for_ms": 1500, "soak_ms": 10_000,
+        "approve": true,
+    });
+    let run = fleet.start(options).await;
+    assert_eq!((run.offered(), run.view().summary.held), (vec![1], 8));
+    assert_eq!(run.job().keywords[HEALTH_KEYWORD], 1.5);
+
+    run.finish_job().await;
+    assert!(matches!(run.view().summary.waiting_for, Some(RolloutWait::Soak { .. })));
+    fleet.pass(10).await;
+    let check = run.job();
+    assert_eq!((check.function.as_str(), &check.keywords["mods"]), ("state.check", &json!("app")));
+    assert!(!check.by_admin, "the plan's pillar must not become trusted");
+
+    run.finish_job().await;
+    assert_eq!(run.status(), RolloutStatus::AwaitingApproval);
+    run.control(RolloutControl::Approve).unwrap();
+    assert_has(&run.control(RolloutControl::Approve).unwrap_err(), "because its status is");
+    fleet.pass(1).await;
+    assert_eq!(run.offered(), [2, 3, 4]);
+
+    run.finish_job().await;
+    fleet.pass(10).await;
+    assert_eq!((run.offered().len(), run.view().summary.held), (8, 8));
+    run.finish_job().await;
+    assert_eq!((run.states(), run.view().summary.held), (vec![Healthy; 8], 0));
+    assert_has(&run.view().notices[0], "web-1 has no health checks");
+    let expected = ["started", "wave", "awaiting_approval", "approved", "wave", "succeeded"];
+    assert_eq!(run.changes(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_budget_counts_failed_and_unfinished_minions_across_waves() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["2", "100%"], "budget": "3" })).await;
+    run.answer(1, false);
+    run.finish_wave().await;
+    assert_eq!(run.offered(), [3, 4]);
+
+    run.accept(4);
+    run.answer(3, false);
+    assert!(run.offered().is_empty());
+    run.answer(4, true);
+    assert_eq!(run.offered(), [5]);
+
+    // No time passes, so no leader has a part in the stop.
+    run.answer(5, false);
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::Budget));
+    assert_eq!(run.states(), [Failed, Healthy, Failed, Healthy, Failed, Pending, Pending, Pending]);
+    let view = run.view();
+    assert_eq!(
+        view.waves[0].minions[0].detail.as_deref(),
+        Some("health_checks: port 80 is closed")
+    );
+    assert_eq!(view.summary.held, 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_that_is_cut_off_keeps_its_place_and_then_counts_as_failed() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "timeout_ms": 20_000 })).await;
+    run.accept(1);
+    fleet.disconnect(1);
+
+    fleet.pass(15).await;
+    let waiting_for = run.view().summary.waiting_for.unwrap().to_string();
+    assert_eq!(waiting_for, "web-1 to apply the plan and pass the health checks");
+
+    fleet.pass(10).await;
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::Budget));
+    assert_eq!(run.states()[..2], [Lost, Pending]);
+    assert!(run.offered().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_in_an_earlier_wave_takes_back_a_turn_that_was_already_offered() {
+    let fleet = Fleet::new().await;
+    let options = json!({ "waves": ["1", "100%"], "budget": "2", "timeout_ms": 5000 });
+    let run = fleet.start(options).await;
+    run.finish_wave().await;
+    assert_eq!(run.offered(), [2, 3]);
+
+    fleet.disconnect(1);
+    fleet.pass(7).await;
+    assert_eq!(run.offered(), [3]);
+
+    // The minion that lost its turn gets another job.
+    run.finish_job().await;
+    assert_eq!(run.offered(), [2]);
+    run.finish_wave().await;
+    assert_eq!(run.status(), RolloutStatus::Succeeded);
+    assert_eq!(run.states()[..3], [Lost, Healthy, Healthy]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_after_the_soak_rolls_the_changed_minions_back_under_a_new_leader() {
+    let mut fleet = Fleet::new().await;
+    let options = json!({ "waves": ["3", "100%"], "back_to": "previous" });
+    let id = fleet.start(options).await.id;
+    (fleet.driver, fleet.presence) = lead(&fleet.world);
+    let run = Run { fleet: &fleet, id };
+    run.finish_job().await;
+
+    run.answer(2, false);
+    fleet.pass(2).await;
+    let job = run.job();
+    assert_eq!((run.status(), job.function.as_str()), (RolloutStatus::RollingBack, "state.apply"));
+    assert_eq!(job.revisions.unwrap().files[&Environment::base()], commit(1));
+    assert_eq!(run.offered(), [2], "the failed minion goes first");
+
+    run.finish_job().await;
+    assert_eq!(run.states()[..4], [RolledBack, RolledBack, RolledBack, Pending]);
+    assert_eq!(run.changes(), ["started", "wave", "stopping", "rolling_back", "rolled_back"]);
+
+    let held = fleet.refusal(admin("ann"), json!({})).await;
+    assert_has(&held, "saltern rollout dismiss");
+    run.control(RolloutControl::Dismiss).unwrap();
+    let repeated = fleet.refusal(admin("ann"), json!({})).await;
+    assert_has(&repeated, "cannot be rolled out again, because rollout");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_that_breaks_healthy_minions_stops_too() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "previous" })).await;
+    run.answer(1, true);
+    run.answer(2, true);
+    run.answer(3, false);
+    fleet.pass(1).await;
+
+    run.answer(3, false);
+    run.answer(1, false);
+
+    assert_eq!(run.status(), RolloutStatus::RollbackFailed);
+    assert_eq!(run.states()[..4], [NotRolledBack, NotRolledBack, NotRolledBack, Pending]);
+    assert!(run.offered().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_url_stops_the_rollout_and_its_path_is_not_shown() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "check_url": "https://me:pw@shop.test/health" })).await;
+    run.finish_wave().await;
+    fleet.pass(5).await;
+
+    assert_eq!(run.reason(), StopReason::Check("HTTP status 503".into()));
+    assert_eq!(run.view().check_site.unwrap(), "https://shop.test");
+}
+
+#[tokio::test(start_paused = true)]
+async fn absent_and_frozen_minions_cost_nothing_and_never_stand_for_the_first_wave() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["1", "100%"], "timeout_ms": 3000 })).await;
+    fleet.disconnect(1);
+    fleet.freeze(&[2, 8]);
+
+    fleet.pass(6).await;
+    assert_eq!((run.view().summary.wave, run.offered()), (1, vec![3]));
+
+    run.finish_wave().await;
+    run.finish_wave().await;
+    assert_eq!(run.status(), RolloutStatus::Succeeded);
+    assert_eq!(run.states(), [Absent, Frozen, Healthy, Healthy, Healthy, Healthy, Healthy, Frozen]);
+    assert_has(&run.view().notices[0], "the rollout skipped web-1, web-2, web-8");
+    assert_eq!(run.tables().frozen().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_that_can_change_no_minion_does_not_succeed() {
+    let fleet = Fleet::new().await;
+    fleet.freeze(&[1, 2, 3, 4, 5, 6, 7, 8]);
+
+    let run = fleet.start(json!({})).await;
+
+    assert_has(&run.reason().to_string(), "too many of its minions are offline or frozen");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_minion_whose_key_is_deleted_counts_as_failed() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"] })).await;
+    run.accept(1);
+
+    let delete = |keys| KeyCommand::Delete { keys, by: "ann".into() };
+    fleet.world.replica.decide(delete, &web(1), &key_of(1)).unwrap();
+
+    assert_eq!((run.reason(), run.states()[0]), (StopReason::Budget, Lost));
+}
+
+#[tokio::test(start_paused = true)]
+async fn operators_pause_resume_kill_and_dismiss_a_rollout() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "previous" })).await;
+    run.control(RolloutControl::Pause).unwrap();
+    run.answer(1, true);
+    fleet.pass(2).await;
+    assert_eq!((run.status(), run.offered()), (RolloutStatus::Paused, Vec::new()));
+
+    run.control(RolloutControl::Resume).unwrap();
+    run.accept(2);
+    assert_has(&run.control(RolloutControl::Dismiss).unwrap_err(), "wait for it to end");
+
+    // Killing the wave's job kills the rollout, and the running minion still gets its result.
+    let jid = run.job().jid;
+    fleet.apply(Command::Job(JobCommand::End { jid, by: "bob".into() })).unwrap();
+    assert_eq!(run.reason(), StopReason::Killed("bob".into()));
+    record(&fleet.world, jid, 2, true, json!({}));
+    fleet.pass(2).await;
+    assert_eq!(run.status(), RolloutStatus::Killed);
+    assert_eq!(run.states()[..3], [Healthy, Healthy, Pending]);
+    assert_has(&run.control(RolloutControl::Resume).unwrap_err(), "start another rollout");
+
+    run.control(RolloutControl::Dismiss).unwrap();
+    assert_eq!(run.view().summary.held, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_needs_the_permissions_for_all_its_work_and_ends_with_its_token() {
+    let fleet = Fleet::new().await;
+    let functions = ["state.apply_plan", "state.check"];
+    let actor = fleet.token(json!({ "functions": functions, "targets": ["web-*"] }));
+
+    let refusal = fleet.refusal(actor.clone(), json!({ "back_to": "previous" })).await;
+    assert_has(&refusal, "state.apply");
+    let refusal = fleet.refusal(actor.clone(), json!({ "check_url": "http://a.test/" })).await;
+    assert_has(&refusal, "http://a.test");
+
+    let run = fleet.try_start(actor, json!({})).await.unwrap();
+    let viewer = Actor { name: "vic".into(), role: Role::Viewer, token: None };
+    run.control_as(viewer, RolloutControl::Kill).unwrap_err();
+    let narrow = Grant { targets: vec!["web-1".into()], ..Grant::viewer() }.read_scope();
+    assert!(run.tables().rollouts(&narrow).unwrap().is_empty());
+
+    fleet.apply(Command::Access(AccessCommand::Revoke { id: TOKEN })).unwrap();
+    assert_has(&run.reason().to_string(), "has expired or was revoked");
+    assert!(run.offered().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_waits_for_its_window_and_keeps_its_plan_and_revisions_meanwhile() {
+    let config = json!({ "windows": { "leap": { "cron": "0 0 29 2 *", "seconds": 20 } } });
+    let fleet =
+        Fleet::with(&config, Settings { keep_jobs_seconds: 60, ..Settings::default() }).await;
+    let run = fleet.start(json!({ "window": "leap", "back_to": "previous" })).await;
+
+    for number in 3..30 {
+        publish(&fleet.world, number);
+    }
+    fleet.pass(100).await;
+
+    assert!(matches!(run.view().summary.waiting_for, Some(RolloutWait::Window { .. })));
+    assert!(run.tables().job(&fleet.plan.jid).unwrap().is_some());
+    let base = run.tables().environment(TreeKind::Files, &Environment::base()).unwrap();
+    assert!(base.revisions().any(|revision| revision.commit == commit(1)));
+
+    // The record stays for as long as the hold, and then for as long as jobs do.
+    run.control(RolloutControl::Kill).unwrap();
+    fleet.pass(100).await;
+    run.control(RolloutControl::Dismiss).unwrap();
+    fleet.pass(100).await;
+    assert_has(&run.control(RolloutControl::Dismiss).unwrap_err(), "no rollout has the id");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_wave_gets_minions_that_can_show_a_problem() {
+    let fleet = Fleet::new().await;
+    let plan = make_plan(&fleet.world, 201, &[1, 2, 4, 5]).await;
+    record(&fleet.world, plan.jid, 3, true, json!({}));
+    fleet.freeze(&[1]);
+    fleet.disconnect(2);
+
+    let request = fleet.request(json!({ "plan": plan, "waves": ["1", "3", "100%"] }));
+    let preview = fleet.driver.automations.preview_rollout(admin("ann"), request).await.unwrap();
+
+    assert_eq!(preview.waves, [vec![web(4)], vec![web(3), web(5)], vec![web(1), web(2)]]);
+    assert_eq!(preview.unplanned, [web(6), web(7), web(8)]);
+    assert_has(&preview.notices.join("\n"), "skipped if they still are at their turn: web-2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_is_refused_with_the_reason_or_happens_once() {
+    let fleet = Fleet::new().await;
+    let empty = make_plan(&fleet.world, 201, &[]).await;
+    for (options, expected) in [
+        (json!({ "plan": empty }), "no accepted minion has returned for plan"),
+        (json!({ "back_to": "0202" }), "has the same files as the plan, so going back"),
+        (json!({ "back_to": "ffff" }), "has no revision"),
+        (json!({ "window": "never" }), "no maintenance window is named"),
+    ] {
+        assert_has(&fleet.refusal(admin("ann"), options).await, expected);
+    }
+
+    let request = RequestId::from_bytes([100; 16]);
+    let start =
+        || fleet.driver.automations.start_rollout(admin("ann"), fleet.request(json!({})), request);
+    assert_eq!(start().await.unwrap(), start().await.unwrap());
+}
