@@ -35,6 +35,7 @@ fn populated_replica(storage: &TestStorage) -> (TestReplica, JobId, JobId) {
         .run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 }))
         .unwrap();
     crate::automations::add_every_kind_of_row(&mut replica);
+    crate::orchestrations::add_every_kind_of_row(&mut replica);
     (replica, done, open)
 }
 

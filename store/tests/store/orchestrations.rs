@@ -120,6 +120,19 @@ fn start_with_job(replica: &mut TestReplica) -> (JobId, JobId) {
     (jid, ping.jid)
 }
 
+/// Adds one row of each kind that an orchestration has, without opening a job.
+pub fn add_every_kind_of_row(replica: &mut TestReplica) {
+    let (jid, started) = start_as(replica, "ann");
+    started.unwrap();
+
+    let mut change = first_change(&job(replica.now, 1, &[1], 60_000));
+    change.steps[0].actions.clear();
+    change.journal.push("{}".into());
+    change.results.push(StateEntry { tag: "a".into(), entry: json!({}), event: None });
+    let version = replica.tables.workflows()[0].version;
+    replica.run(step_command(jid, version, change)).unwrap();
+}
+
 #[test]
 fn jobs_are_retained_while_their_orchestration_is_open_and_its_record_as_long_as_a_job() {
     let mut replica = replica(&TestStorage::memory());
