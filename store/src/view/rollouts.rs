@@ -389,7 +389,10 @@ mod tests {
 
     #[test]
     fn a_failure_is_described_by_its_first_cause() {
-        let state = |id: &str, number: u64, result: bool| json!({ "__id__": id, "__run_num__": number, "result": result, "comment": "no\nmore" });
+        let state = |id: &str, number: u64, result: bool| {
+            let comment = "no\nmore";
+            json!({ "__id__": id, "__run_num__": number, "result": result, "comment": comment })
+        };
         let states = json!({
             "c": state("late", 2, false),
             "a": state("fine", 0, true),
