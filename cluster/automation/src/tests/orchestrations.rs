@@ -334,6 +334,26 @@ async fn a_pause_reaches_children_and_starts_no_further_step() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_batch_is_paused_with_its_orchestration_and_ended_at_its_deadline() {
+    let batch = [json!({ "batch": 1 }), json!({ "deadline": 120 })];
+    let scene = Scene::new(json!({ "main": { "a": ping("web-*", &batch) } }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+    let job = scene.world.opened().remove(0).jid;
+    let is_paused = || scene.world.replica.tables().batch_of(&job).unwrap().status.paused;
+
+    scene.set_paused(admin("bob"), jid, true).unwrap();
+    assert!(is_paused());
+    scene.set_paused(admin("bob"), jid, false).unwrap();
+    assert!(!is_paused());
+
+    pass(125).await;
+    scene.assert_ended(jid, OrchestrationStatus::Failed, "step \"a\"");
+    assert!(scene.world.replica.tables().is_killed(&job));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_kill_ends_the_children_and_their_jobs() {
     let scene = Scene::new(json!({
         "main": { "a": orchestrate("child"), "b": ping("web-2", &[]) },
