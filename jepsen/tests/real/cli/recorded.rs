@@ -194,10 +194,11 @@ impl Case {
         let mut answer: Value = serde_json::from_str(&answer)?;
 
         // Output that is not JSON is in a numbered section, where every duration is 1 ms.
+        let master = Regex::new(r"\bmaster\b")?;
         for command in answer["commands"].as_array_mut().into_iter().flatten() {
             if let Some(number) = command["text"].as_u64() {
                 let text = self.section(&format!("text {number}")).trim();
-                let text = Regex::new(r"\bmaster\b")?.replace_all(text, MASTER_ID);
+                let text = master.replace_all(text, MASTER_ID);
                 command["text"] = text.replace(" 1 ms", " {text}s").into();
             }
         }
