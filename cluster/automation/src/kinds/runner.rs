@@ -225,9 +225,9 @@ async fn show_orchestration(
         Err(error) => return Ok(Err(error.message)),
     };
 
-    let tables = context.tables();
-    let grant = &row.definition.grant;
-    let request = call.compile_request(tables, tables.revisions(), grant, started.cause.as_ref());
+    let revisions = context.tables().revisions();
+    let guards_pillar = started.cause.as_ref().is_some_and(Cause::is_automatic);
+    let request = call.compile_request(revisions, &row.definition.grant, guards_pillar);
     Ok(match context.reactions.show_orchestration(request).await? {
         Ok(declarations) => Ok(serde_json::json!({ MASTER_ID: declarations })),
         Err(errors) => Err(errors.join("\n")),

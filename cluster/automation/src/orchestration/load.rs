@@ -37,7 +37,7 @@ pub(super) async fn load(
     };
 
     if !stored.record.is_compiled {
-        let (low, json) = match compile(context, workflow, grant, &call, &stored.request).await? {
+        let (low, json) = match compile(context, grant, &call, &stored.request).await? {
             Ok(compiled) => compiled,
             Err(errors) => return Ok(Err(invalid(&errors))),
         };
@@ -52,7 +52,7 @@ pub(super) async fn load(
 
     let low = if planted::is(Planted::NewLeaderRendersOrchestration) {
         stored.request.revisions = context.tables().revisions();
-        let compiled = compile(context, workflow, grant, &call, &stored.request).await?;
+        let compiled = compile(context, grant, &call, &stored.request).await?;
         compiled.map(|(low, _)| low).map_err(|errors| invalid(&errors))
     } else {
         unseal(context, &stored)?
@@ -70,13 +70,11 @@ pub(super) async fn load(
 /// Renders and checks the states. Returns them together with the JSON that is to be stored.
 async fn compile(
     context: &Context,
-    workflow: &Workflow,
     grant: &Grant,
     call: &OrchestrateCall,
     request: &OrchestrationRequest,
 ) -> Result<Result<(Low, String), Vec<String>>, Blocked> {
-    let revisions = request.revisions.clone();
-    let inputs = call.compile_request(context.tables(), revisions, grant, workflow.starter.cause());
+    let inputs = call.compile_request(request.revisions.clone(), grant, request.guards_pillar);
     let low = match context.reactions.compile_orchestration(inputs).await? {
         Ok(low) => low,
         Err(errors) => return Ok(Err(errors)),

@@ -10,7 +10,6 @@ use saltern_wire::automation::catalog::{Callee, Work, classify};
 use saltern_wire::automation::orchestration::{Form, OrchestrationStart};
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
-use saltern_wire::event::Cause;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::Environment;
 use saltern_wire::{Map, Value};
@@ -96,19 +95,14 @@ impl OrchestrateCall {
         OrchestrationStart { form, name, test, revisions: tables.revisions() }
     }
 
-    /// Returns the inputs for rendering the orchestration. `cause` is the reaction or the scheduled
-    /// run that is behind the call, if one is.
+    /// Returns the inputs for rendering the orchestration. `guards_pillar` says whether the call's
+    /// pillar may contain free text from an event.
     pub(crate) fn compile_request(
         &self,
-        tables: &Tables,
         revisions: Revisions,
         grant: &Grant,
-        cause: Option<&Cause>,
+        guards_pillar: bool,
     ) -> CompileRequest {
-        // Only a rule with `trust_data` can pass free text from an event to a runner.
-        let rule = cause.and_then(|cause| tables.automation(cause.rules().last()?));
-        let guards_pillar = rule.is_some_and(|rule| rule.definition.trusts_data());
-
         CompileRequest {
             saltenv: self.saltenv.clone(),
             pillarenv: self.pillarenv.clone(),

@@ -62,6 +62,16 @@ pub(super) fn start(
     }
     files::require_usable(tx.index, &start.revisions)?;
 
+    // The rule may lose `trust_data` before a child is rendered, so its value is stored.
+    let guards_pillar = match parent {
+        Some(parent) => table::get::<OrchestrationRequest>(&tx.overlay, parent.jid, 0)?
+            .is_some_and(|request| request.guards_pillar),
+        None => starter
+            .cause()
+            .and_then(|cause| tx.index.automations.rows.get(&cause.rule))
+            .is_some_and(|row| row.automation.definition.trusts_data()),
+    };
+
     let summary = OrchestrationSummary {
         jid,
         function: started.call.function.clone(),
@@ -112,8 +122,11 @@ pub(super) fn start(
         paused_with: Vec::new(),
     };
     table::put_record(&mut tx.overlay, &record);
-    let request =
-        OrchestrationRequest { call: started.call.clone(), revisions: start.revisions.clone() };
+    let request = OrchestrationRequest {
+        call: started.call.clone(),
+        revisions: start.revisions.clone(),
+        guards_pillar,
+    };
     table::put(&mut tx.overlay, jid, 0, &request);
     Ok(())
 }

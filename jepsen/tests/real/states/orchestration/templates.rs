@@ -13,8 +13,22 @@ const RULES: &str = "reactor: [note: {files: [salt://react.sls], trust_data: tru
 const REACT: &str = "\
 start:
   runner.state.orchestrate:
-    - mods: note
+    - mods: outer
     - pillar: {text: {{ data.text | json }}}
+";
+
+/// An orchestration that waits for `$LAB/go`, and then passes its text to a child.
+const OUTER: &str = "\
+wait:
+  salt.function:
+    - name: cmd.run
+    - tgt: minion-1
+    - arg: ['touch LAB/waiting; until test -e LAB/go; do sleep 0.1; done']
+child:
+  salt.runner:
+    - name: state.orchestrate
+    - mods: note
+    - pillar: {text: {{ pillar.text | json }}}
 ";
 
 /// An orchestration that prints its text without quoting it.
@@ -45,7 +59,9 @@ def run():
 async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::Result<()> {
     let test_cluster = RealCluster::start(1, 1).await?;
     let shell = Shell::of(&test_cluster)?;
-    push(&shell, &[("react.sls", REACT), ("note.sls", NOTE), ("runaway.sls", RUNAWAY)])?;
+    let files =
+        [("react.sls", REACT), ("outer.sls", OUTER), ("note.sls", NOTE), ("runaway.sls", RUNAWAY)];
+    push(&shell, &files)?;
 
     let limit = "runaway.sls: the orchestration's templates exceed the limit of";
     shell.check_output("salt-run state.orchestrate runaway", 1, &[limit])?;
@@ -54,6 +70,11 @@ async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::R
     std::fs::write(test_cluster.dir.path().join("rules.yaml"), RULES)?;
     shell.run("saltern automation push $LAB/rules.yaml --yes")?;
     shell.run(&format!("saltern event send note '{}'", json!({ "text": text })))?;
+
+    // The text stays a value in a child that is rendered after the rule has lost `trust_data`.
+    shell.retry("test -e $LAB/waiting")?;
+    shell.run("sed -i s/true/false/ $LAB/rules.yaml")?;
+    shell.run("saltern automation push $LAB/rules.yaml --yes && touch $LAB/go")?;
     assert_eq!(shell.retry("cat $LAB/note")?, text);
     Ok(())
 }
