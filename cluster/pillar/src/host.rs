@@ -8,7 +8,7 @@ use crate::cache::{Reads, digest_of};
 use crate::master::PillarMaster;
 use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
-use crate::runners::{RUNNER_FUNCTIONS, is_for_pillar};
+use crate::runners::is_for_pillar;
 use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
@@ -18,7 +18,7 @@ use saltern_bridge::{Request, needs_daemons};
 use saltern_config::pillar::path_keys;
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
-use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS};
+use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
 use saltern_sls::{Decrypt, Host as _, Minion, SlsSource, pillar};
@@ -192,11 +192,9 @@ impl RenderHost {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         if !self.master.config.host_access {
-            return Err(
-                "templates are not allowed to run Python code on the master; to allow it, \
-                        set `pillar_host_access: true` on all masters"
-                    .into(),
-            );
+            let refusal = "templates are not allowed to run Python code on the master; to allow \
+                           it, set `pillar_host_access: true` on all masters";
+            return Err(refusal.into());
         }
         self.call_salt(minion, request)
     }

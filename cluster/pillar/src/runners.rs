@@ -3,15 +3,13 @@
 //! A template may be rendered more than once, so it can call only functions that read.
 
 use futures::future::BoxFuture;
+use saltern_sls::pillar::RUNNER_FUNCTIONS;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
 use serde_json::json;
-
-/// The execution functions with which a template calls a runner or a wheel function.
-pub(crate) const RUNNER_FUNCTIONS: [&str; 2] = ["saltutil.runner", "saltutil.wheel"];
 
 /// The starts of the names of the functions that pillar templates may call. The others read jobs or
 /// pillars, which the author of a pillar may not be allowed to see.

@@ -1,7 +1,7 @@
 //! Collects the states of an orchestration, which a master renders.
 //!
-//! An orchestration file is an ordinary SLS file, but its states open jobs on any minion. Neither a
-//! minion's grains nor an event's data may therefore become YAML syntax in it.
+//! An orchestration file is an ordinary SLS file, but its states open jobs on any minion. Neither
+//! what a minion has reported nor an event's data may therefore become YAML syntax in it.
 
 use crate::Renderer;
 use crate::compile::High;
@@ -50,7 +50,7 @@ pub fn gather(
         Some(guard) => renderer.with_guard(Arc::clone(guard)),
         None => renderer.clone(),
     };
-    renderer.distrust_minion();
+    renderer.distrust_all_minions();
 
     let high = match source {
         Source::Sls(names) => {

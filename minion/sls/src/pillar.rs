@@ -6,7 +6,7 @@
 
 pub use crate::controls::{BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY, controls};
 pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, find_exposures};
-pub use crate::jinja::MINE_FUNCTIONS;
+pub use crate::jinja::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 
 use crate::data::{
     Map, MergeStrategy, Value, deep_copy, get, items, lookup_path, merge_in_place, pairs,

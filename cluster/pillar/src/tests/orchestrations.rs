@@ -119,6 +119,22 @@ async fn the_orchestration_minion_lends_its_grains_but_cannot_add_states() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn text_that_a_runner_returns_cannot_add_states() {
+    let fixture = Fixture::start().await;
+    fixture.pillars.set_runners(Arc::new(EchoRunners));
+    let text = "x\nb: salt.function";
+    let pillar = json!({"text": text});
+    let echoed = "salt.saltutil.runner('mine.get', arg=[pillar.text])[1][0]";
+
+    let bare = fixture.orchestration(&printing(&format!("{{{{ {echoed} }}}}"))).await;
+    let errors = fixture.errors_of(with_pillar(bare, &pillar)).await;
+    assert!(errors.contains("changes the structure of the YAML"), "{errors}");
+
+    let quoted = fixture.orchestration(&printing(&format!("{{{{ {echoed} | json }}}}"))).await;
+    assert_eq!(fixture.compile(with_pillar(quoted, &pillar)).await.unwrap()[0]["value"], text);
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_name_their_place_and_are_limited() {
     let fixture = Fixture::start().await;
     let many = "{% for n in range(25) %}\nn{{ n }}: 1\n{% endfor %}";

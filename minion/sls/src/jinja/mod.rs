@@ -39,7 +39,7 @@ pub(crate) use fields::part_read_by;
 pub use foreign::{FOREIGN_FILTERS, SlsSource};
 pub(crate) use guard::{EventGuard, KEYWORDS_MARK, free_texts};
 pub(crate) use outline::include_lines;
-pub use salt::MINE_FUNCTIONS;
+pub use salt::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
@@ -483,6 +483,13 @@ impl Renderer {
     pub(crate) fn distrust_minion(&self) {
         self.0.untrusted.enable();
         self.0.untrusted.add(&self.0.minion.grains);
+    }
+
+    /// Enables the check of [`Self::distrust_minion`], and extends it to all that runners return,
+    /// such as the grains, mine values and job results of any minion.
+    pub(crate) fn distrust_all_minions(&self) {
+        self.distrust_minion();
+        self.0.untrusted.cover_runners();
     }
 
     /// Returns the minion's configuration option `name`, or undefined if it is not set.

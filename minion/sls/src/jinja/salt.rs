@@ -17,6 +17,9 @@ use std::sync::Arc;
 /// The execution functions through which a pillar template can read the mine.
 pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
+/// The execution functions with which a template on a master calls a runner or a wheel function.
+pub const RUNNER_FUNCTIONS: [&str; 2] = ["saltutil.runner", "saltutil.wheel"];
+
 /// Substrings of the names of execution functions that compute their result from their arguments,
 /// such as hashes and encodings. Such a result is masked if an argument is a secret.
 const TRANSFORMING_NAME_PARTS: [&str; 9] =
@@ -82,6 +85,11 @@ impl Salt {
         {
             self.renderer.0.untrusted.add(&own_entry);
         }
+
+        // An orchestration had better fail than run a state that a minion has added to it.
+        if MINE_FUNCTIONS.contains(&function) || RUNNER_FUNCTIONS.contains(&function) {
+            self.renderer.0.untrusted.add_runner_result(&result);
+        }
         Ok(result)
     }
 
@@ -102,7 +110,7 @@ impl Salt {
 
         // Free text from an event must not reach a command or a nested template.
         let guard = self.renderer.0.guard.as_ref();
-        let only_reads = MINE_FUNCTIONS.contains(&function) || function == "saltutil.wheel";
+        let only_reads = MINE_FUNCTIONS.contains(&function) || RUNNER_FUNCTIONS.contains(&function);
         let is_on_host = !only_reads && !Renderer::has_function(function);
         let renders_string = function == "slsutil.renderer";
         if let Some(guard) = guard.filter(|_| is_on_host || renders_string) {

@@ -36,6 +36,8 @@ pub(super) struct UntrustedStrings(Mutex<UntrustedIndex>);
 #[derive(Default)]
 struct UntrustedIndex {
     is_enabled: bool,
+    /// Whether the results of runners are recorded too, which hold the data of any minion.
+    covers_runners: bool,
     texts: IndexSet<String>,
     /// An automaton that finds the first `patterns_len()` entries of `texts`. Later entries are
     /// searched for one by one.
@@ -52,6 +54,20 @@ impl UntrustedStrings {
     /// Starts recording untrusted strings.
     pub(super) fn enable(&self) {
         self.lock().is_enabled = true;
+    }
+
+    /// Makes [`Self::add_runner_result`] record its strings.
+    pub(super) fn cover_runners(&self) {
+        self.lock().covers_runners = true;
+    }
+
+    /// Marks the strings within a runner's `result` as untrusted, if [`Self::cover_runners`] has
+    /// been called.
+    pub(super) fn add_runner_result(&self, result: &Value) {
+        let is_covered = self.lock().covers_runners;
+        if is_covered {
+            self.add(result);
+        }
     }
 
     /// Marks the strings within `value` as untrusted if they contain YAML syntax. Their escaped

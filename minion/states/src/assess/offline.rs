@@ -1,9 +1,8 @@
 //! Provides execution functions to templates that are rendered only to be checked, which must have
 //! no side effects.
 
-use super::orchestration::RUNNER_FUNCTIONS;
 use parking_lot::Mutex;
-use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
+use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_sls::{Decrypt, Error, ErrorKind, Host, Minion, Renderer};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
