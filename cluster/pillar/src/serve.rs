@@ -274,9 +274,13 @@ impl Pillars {
         }
     }
 
-    /// Returns the time at which the pillar revisions of `job` were chosen. This is when the job
-    /// was opened or, for a job that applies a plan, when the plan was made.
+    /// Returns the time at which the pillar revisions of `job` were chosen. Unless they carry
+    /// that time, as those of an orchestration do, this is when the job was opened or, for a job
+    /// that applies a plan, when the plan was made.
     fn revisions_chosen_at(&self, job: &Job) -> Result<LogicalTime, RenderError> {
+        if let Some(chosen) = job.revisions.as_ref().and_then(|revisions| revisions.chosen) {
+            return Ok(chosen);
+        }
         if job.function != APPLY_PLAN {
             return Ok(job.opened);
         }

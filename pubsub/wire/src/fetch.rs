@@ -7,12 +7,12 @@
 //!
 //! A master stores no state about a download, so any other master can continue it.
 
-use crate::Value;
 use crate::catalog;
 use crate::files::{Environment, ObjectId, TreeKind};
 use crate::function::Invocation;
 use crate::stale::Staleness;
 use crate::target::NodeGroups;
+use crate::{LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,6 +36,10 @@ pub struct Revisions {
     /// The cluster's settings for rendering states and pillar that differ from their defaults.
     #[serde(default, skip_serializing_if = "crate::Map::is_empty")]
     pub options: crate::Map,
+    /// The cluster time at which these revisions were current, if they were chosen before their job
+    /// was opened. A minion cannot match their pillar with grains that it has reported since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<LogicalTime>,
 }
 
 impl Revisions {

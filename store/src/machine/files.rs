@@ -27,7 +27,7 @@ use saltern_wire::environment::{
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::rollback::{files_command, hold_notice};
-use saltern_wire::stale::REASON_CHARS_MAX;
+use saltern_wire::stale::{REASON_CHARS_MAX, Staleness};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +138,7 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
         return Ok(());
     }
 
-    let in_use = revisions_in_use(tx)?;
+    let in_use = revisions_in_use(tx.index);
     for mut row in over_limit {
         let count_before = row.revisions.len();
 
@@ -161,10 +161,32 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 
 /// Returns the revisions of files and pillar that open jobs, orchestrations and rollouts refer to.
 /// These must stay usable regardless of their age.
-fn revisions_in_use(tx: &Transaction<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
-    let of_jobs = tx.index.open.values().flat_map(|open| &open.revisions);
-    let of_workflows = super::automation::workflow::all(tx.index).flat_map(|open| &open.revisions);
-    Ok(of_jobs.chain(of_workflows).copied().collect())
+pub(crate) fn revisions_in_use(index: &Index) -> BTreeSet<ObjectId> {
+    let of_jobs = index.open.values().flat_map(|open| &open.revisions);
+    let of_workflows = super::automation::workflow::all(index).flat_map(|open| &open.revisions);
+    of_jobs.chain(of_workflows).copied().collect()
+}
+
+/// Returns the current revision of every environment of files and pillar, with the node groups and
+/// the options that they are rendered with.
+pub(crate) fn current_revisions(index: &Index) -> Revisions {
+    let commits_of = |tree: TreeKind| {
+        let rows = index.environments.values().filter(|row| row.tree == tree);
+        rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
+    };
+    let stale_of = |tree: TreeKind| {
+        let rows = index.environments.values().filter(|row| row.tree == tree);
+        let sources = rows.flat_map(|row| row.stale.iter().map(move |stale| (&row.name, stale)));
+        Staleness::group(tree, sources)
+    };
+    Revisions {
+        files: commits_of(TreeKind::Files),
+        pillar: commits_of(TreeKind::Pillar),
+        stale: TreeKind::ALL.map(stale_of).concat(),
+        nodegroups: index.settings.nodegroups.clone(),
+        options: saltern_wire::master_options::of(&index.settings),
+        chosen: None,
+    }
 }
 
 /// Checks that all `revisions` of files and pillar are still retained.

@@ -30,7 +30,7 @@ mod batch;
 mod deployment;
 mod enrolment;
 mod event;
-mod files;
+pub(crate) mod files;
 mod force_new_cluster;
 mod freeze;
 mod hold;

@@ -1,11 +1,11 @@
 //! Reads the environments of files and pillar, and their revisions (git commits).
 
+use crate::machine::files::{current_revisions, revisions_in_use};
 use crate::table::environment::EnvironmentRow;
 use crate::tables::Tables;
 use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::stale::Staleness;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Tables {
@@ -22,24 +22,7 @@ impl Tables {
     /// Returns the current git commit of every file and pillar environment, with the node groups
     /// and the options that they are rendered with.
     pub fn revisions(&self) -> Revisions {
-        let live = self.live();
-        let commits_of = |tree: TreeKind| {
-            let rows = live.index.environments.values().filter(|row| row.tree == tree);
-            rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
-        };
-        let stale_of = |tree: TreeKind| {
-            let rows = live.index.environments.values().filter(|row| row.tree == tree);
-            let sources =
-                rows.flat_map(|row| row.stale.iter().map(move |stale| (&row.name, stale)));
-            Staleness::group(tree, sources)
-        };
-        Revisions {
-            files: commits_of(TreeKind::Files),
-            pillar: commits_of(TreeKind::Pillar),
-            stale: TreeKind::ALL.map(stale_of).concat(),
-            nodegroups: live.index.settings.nodegroups.clone(),
-            options: saltern_wire::master_options::of(&live.index.settings),
-        }
+        current_revisions(&self.live().index)
     }
 
     /// Returns the current git commit of every environment of `tree`.
@@ -49,9 +32,10 @@ impl Tables {
         rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
     }
 
-    /// Returns the git commits of files and pillar that open jobs refer to.
+    /// Returns the git commits of files and pillar that open jobs, orchestrations and rollouts
+    /// refer to.
     pub fn revisions_of_open_jobs(&self) -> BTreeSet<ObjectId> {
-        self.live().index.open.values().flat_map(|open| &open.revisions).copied().collect()
+        revisions_in_use(&self.live().index)
     }
 
     /// Returns the git commits of `tree` that every master must store: the recent revisions of each

@@ -29,6 +29,23 @@ async fn an_earlier_revision_is_not_rendered_with_grains_that_were_claimed_later
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_step_of_an_orchestration_is_rendered_with_the_grains_of_its_start() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("os: {{ grains.os }}").await;
+    let master = &fixture.cluster.master;
+    let mut revisions = master.consensus.tables().revisions();
+    revisions.chosen = Some(master.consensus.now());
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+
+    fixture.push_app("corrected: true").await;
+    fixture.report_grains(json!({"os": "Invented"})).await;
+    let job = Job { revisions: Some(revisions), ..master.job_for(fixture.ordinal) };
+    master.open(&job).await;
+
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"os": "Debian"}));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_minion_cannot_name_the_job_of_another_minion() {
     let fixture = Fixture::start().await;
     fixture.push_app("port: 80").await;

@@ -122,11 +122,11 @@ pub(super) fn start(
         paused_with: Vec::new(),
     };
     table::put_record(&mut tx.overlay, &record);
-    let request = OrchestrationRequest {
-        call: started.call.clone(),
-        revisions: start.revisions.clone(),
-        guards_pillar,
-    };
+
+    // A child has the revisions of its parent, which were chosen earlier.
+    let mut revisions = start.revisions.clone();
+    revisions.chosen.get_or_insert(tx.time);
+    let request = OrchestrationRequest { call: started.call.clone(), revisions, guards_pillar };
     table::put(&mut tx.overlay, jid, 0, &request);
     Ok(())
 }
