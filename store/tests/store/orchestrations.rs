@@ -18,6 +18,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
+use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
@@ -156,6 +157,23 @@ fn jobs_are_retained_while_their_orchestration_is_open_and_its_record_as_long_as
     assert_eq!(replica.tables.job(&ping).unwrap(), None);
     assert_eq!(replica.tables.orchestration(jid).unwrap(), None);
     assert_eq!(replica.tables.orchestration_step(jid, 0).unwrap(), None);
+}
+
+#[test]
+fn a_step_whose_revision_is_lost_fails_instead_of_waiting_for_ever() {
+    let mut replica = replica(&TestStorage::memory());
+    let (jid, started) = start_as(&mut replica, "ann");
+    started.unwrap();
+
+    let files = [(Environment::base(), ObjectId([1; 20]))].into();
+    let revisions = Some(Revisions { files, ..Revisions::default() });
+    let cause = Some(replica.tables.workflow(jid).unwrap().cause("ping"));
+    let ping = Job { cause, revisions, ..job(replica.now, 1, &[1], 60_000) };
+    let version = replica.tables.workflows()[0].version;
+    replica.run(step_command(jid, version, first_change(&ping))).unwrap();
+
+    let refusals = replica.tables.orchestration_step(jid, 0).unwrap().unwrap().refusals;
+    assert!(refusals[0].1.contains("is too old to be used"), "{refusals:?}");
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub(super) struct CallInRound<'a> {
     pub(super) round: &'a Round<'a>,
     /// The runner call that started the orchestration.
     pub(super) arguments: &'a OrchestrateCall,
-    /// The revisions of the orchestration's start.
+    /// The revisions of files and pillar for the orchestration's jobs and children.
     pub(super) revisions: &'a Revisions,
     pub(super) pending: &'a Pending,
 }

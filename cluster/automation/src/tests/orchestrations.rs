@@ -1,5 +1,6 @@
 //! Tests of orchestrations, whose jobs the tests answer in the place of the minions.
 
+use super::rollouts::publish;
 use super::{Driver, World, admin, assert_failed, minion, pass, runner_call, shop};
 use crate::Context;
 use crate::context::{Blocked, Renderer};
@@ -10,12 +11,14 @@ use saltern_pillar::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_sls::compile::Low;
 use saltern_store::command::{AccessCommand, Applied, AutomationCommand, Command, JobCommand};
 use saltern_wire::access::{Actor, Grant, Role, TokenId};
-use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationView, StepStatus};
-use saltern_wire::automation::reaction::{ActionOutcome, RenderedFile, SkipReason};
+use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, RenderedFile, SkipReason};
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
+use saltern_wire::automation::step::{Action, Decision};
+use saltern_wire::automation::{AutomationId, MASTER_ID, Step};
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::event::Event;
+use saltern_wire::event::{Cause, Event};
+use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::settings::Settings;
 use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
@@ -308,6 +311,51 @@ async fn a_wait_sees_the_events_since_the_step_before_it_began() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn steps_keep_their_revisions_until_one_of_them_updates_the_files() {
+    let apply = json!({ "salt.function": [{ "name": "state.apply" }, { "tgt": "web-1" }] });
+    let update = json!({ "salt.runner": [{ "name": "fileserver.update" }] });
+    let scene = Scene::new(json!({
+        "main": { "a": apply, "b": orchestrate("child"), "f": apply },
+        "child": { "c": apply, "d": update, "e": apply },
+    }));
+    let publish_all = |numbers: std::ops::Range<u8>| {
+        numbers.for_each(|number| publish(&scene.world, number));
+    };
+    publish_all(1..2);
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+    scene.set_paused(admin("ann"), jid, true).unwrap();
+    scene.answer("a", true.into()).await;
+
+    // More revisions follow than an environment retains, while no job is open.
+    publish_all(2..31);
+    scene.set_paused(admin("ann"), jid, false).unwrap();
+    pass(1).await;
+    scene.answer("c", true.into()).await;
+
+    // These masters have no sources of files, so the test reports the end of the update.
+    let child = scene.view(jid).steps[1].jids[0];
+    let runner = AutomationId::of_runner(scene.view(child).steps[1].jids[0]);
+    let row = scene.world.row(&runner.0);
+    let actions = vec![(ActionSource::default(), Action::FinishRunner(Ok(true.into())))];
+    let end = Decision { cause: Cause::of(runner), skipped: None, actions, occurrences: None };
+    let step = Step { decisions: vec![end], ..crate::kinds::step_from(&row) };
+    scene.world.apply(AutomationCommand::Step(step));
+    publish_all(31..60);
+    pass(1).await;
+    scene.answer("e", true.into()).await;
+    scene.answer("f", true.into()).await;
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    let used: Vec<_> = scene.world.opened().into_iter().filter_map(|job| job.revisions).collect();
+    let numbers: Vec<u8> = used.iter().map(|each| each.files[&Environment::base()].0[0]).collect();
+    assert_eq!(numbers, [1, 1, 30, 30]);
+    assert_eq!(used[1].chosen, Some(scene.view(jid).summary.started));
+    assert!(used[3].chosen > used[1].chosen);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pause_reaches_children_and_starts_no_further_step() {
     let scene = Scene::new(json!({
         "main": { "child": orchestrate("child") },
@@ -567,7 +615,6 @@ async fn arguments_that_cannot_be_obeyed_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_follow_the_stored_run_stops_it() {
-    use saltern_wire::automation::Step;
     use saltern_wire::automation::orchestration::{OrchestrationChange, SealedPart};
     use saltern_wire::automation::workflow::{WorkflowChange, WorkflowKind};
 

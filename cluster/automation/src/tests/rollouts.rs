@@ -81,7 +81,7 @@ fn lead(world: &World) -> (Driver, Presence) {
 }
 
 /// Publishes a revision of the state tree whose id consists of `number`.
-fn publish(world: &World, number: u8) {
+pub(super) fn publish(world: &World, number: u8) {
     let current = world.replica.tables().environment(TreeKind::Files, &Environment::base());
     let source = Source {
         kind: SourceKind::Push,

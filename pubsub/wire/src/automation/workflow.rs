@@ -20,8 +20,8 @@ use std::fmt;
 /// each.
 pub const WORKFLOWS_MAX: u64 = 1000;
 
-/// An open orchestration or rollout. This value never changes. Its progress is in a record of its
-/// own, which outlives it.
+/// An open orchestration or rollout. Only the revisions in this value can change. Its progress is
+/// in a record of its own, which outlives it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Workflow {
     /// The id of the orchestration or rollout.

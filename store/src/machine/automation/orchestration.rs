@@ -27,6 +27,8 @@ use saltern_wire::automation::runner::StartedRunner;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
 use saltern_wire::event::{Cursor, Origin, SentEvent, check_event};
+use saltern_wire::fetch::Revisions;
+use saltern_wire::files::ObjectId;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -93,13 +95,12 @@ pub(super) fn start(
         failed_steps: 0,
         current_steps: Vec::new(),
     };
-    let commits = start.revisions.files.values().chain(start.revisions.pillar.values());
     let opened = Workflow {
         jid,
         kind: WorkflowKind::Orchestration,
         starter,
         parent: summary.parent,
-        revisions: commits.copied().collect(),
+        revisions: commits_of(&start.revisions),
         plan: None,
         window: None,
     };
@@ -129,6 +130,35 @@ pub(super) fn start(
     let request = OrchestrationRequest { call: started.call.clone(), revisions, guards_pillar };
     table::put(&mut tx.overlay, jid, 0, &request);
     Ok(())
+}
+
+/// Gives the current revisions of files and pillar to the later steps of the orchestration `jid`,
+/// one of whose steps has updated them. The orchestrations of which it is a step get them, too.
+/// Does nothing if the orchestration has ended.
+pub(super) fn use_current_revisions(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+) -> Result<(), StoreError> {
+    let Some(mut open) = workflow::find(tx.index, jid).cloned() else { return Ok(()) };
+    let request = table::get::<OrchestrationRequest>(&tx.overlay, jid, 0)?;
+    let mut request = request.ok_or_else(|| missing(jid))?;
+    request.revisions = Revisions { chosen: Some(tx.time), ..files::current_revisions(tx.index) };
+    table::put(&mut tx.overlay, jid, 0, &request);
+
+    // With another stamp, the leader reads the orchestration from the tables again.
+    let mut record = load(tx, jid)?;
+    record.stamp = tx.log_index;
+    table::put_record(&mut tx.overlay, &record);
+
+    open.revisions = commits_of(&request.revisions);
+    let parent = open.parent;
+    workflow::replace(tx, open);
+    parent.map_or(Ok(()), |parent| use_current_revisions(tx, parent))
+}
+
+/// Returns the commits of files and pillar in `revisions`.
+fn commits_of(revisions: &Revisions) -> Vec<ObjectId> {
+    revisions.files.values().chain(revisions.pillar.values()).copied().collect()
 }
 
 /// Applies all of `change`, or nothing.

@@ -11,7 +11,7 @@ use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, access, audit, event, key};
 use crate::table::automation;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
-use saltern_wire::automation::catalog::Runner;
+use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::orchestration::{Form, ORCHESTRATE};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::runner::{
@@ -189,6 +189,15 @@ pub(super) fn finish(
     result: Result<Value, String>,
 ) -> Result<(), StoreError> {
     super::delete(tx, &AutomationId::of_runner(started.jid))?;
+
+    let work = Runner::find(&started.call.function).map(|runner| runner.work);
+    if result.is_ok()
+        && work == Some(Work::UpdateFiles)
+        && let Some((_, caller)) = started.cause.as_ref().and_then(|cause| cause.workflow())
+    {
+        orchestration::use_current_revisions(tx, caller)?;
+    }
+
     let returned = result.clone().unwrap_or_else(Value::String);
     let outcome = match result {
         Ok(value) => ActionOutcome::Returned { jid: started.jid, value },

@@ -202,7 +202,10 @@ pub(super) fn check_resources(
 
     // A rule waits for a slot. An orchestration does not, because the slots may all be held by
     // orchestrations that wait for their children.
-    let starts_orchestration = |(_, action): &&(ActionSource, Action)| matches!(action, Action::Runner(call) if matches!(call.work, RunnerWork::Orchestrate(_)));
+    let starts_orchestration = |(_, action): &&(ActionSource, Action)| {
+        let Action::Runner(call) = action else { return false };
+        matches!(call.work, RunnerWork::Orchestrate(_))
+    };
     let actions = reactions.iter().flat_map(|actions| actions.iter());
     let orchestrations = actions.filter(starts_orchestration).count() as u64;
     if orchestrations > 0 && id.workflow().is_none() {
@@ -286,11 +289,14 @@ fn caller(index: &Index, id: &AutomationId) -> String {
 }
 
 /// Returns whether the leader would get the same `error` if it built `job` again. A job gets the
-/// current revisions when it is built, unless it applies a plan, which has its own.
+/// current revisions when it is built, unless it has those of a plan or of a workflow.
 fn is_lasting(error: &CommandError, job: &Signed<Job>) -> bool {
-    let applies_plan = || job.decode_unverified().is_ok_and(|job| job.function == APPLY_PLAN);
+    let keeps_revisions = |job: Job| {
+        job.function == APPLY_PLAN || job.cause.is_some_and(|cause| cause.workflow().is_some())
+    };
     matches!(error, CommandError::Invalid(_))
-        || (matches!(error, CommandError::NotFound(_)) && applies_plan())
+        || (matches!(error, CommandError::NotFound(_))
+            && job.decode_unverified().is_ok_and(keeps_revisions))
 }
 
 /// Returns whether one reaction has more jobs than its rule could open even on an idle cluster.

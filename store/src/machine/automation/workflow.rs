@@ -90,6 +90,14 @@ pub(in crate::machine) fn touch(tx: &mut Transaction<'_>, workflow: &Workflow) {
     }
 }
 
+/// Stores a changed `workflow` in its row, under a new version. Does nothing if it is closed.
+pub(super) fn replace(tx: &mut Transaction<'_>, workflow: Workflow) {
+    if let Some(mut row) = tx.index.automations.rows.get(&workflow.id()).cloned() {
+        row.automation.definition.kind = DefinitionKind::Workflow(Box::new(workflow));
+        super::store_new_version(tx, row);
+    }
+}
+
 /// Deletes the row of `workflow`, and schedules the deletion of its record.
 pub(in crate::machine) fn close(
     tx: &mut Transaction<'_>,

@@ -22,7 +22,7 @@ pub struct OrchestrationStart {
     pub name: String,
     /// Whether the orchestration is a dry run.
     pub test: bool,
-    /// The revisions of files and pillar for the orchestration and for all its jobs.
+    /// The revisions of files and pillar with which the orchestration starts.
     pub revisions: Revisions,
 }
 
@@ -31,7 +31,8 @@ pub struct OrchestrationStart {
 pub struct OrchestrationRequest {
     /// The runner call that started the orchestration.
     pub call: RunnerCall,
-    /// The revisions of files and pillar for the orchestration and for all its jobs.
+    /// The revisions of files and pillar for the next jobs and children. They are those of the
+    /// start, until a step calls `fileserver.update`.
     pub revisions: Revisions,
     /// Whether the call's pillar may contain free text from an event. This is so if a rule that had
     /// `trust_data` at the time has started the orchestration or one of its ancestors.
@@ -52,7 +53,8 @@ pub struct OrchestrationRecord {
     pub began: Cursor,
     /// The errors that kept the orchestration from starting.
     pub errors: Vec<String>,
-    /// The [`OrchestrationChange::stamp`] of the latest change.
+    /// The [`OrchestrationChange::stamp`] of the latest change, or the index of a later log entry
+    /// that has changed the revisions.
     pub stamp: u64,
     /// The id of the data key that encrypts the compiled states.
     pub key: Option<PublicKey>,
