@@ -358,8 +358,12 @@ impl RowTask {
                 }
                 Err(Blocked(reason)) => {
                     // Short waits are routine in a burst. Log a wait once it has lasted.
-                    if retry_after < RETRY_MAX && retry_after * 2 >= RETRY_MAX {
+                    let has_lasted = retry_after * 2 >= RETRY_MAX;
+                    if has_lasted && retry_after < RETRY_MAX {
                         tracing::warn!(automation = %id, reason, "an automation is waiting");
+                    }
+                    if has_lasted {
+                        self.kind.note_blocked(&reason);
                     }
                     self.waiting.lock().insert(id.clone(), reason);
                     tokio::time::sleep(retry_after).await;

@@ -52,6 +52,10 @@ pub(crate) trait Kind: Send {
     /// Notes that no event between [`Self::position`] and `position` matches.
     fn pass(&mut self, _position: Cursor) {}
 
+    /// Notes that the automation has been unable to continue for a while, because of `reason`.
+    /// Either [`Self::next`] has failed, or its steps could not be committed.
+    fn note_blocked(&mut self, _reason: &str) {}
+
     /// Returns the globs of the tags that the automation awaits at the moment, if they do not
     /// follow from its definition.
     fn changing_tags(&self) -> BTreeSet<String> {

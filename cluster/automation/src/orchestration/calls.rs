@@ -82,6 +82,7 @@ impl CallInRound<'_> {
                 let wait = Wait::Event {
                     cursor: events_from,
                     seen: Vec::new(),
+                    has_gap: false,
                     missing,
                     missing_count,
                     since: now,
@@ -119,10 +120,11 @@ impl CallInRound<'_> {
                 }
             }
             Wait::Runners(calls) => poll_runners(tables, calls, refusals)?,
-            Wait::Event { cursor, seen, missing, missing_count, since, until, .. } => {
+            Wait::Event { cursor, seen, has_gap, missing, missing_count, since, until, .. } => {
                 let waited = now.since(*since);
                 let Work::WaitForEvent(awaited) = self.work() else {
-                    return Ok(Poll::Ended(Finished::Events { seen: seen.clone(), waited }));
+                    let seen = seen.clone();
+                    return Ok(Poll::Ended(Finished::Events { seen, waited, has_gap: *has_gap }));
                 };
 
                 let pattern = TagPattern::new(&awaited.tag);
@@ -136,11 +138,12 @@ impl CallInRound<'_> {
                     awaited.observe(event, seen);
                 }
                 *cursor = page.next;
+                *has_gap |= page.gap.is_some();
                 (*missing, *missing_count) = list_missing(&awaited, seen);
 
                 // An event that arrived in time counts, however late a new leader reads it.
                 if *missing_count == 0 || (is_last && *until <= now) {
-                    Poll::Ended(Finished::Events { seen: seen.clone(), waited })
+                    Poll::Ended(Finished::Events { seen: seen.clone(), waited, has_gap: *has_gap })
                 } else {
                     Poll::Until(Some(if is_last { *until } else { now }))
                 }

@@ -11,7 +11,7 @@
 //!   execution   the run with its parallel states, and the journal; no I/O
 //!   calls       starts one call, and finds out whether it has ended
 //!   states      Salt's `salt.*` states, as pure functions
-//!   control     an operator's start and kill, on any master
+//!   control     an operator's start, kill and preview, on any master
 //! ```
 //!
 //! **Invariant.** The leader's session runs ahead of the tables while a change is on its way. Each
@@ -33,17 +33,13 @@ use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
 use session::{Progress, Round, Session};
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// The time for which an orchestration must be blocked before the reason is stored for operators.
-const BLOCKED_SHOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// The logic of one orchestration.
 #[derive(Default)]
 pub(crate) struct OrchestrationKind {
     session: Option<Session>,
-    /// The time on the monotonic clock since which the orchestration has been blocked.
-    blocked_since: Option<Duration>,
+    /// The reason why the orchestration cannot continue, until it is stored for operators.
+    blocked: Option<String>,
 }
 
 impl OrchestrationKind {
@@ -100,22 +96,20 @@ impl Kind for OrchestrationKind {
             step_with(OrchestrationChange { stamp: record.stamp, blocked, ..Default::default() })
         };
 
-        let blocked_since = self.blocked_since.take();
-        let blocked = match self.advance(context, workflow, &record, &grant).await {
-            Ok(Progress::Change(change)) => return Ok(step_with(*change)),
-            Ok(Progress::Idle { .. }) if record.summary.blocked.is_some() => {
-                return Ok(show_blocked(None));
-            }
-            Ok(Progress::Idle { wake_after }) => return Ok(Next::Idle { wake_after }),
-            Ok(Progress::Blocked(blocked)) | Err(blocked) => blocked,
-        };
-
-        let now = context.io.clock.monotonic();
-        let since = *self.blocked_since.insert(blocked_since.unwrap_or(now));
-        if record.summary.blocked.is_none() && now.saturating_sub(since) >= BLOCKED_SHOWN_AFTER {
-            return Ok(show_blocked(Some(session::cut(&blocked.0, session::COMMENT_CHARS_MAX))));
+        if let Some(reason) = self.blocked.take().filter(|_| record.summary.blocked.is_none()) {
+            return Ok(show_blocked(Some(reason)));
         }
-        Err(blocked)
+
+        match self.advance(context, workflow, &record, &grant).await? {
+            Progress::Change(change) => Ok(step_with(*change)),
+            Progress::Idle { .. } if record.summary.blocked.is_some() => Ok(show_blocked(None)),
+            Progress::Idle { wake_after } => Ok(Next::Idle { wake_after }),
+            Progress::Blocked(blocked) => Err(blocked),
+        }
+    }
+
+    fn note_blocked(&mut self, reason: &str) {
+        self.blocked = Some(session::cut(reason, session::COMMENT_CHARS_MAX));
     }
 
     fn position(&self, _: &Automation) -> Option<Cursor> {

@@ -454,7 +454,7 @@ impl Session {
     fn report_next(&mut self, round: &Round<'_>, draft: &mut Draft) {
         let Some((position, finished)) = self.execution.finished(self.reported) else { return };
         let stored = &mut self.steps[position as usize];
-        let entry = result_entry(round.record, finished, stored.step.jids.last().copied());
+        let entry = result_entry(round, finished, &stored.step);
 
         let step = &mut stored.step;
         step.status = match (finished.ran, finished.report.is_failure()) {
@@ -570,16 +570,15 @@ fn result_tag(state: &State) -> String {
     parts.map(|part| cut(part, COMMENT_CHARS_MAX)).join("_|-")
 }
 
-/// Builds the entry for `finished` in Salt's return value. `jid` is that of its last call.
-fn result_entry(
-    record: &OrchestrationRecord,
-    finished: &FinishedState,
-    jid: Option<JobId>,
-) -> Value {
-    let stamp = record.summary.started.plus(finished.started).to_string();
+/// Builds the entry in Salt's return value for `finished`, the state of `step`.
+fn result_entry(round: &Round<'_>, finished: &FinishedState, step: &OrchestrationStep) -> Value {
+    // The run's own times would include the rendering, and a pause before the step began.
+    let started = step.started.unwrap_or(round.now);
+    let stamp = started.to_string();
     let time_of_day = stamp.split_once('T').map_or("", |(_, time)| time.trim_end_matches('Z'));
-    let mut entry = finished.return_entry(time_of_day, record.summary.test);
-    if let Some(jid) = jid.filter(|_| states::reported_jid(&finished.state)) {
+    let mut entry = finished.return_entry(time_of_day, round.record.summary.test);
+    entry["duration"] = (cast::micros(round.now.since(started)) as f64 / 1000.0).into();
+    if let Some(jid) = step.jids.last().filter(|_| states::reported_jid(&finished.state)) {
         entry["__jid__"] = jid.to_string().into();
     }
 

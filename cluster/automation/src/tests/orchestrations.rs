@@ -311,6 +311,34 @@ async fn a_wait_sees_the_events_since_the_step_before_it_began() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wait_that_fails_says_if_events_were_deleted_unread() {
+    let wait = json!([{ "name": "up" }, { "id_list": ["x"] }]);
+    let scene = Scene::new(json!({ "main": { "a": { "salt.wait_for_event": wait } } }));
+    let jid = scene.start();
+    scene.world.send_as("bob", "up", json!({ "id": "x" }));
+    pass(2 * 86_400).await;
+    scene.world.replica.apply(Command::Tick, None).applied.unwrap();
+
+    let _leader = scene.lead();
+    pass(305).await;
+
+    let warning = "events were deleted before this state had read them";
+    scene.assert_ended(jid, OrchestrationStatus::Failed, warning);
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_attempts_than_a_leader_can_replay_are_refused() {
+    let retry = [json!({ "retry": { "attempts": 1001 } })];
+    let scene = Scene::new(json!({ "main": { "a": ping("web-1", &retry) } }));
+    let _leader = scene.lead();
+    let jid = scene.start();
+    pass(1).await;
+
+    let reason = "attempts, but an orchestration allows at most 1000; use fewer attempts";
+    scene.assert_ended(jid, OrchestrationStatus::Failed, reason);
+}
+
+#[tokio::test(start_paused = true)]
 async fn steps_keep_their_revisions_until_one_of_them_updates_the_files() {
     let apply = json!({ "salt.function": [{ "name": "state.apply" }, { "tgt": "web-1" }] });
     let update = json!({ "salt.runner": [{ "name": "fileserver.update" }] });
@@ -373,9 +401,12 @@ async fn a_pause_reaches_children_and_starts_no_further_step() {
     assert_eq!(scene.view(child).summary.paused_by.as_deref(), Some("bob"));
     assert_eq!(scene.statuses(child), [StepStatus::Succeeded, StepStatus::Pending]);
 
+    pass(600).await;
     scene.set_paused(admin("bob"), jid, false).unwrap();
     pass(1).await;
     scene.answer("b", true.into()).await;
+    let entry = &scene.result(child)["data"][MASTER_ID]["salt_|-b_|-test.ping_|-function"];
+    assert!(entry["duration"].as_f64().unwrap() < 600_000.0, "the pause does not count");
     scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
     let refused = scene.set_paused(admin("bob"), jid, true).unwrap_err().to_string();
     assert!(refused.contains("has already ended, so it cannot be paused"), "{refused}");

@@ -99,6 +99,8 @@ pub(crate) enum Finished {
         seen: Vec<Value>,
         /// The time that the wait took.
         waited: Duration,
+        /// Whether events were deleted before the wait had read them.
+        has_gap: bool,
     },
     /// The wait before a retry is over.
     Slept,
@@ -227,8 +229,12 @@ impl Task {
             (Self::Parallel(calls), Finished::Runners(results)) if results.len() == calls.len() => {
                 Ok(runners::conclude_parallel(calls, results))
             }
-            (Self::Wait(wait), Finished::Events { seen, waited }) => {
-                Ok(wait.conclude(seen, waited))
+            (Self::Wait(wait), Finished::Events { seen, waited, has_gap }) => {
+                let mut result = wait.conclude(seen, waited);
+                if has_gap && result.result == Some(false) {
+                    result.warnings.push(EVENTS_DELETED.into());
+                }
+                Ok(result)
             }
             (Self::Delegated(_), finished) => delegated::result_of(state, surroundings, finished),
             (
@@ -243,8 +249,25 @@ impl Task {
 const OTHER_WORK: &str = "another version of Saltern has started this state differently; check \
                           what it has done, and start the orchestration again";
 
+/// The warning of a wait that has failed and has not been able to read all events.
+const EVENTS_DELETED: &str = "events were deleted before this state had read them, and the missing \
+                              ones may be among them; raise keep_events_seconds or \
+                              keep_events_bytes";
+
+/// The maximum number of `attempts` of a `retry`. A new leader replays a state's attempts in a time
+/// that grows with the square of their number.
+const ATTEMPTS_MAX: u64 = 1000;
+
 /// Checks what can be known about `state` before it runs.
 fn check_state(state: &State, surroundings: &Surroundings<'_>) -> Result<(), ArgumentError> {
+    let retry = state.chunk.get("retry").map(saltern_sls::data::to_json).unwrap_or_default();
+    if let Some(attempts) = retry["attempts"].as_u64().filter(|number| *number > ATTEMPTS_MAX) {
+        return Err(ArgumentError(format!(
+            "`retry` has {attempts} attempts, but an orchestration allows at most {ATTEMPTS_MAX}; \
+             use fewer attempts with a longer `interval`"
+        )));
+    }
+
     if has_commands(state)
         || !state.list("creates").is_empty()
         || !called_functions(state).is_empty()

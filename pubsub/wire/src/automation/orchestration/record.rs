@@ -110,6 +110,9 @@ pub enum Wait {
         cursor: Cursor,
         /// The ids whose event has arrived.
         seen: Vec<Value>,
+        /// Whether events were deleted before the step had read them.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_gap: bool,
         /// The first few ids whose event is missing.
         missing: Vec<String>,
         /// The number of ids whose event is missing.
