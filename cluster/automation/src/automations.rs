@@ -114,6 +114,19 @@ impl Automations {
         crate::orchestration::control::start(&self.context, call, actor, request).await
     }
 
+    /// Runs `state.orchestrate_show_sls` on this master, for a caller with the permissions `grant`.
+    /// The result may contain pillar data, so nothing is written to the log. The inner error holds
+    /// the errors of the arguments or the files.
+    ///
+    /// Fails with `Busy` if this master cannot render the files at the moment.
+    pub async fn show_orchestration(
+        &self,
+        call: &saltern_wire::automation::runner::RunnerCall,
+        grant: &saltern_wire::access::Grant,
+    ) -> Result<Result<saltern_wire::Value, String>, ApiError> {
+        Ok(crate::orchestration::control::show(&self.context, call, grant, None).await?)
+    }
+
     /// Kills the orchestration or rollout `jid` on behalf of `actor`. The running jobs of an
     /// orchestration and of its children are also killed on their minions. `timeout` is the time
     /// that the client waits.

@@ -123,6 +123,7 @@ impl Operator {
     /// webhooks and rules send, because they may concern any minion.
     pub fn filter_event(&self, mut event: Event) -> Option<Event> {
         self.mask_runner_call(&mut event);
+        self.mask_step_result(&mut event);
         if self.scope.is_unrestricted() {
             return Some(event);
         }
@@ -175,11 +176,24 @@ impl Operator {
             return;
         }
 
-        let has_succeeded = event.data.get("success") == Some(&Value::Bool(true));
-        for (field, is_masked) in [("fun_args", true), ("return", has_succeeded)] {
+        // An error message stays. A failed orchestration returns the results of its steps instead.
+        let is_error = event.data["success"] == false && event.data["return"].is_string();
+        for (field, is_masked) in [("fun_args", true), ("return", !is_error)] {
             if let Some(value) = event.data.get_mut(field).filter(|_| is_masked) {
                 *value = MASK.into();
             }
+        }
+    }
+
+    /// Masks the changes in the event that a step of an orchestration sends for `fire_event`,
+    /// unless this operator is an admin. They may be the return value of a runner.
+    fn mask_step_result(&self, event: &mut Event) {
+        if self.role != Role::Admin
+            && matches!(event.origin, Origin::Automation(_))
+            && event.tag.starts_with("salt/state_result/")
+            && let Some(changes) = event.data.pointer_mut("/data/ret/changes")
+        {
+            *changes = MASK.into();
         }
     }
 }
@@ -259,6 +273,24 @@ mod tests {
             let event = Event { origin: origin.clone(), ..sent };
 
             assert_eq!(operator(&["web-*"]).filter_event(event).is_some(), is_visible, "{origin}");
+        }
+    }
+
+    #[test]
+    fn a_viewer_sees_errors_but_not_what_the_steps_of_an_orchestration_have_returned() {
+        let viewer = Operator { role: Role::Viewer, ..operator(&[]) };
+        let result = json!({ "changes": { "return": "marker" } });
+        for (tag, data, is_visible) in [
+            ("salt/run/1/ret", json!({ "success": false, "return": "marker" }), true),
+            ("salt/run/1/ret", json!({ "success": false, "return": { "data": result } }), false),
+            ("salt/state_result/1/saltern_master/a", json!({ "data": { "ret": result } }), false),
+        ] {
+            let id = saltern_wire::automation::AutomationId("orchestration/1".into());
+            let sent = Event::unlogged(tag, data, LogicalTime::ZERO);
+            let event = Event { origin: Origin::Automation(id), ..sent };
+
+            let shown = viewer.filter_event(event).expect("the event is shown").data.to_string();
+            assert_eq!(shown.contains("marker"), is_visible, "{shown}");
         }
     }
 

@@ -11,7 +11,7 @@ use saltern_store::command::{AutomationCommand, Command, Reply};
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::automation::catalog::Runner;
+use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
 use saltern_wire::value::check_depth;
@@ -37,10 +37,23 @@ pub async fn call(
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     api.runners.check_available(&call)?;
 
-    if Runner::find(&call.function).is_some_and(|runner| runner.work.only_reads()) {
+    let work = Runner::find(&call.function).map(|runner| runner.work);
+    if work.is_some_and(Work::only_reads) {
         let grant = api.pusher(&operator).grant;
         let caller = Caller { actor: operator.actor(), grant, follows_pages: true };
         return Ok(api.answer(api.runners.read(&call, caller).await?));
+    }
+
+    // Rendering an orchestration changes nothing either, but it needs a permission.
+    if work == Some(Work::ShowOrchestration) {
+        let grant = api.pusher(&operator).grant;
+        let allowed = grant.may_start_runner(&operator.name, &call.function);
+        allowed.map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))?;
+        let response = match api.automations.show_orchestration(&call, &grant).await? {
+            Ok(declarations) => RunnerResponse::from(declarations),
+            Err(errors) => RunnerResponse::from_outcome(ActionOutcome::Failed(errors)),
+        };
+        return Ok(api.answer(response));
     }
 
     // A retry must not plan again, because the keys that the call selects may have changed.

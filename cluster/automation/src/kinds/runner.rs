@@ -14,8 +14,9 @@
 
 use super::{Blocked, Kind, Next, WAITING_FOR_SLOTS, step_from};
 use crate::context::Context;
+use crate::orchestration::control;
 use crate::reaction;
-use crate::runners::{OrchestrateCall, OutsideCall, Slot};
+use crate::runners::{OutsideCall, Slot};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_store::command::{AutomationCommand, Command};
@@ -24,7 +25,7 @@ use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::reaction::ActionSource;
 use saltern_wire::automation::runner::StartedRunner;
 use saltern_wire::automation::step::{Action, Decision};
-use saltern_wire::automation::{Automation, DefinitionKind, MASTER_ID, Step};
+use saltern_wire::automation::{Automation, DefinitionKind, Step};
 use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::io::draw;
 use saltern_wire::testing::planted::{self, Planted};
@@ -190,7 +191,8 @@ impl Kind for RunnerKind {
             (Some(result), _) => result,
             (None, Err(invalid)) => Err(invalid.message),
             (None, Ok(None)) if shows_orchestration(started) => {
-                show_orchestration(context, row, started).await?
+                let grant = &row.definition.grant;
+                control::show(context, &started.call, grant, started.cause.as_ref()).await?
             }
             (None, Ok(None)) => {
                 match context.runners.call_repeatable(&started.call, &row.definition.grant).await {
@@ -211,27 +213,6 @@ impl Kind for RunnerKind {
 
 fn shows_orchestration(started: &StartedRunner) -> bool {
     Runner::find(&started.call.function).is_some_and(|each| each.work == Work::ShowOrchestration)
-}
-
-/// Renders an orchestration without running it, and returns its declarations under the id of the
-/// masters. The inner error holds the errors of its files.
-async fn show_orchestration(
-    context: &Context,
-    row: &Automation,
-    started: &StartedRunner,
-) -> Result<Result<Value, String>, Blocked> {
-    let call = match OrchestrateCall::parse(&started.call) {
-        Ok(call) => call,
-        Err(error) => return Ok(Err(error.message)),
-    };
-
-    let revisions = context.tables().revisions();
-    let guards_pillar = started.cause.as_ref().is_some_and(Cause::is_automatic);
-    let request = call.compile_request(revisions, &row.definition.grant, guards_pillar);
-    Ok(match context.reactions.show_orchestration(request).await? {
-        Ok(declarations) => Ok(serde_json::json!({ MASTER_ID: declarations })),
-        Err(errors) => Err(errors.join("\n")),
-    })
 }
 
 /// Returns the claim that this master has applied for the call in `row`, if there is one.

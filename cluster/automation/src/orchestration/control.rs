@@ -1,20 +1,22 @@
-//! Starts and kills orchestrations for operators, on any master.
+//! Starts, kills and previews orchestrations for operators, on any master.
 
-use crate::context::Context;
+use crate::context::{Blocked, Context};
 use crate::runners::{OrchestrateCall, plan_call};
 use roaring::RoaringBitmap;
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command, JobCommand, Reply};
-use saltern_wire::access::Actor;
+use saltern_wire::access::{Actor, Grant};
 use saltern_wire::api::{ApiError, ApiErrorCode, KillResult};
+use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::StepStatus;
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
 use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_wire::event::Cause;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
-use saltern_wire::{JobId, RequestId};
+use saltern_wire::{JobId, RequestId, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -45,6 +47,29 @@ pub(crate) async fn start(
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     };
     Ok(jid)
+}
+
+/// Renders the orchestration in `call` without running it, and returns its declarations under the
+/// id of the masters. `cause` is the reaction, scheduled run or step behind the call, if one is.
+///
+/// The inner error holds the errors of its files. Fails if this master cannot render it now.
+pub(crate) async fn show(
+    context: &Context,
+    call: &RunnerCall,
+    grant: &Grant,
+    cause: Option<&Cause>,
+) -> Result<Result<Value, String>, Blocked> {
+    let call = match OrchestrateCall::parse(call) {
+        Ok(call) => call,
+        Err(error) => return Ok(Err(error.message)),
+    };
+
+    let guards_pillar = cause.is_some_and(Cause::is_automatic);
+    let request = call.compile_request(context.tables().revisions(), grant, guards_pillar);
+    Ok(match context.reactions.show_orchestration(request).await? {
+        Ok(declarations) => Ok(serde_json::json!({ MASTER_ID: declarations })),
+        Err(errors) => Err(errors.join("\n")),
+    })
 }
 
 /// Kills the orchestration or rollout `jid`. The jobs of an orchestration and of its children are

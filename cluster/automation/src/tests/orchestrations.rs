@@ -211,7 +211,7 @@ async fn each_step_starts_once_although_the_leader_and_the_files_change() {
     scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
     assert_eq!(scene.started(), ["a", "b"]);
     let last_job = scene.world.opened().remove(1);
-    assert_eq!(last_job.user, "ann");
+    assert!(last_job.user == "ann" && last_job.by_admin);
     assert_eq!(last_job.cause.unwrap().to_string(), format!("orchestration {jid}, step b"));
     let entry = &scene.result(jid)["data"][MASTER_ID]["salt_|-b_|-test.ping_|-function"];
     assert_eq!(entry["changes"]["ret"], json!({ "web-1": true }));
@@ -484,6 +484,7 @@ async fn steps_act_under_the_starters_token_and_stop_when_it_is_revoked() {
     assert!(steps[0].comment.contains("ci is not allowed to access web-2"), "{steps:?}");
     assert_eq!(steps[1].status, StepStatus::Succeeded, "reading needs no permission");
     assert_eq!(scene.started(), ["c"]);
+    assert!(!scene.world.opened()[0].by_admin);
     scene.assert_ended(jid, OrchestrationStatus::Stopped, "stopped at step \"c\"");
     scene.assert_ended(jid, OrchestrationStatus::Stopped, "has expired or was revoked");
 }

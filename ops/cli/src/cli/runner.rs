@@ -94,7 +94,7 @@ pub async fn call(
         Ok(Callee::Python) | Err(_) => None,
     };
     let is_async = waiting == Waiting::No;
-    let only_reads = work.is_some_and(|work| work.only_reads());
+    let only_reads = work.is_some_and(|work| work.only_reads() || work == Work::ShowOrchestration);
     if only_reads && is_async {
         return Err(CliError::Usage(format!(
             "{} only reads, so it returns at once and has no job id; remove --async",

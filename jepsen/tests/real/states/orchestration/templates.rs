@@ -66,6 +66,14 @@ async fn an_event_adds_no_step_and_a_runaway_template_fails_alone() -> anyhow::R
     let limit = "runaway.sls: the orchestration's templates exceed the limit of";
     shell.check_output("salt-run state.orchestrate runaway", 1, &[limit])?;
 
+    // What show_sls renders may come from the pillar, so only its caller gets it.
+    let show = "salt-run state.orchestrate_show_sls note pillar='{text: marker}'";
+    shell.check_output(show, 0, &["marker"])?;
+    ensure!(!shell.run("saltern event list -o json")?.contains("marker"));
+    let viewer = shell.run("saltern token create reader --role viewer")?;
+    let refused = shell.run(&format!("! SALTERN_TOKEN={viewer} {show} 2>&1"))?;
+    ensure!(refused.contains("reader") && !refused.contains("marker"), "{refused}");
+
     let text = "a\nadded: test.fail_without_changes";
     std::fs::write(test_cluster.dir.path().join("rules.yaml"), RULES)?;
     shell.run("saltern automation push $LAB/rules.yaml --yes")?;
