@@ -35,7 +35,7 @@ pub struct Volume {
     pub steps: usize,
     /// The number of rollouts that succeeded.
     pub rollouts_succeeded: usize,
-    /// The number of rollouts that stopped at their budget.
+    /// The number of rollouts that stopped.
     pub rollouts_stopped: usize,
 }
 

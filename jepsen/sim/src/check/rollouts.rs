@@ -1,13 +1,14 @@
 //! Checks promise P14 for rollouts, from the starts and results that minions record.
 //!
 //! - A minion starts only while the failed and the unfinished minions are fewer than the budget. A
-//!   minion whose later health check has failed counts as failed. One that has crashed stays
-//!   unfinished.
+//!   minion that has crashed stays unfinished.
+//! - A late failure, which is the failure of a minion that had passed, stops the rollout even below
+//!   the budget.
 //! - A wave begins only after the earlier ones have been checked again, and after its approval.
 //! - No minion applies the plan twice, or rolls back twice.
 //! - The rollout ends. It succeeds only below its budget, and after it has reached every minion
-//!   that it does not report as absent or failed. It stops only at its budget, or if all minions
-//!   are absent.
+//!   that it does not report as absent or failed. It stops only at its budget, after a late
+//!   failure, or if all minions are absent.
 //! - Only changed minions are rolled back, and all of them are if the rollout says so.
 
 use super::Violation;
@@ -29,6 +30,8 @@ struct Ledger<'a> {
     unfinished: BTreeSet<&'a str>,
     /// The minions that have failed to apply the plan, or have failed a later check.
     failed: BTreeSet<&'a str>,
+    /// The first minion that has failed a later check.
+    late_failure: Option<&'a str>,
     /// A description of each violation.
     problems: Vec<String>,
 }
@@ -59,13 +62,20 @@ impl<'a> Ledger<'a> {
                 } else if stage != Stage::RollBack {
                     self.failed.insert(minion);
                 }
+                if stage == Stage::Check && !succeeded {
+                    self.late_failure.get_or_insert(minion);
+                }
             }
             Fact::Ended(_) => {}
         }
     }
 
-    /// Checks that the budget has room for `minion`, which starts to apply the plan now.
+    /// Checks that the failures so far allow `minion` to start, which it does now.
     fn check_budget(&mut self, minion: &str) {
+        if let Some(late) = self.late_failure {
+            self.problems.push(format!("{minion} started after the late failure of {late}"));
+        }
+
         let Self { budget, failed, unfinished, .. } = &*self;
         if failed.union(unfinished).count() >= *budget {
             let problem = format!(
@@ -120,17 +130,33 @@ impl<'a> Ledger<'a> {
             self.problems.extend(self.problem_of_minion(report, minion));
         }
 
-        let Self { budget, failed, .. } = &self;
-        let mut problems = self.problems.clone();
-        let has_succeeded = report.ending == Ending::Succeeded;
-        let all_are_absent = report.waves.iter().flatten().all(|id| report.absent.contains(id));
-        if has_succeeded && failed.len().max(report.failed.len()) >= *budget {
-            problems
-                .push(format!("it succeeded at its budget of {budget}, with {failed:?} failed"));
-        } else if !has_succeeded && !all_are_absent && report.failed.len() < *budget {
-            problems.push(format!("it stopped below its budget of {budget}"));
+        self.problems.extend(self.problem_of_ending(report));
+        self.problems
+    }
+
+    /// Returns a description of the violation if the rollout has succeeded although it had to stop,
+    /// or has stopped without a reason.
+    fn problem_of_ending(&self, report: &'a Report) -> Option<String> {
+        let Self { budget, failed, .. } = self;
+        let failed_after = |stage: Stage| {
+            let mut reported = report.failed.iter().map(String::as_str);
+            reported.find(|minion| self.successes.contains_key(&(stage, *minion)))
+        };
+
+        // The masters may miss a successful apply, but they check only minions that have passed.
+        if report.ending == Ending::Succeeded {
+            if let Some(late) = self.late_failure.or(failed_after(Stage::Check)) {
+                return Some(format!("it succeeded after the late failure of {late}"));
+            }
+            return (failed.len().max(report.failed.len()) >= *budget).then(|| {
+                format!("it succeeded at its budget of {budget}, with {failed:?} failed")
+            });
         }
-        problems
+
+        let has_reason = report.failed.len() >= *budget
+            || failed_after(Stage::Apply).is_some()
+            || report.waves.iter().flatten().all(|minion| report.absent.contains(minion));
+        (!has_reason).then(|| format!("it stopped below its budget of {budget}"))
     }
 
     /// Returns a description of the first way in which the records of `minion` contradict `report`.
@@ -234,11 +260,24 @@ mod tests {
         for (budget, words, ending, failed) in [
             (1, "a+ a+y a?y ok b+ b+y c+ c+y a?y b?y c?y", Ending::Succeeded, ""),
             (2, "a+ a+y a?y ok b+ c+ b+n c+y a?y c?y", Ending::Succeeded, "b"),
-            (1, "a+ a+y a?n", Ending::Stopped, "a"),
+            (2, "a+ a+y a?n", Ending::Stopped, "a"),
+            (2, "a+ a+y", Ending::Stopped, "a"),
             (1, "a+", Ending::Stopped, "a"),
             (1, "a+ a+y a?y ok b+ b+n b< b<y a< a<y", Ending::RolledBack, "b"),
         ] {
             assert_eq!(judge(budget, words, Some(ending), failed), Vec::<String>::new(), "{words}");
+        }
+    }
+
+    #[test]
+    fn an_ignored_late_failure_is_found_below_the_budget() {
+        for (words, expected) in [
+            ("a+ a+y a?n ok b+", "b started after the late failure of a"),
+            ("a+ a+y a?y ok b+ b+y c+ c+y a?n b?y c?y", "it succeeded after the late failure of a"),
+            ("a+ a+y a?y ok b+ b+y c+ c+y b?y c?y", "it succeeded after the late failure of a"),
+        ] {
+            let violations = judge(3, words, Some(Ending::Succeeded), "a");
+            assert!(violations.iter().any(|text| text.contains(expected)), "{violations:#?}");
         }
     }
 
@@ -250,7 +289,7 @@ mod tests {
             ("a+ a+y a?y ok b+ c+", stopped, "b", "c started beyond the budget of 1"),
             ("a+ a+y a?y ok b+ b+n c+", stopped, "b", "c started beyond the budget of 1"),
             ("a+ a+y a?n ok b+", stopped, "a", "b started beyond the budget of 1"),
-            ("a+ a+y a?y ok b+ b+y c+ c+y b?y c?n", succeeded, "", "it succeeded at its budget"),
+            ("a+ a+y a?y ok b+ b+y c+ c+n b?y", succeeded, "c", "it succeeded at its budget"),
             ("a+ a+y a?y ok b+ b+y b?y", succeeded, "", "c is reported as healthy, but did not"),
             ("a+ a+y ok b+", stopped, "b", "b started before a was checked"),
             ("a+ a+y a?y b+", stopped, "b", "b started before its wave was approved"),

@@ -32,9 +32,6 @@ use serde_json::json;
 /// The probability that the step `risky` fails, and also that an orchestration is paused.
 const PROBABILITY: f64 = 0.25;
 
-/// The maximum number of jobs to search for those of one orchestration, newest first.
-const JOBS_MAX: usize = 1_000;
-
 /// The ID, the hosts and the requisites of each step. They match [`MAIN`] and [`CHILD`].
 const STEPS: [(&str, &[&str], &[&str]); 10] = [
     ("first", &["minion-1", "minion-2", "minion-3"], &[]),
@@ -170,10 +167,15 @@ fn read_end(tables: &Tables, jid: JobId, name: &str) -> Result<Option<Vec<Fact>>
 
     // A step is cut short if its minion crashes, or if the leader fails during the outside call.
     let mut facts = Vec::new();
-    for summary in tables.jobs(None, JOBS_MAX, /* only_open */ false)? {
-        let label = Label::of_job(&summary.job.arguments);
-        let Some(label) = label.filter(|label| label.orchestration == name) else { continue };
-        for (_, minion, progress) in tables.progress(&summary.jid)? {
+    let mut jids: Vec<JobId> = view.steps.iter().flat_map(|step| step.jids.clone()).collect();
+    while let Some(jid) = jids.pop() {
+        if let Some(child) = tables.orchestration(jid)? {
+            jids.extend(child.steps.into_iter().flat_map(|step| step.jids));
+        }
+
+        let label = tables.job(&jid)?.and_then(|record| Label::of_job(&record.job.arguments));
+        let Some(label) = label else { continue };
+        for (_, minion, progress) in tables.progress(&jid)? {
             if progress == Progress::Interrupted {
                 facts.push(Fact::CutShort { step: label.step.clone(), host: minion.to_string() });
             }

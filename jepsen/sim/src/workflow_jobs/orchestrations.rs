@@ -25,7 +25,7 @@ pub const FAILS: &str = "-fails";
 /// The text by which a host recognises one step of one orchestration.
 pub struct Label {
     /// The name of the orchestration.
-    pub orchestration: String,
+    orchestration: String,
     /// The step's ID.
     pub step: String,
     /// The version of the files from which the step was rendered.

@@ -30,8 +30,12 @@ const LATE: char = 'l';
 /// The letter of a healthy minion that takes [`SLOW_DURATION`] to apply the change.
 const SLOW: char = 's';
 
-/// The letters from which each minion's is drawn. About half of the rollouts stop.
-pub const LETTERS: [char; 8] = [HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY, BROKEN, LATE, SLOW];
+/// The letters from which each minion's is drawn. About half of the rollouts stop at their
+/// budget or after a late failure.
+pub const LETTERS: [char; 13] = [
+    HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY, HEALTHY, BROKEN,
+    BROKEN, LATE, SLOW,
+];
 
 /// The time for which most jobs run on a minion.
 const DURATION: Duration = Duration::from_millis(200);

@@ -152,6 +152,5 @@ fn a_rollout_that_does_not_count_unfinished_minions_is_caught() {
 
 #[test]
 fn a_rollout_that_ignores_a_late_failure_is_caught() {
-    let expected = ["started beyond the budget", "it succeeded at its", "is reported as healthy"];
-    assert_caught(Planted::LateFailureIgnored, &expected);
+    assert_caught(Planted::LateFailureIgnored, &["after the late failure of"]);
 }
