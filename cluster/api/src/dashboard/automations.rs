@@ -193,16 +193,24 @@ pub(super) fn runs_table(records: &[ReactionRecord], now: LogicalTime) -> Markup
             tr {
                 th scope="row" { (due_text(record)) }
                 td class="wide" { (timestamp_with_age(record.time, now)) }
-                td { (run_outcome_text(record)) }
-                td {
-                    @for action in &record.actions {
-                        @if let ActionOutcome::Opened(jid) = &action.outcome { (job_link(*jid)) }
-                    }
-                }
+                td { (run_outcome(record)) }
             }
         }
     };
-    table("Runs, newest first", &["Due", "~Time", "Outcome", "Job"], rows)
+    table("Runs, newest first", &["Due", "~Time", "Outcome"], rows)
+}
+
+/// Renders the outcome of a schedule's run, in which the id of its job is a link.
+fn run_outcome(record: &ReactionRecord) -> Markup {
+    let text = run_outcome_text(record);
+    for action in &record.actions {
+        if let ActionOutcome::Opened(jid) = &action.outcome
+            && let Some((before, after)) = text.split_once(&jid.to_string())
+        {
+            return html! { (before) (job_link(*jid)) (after) };
+        }
+    }
+    html! { (text) }
 }
 
 /// Renders `sentence`, which says that a list is empty, and how to add to the list.

@@ -17,7 +17,6 @@ use axum::Extension;
 use axum::extract::State;
 use maud::{Markup, html};
 use saltern_wire::api::JobSummary;
-use saltern_wire::api::wording::millis_text;
 use saltern_wire::event::Event;
 use saltern_wire::{LogicalTime, MinionId, run_report};
 use std::sync::Arc;
@@ -66,10 +65,11 @@ impl Activity {
         let runs = html! {
             @for job in &self.runs {
                 @if let Some(run) = &job.scheduled {
+                    @let due = LogicalTime::from_unix_micros(run.due_ms.saturating_mul(1000));
                     tr {
                         th scope="row" { (run.name) }
                         td class="wide" { (code(&job.function)) }
-                        td { (millis_text(run.due_ms)) }
+                        td { (timestamp_with_age(due, now)) }
                         td { (job_badge(job)) }
                         td { (result_link(job.jid, minion)) }
                     }
@@ -91,7 +91,7 @@ impl Activity {
             h2 { "Scheduled runs" }
             @if self.runs.is_empty() {
                 p class="empty" {
-                    "None is among the cluster's newest jobs. To ask the minion, run "
+                    "No recent runs were found. To see the minion's schedules, run "
                     (code(format!("saltern schedule list --minions {minion}"))) "."
                 }
             } @else {
@@ -102,7 +102,7 @@ impl Activity {
             h2 { "Beacon events" }
             @if self.events.is_empty() {
                 p class="empty" {
-                    "None is among the cluster's newest events. To ask the minion, run "
+                    "No recent events were found. To see the minion's beacons, run "
                     (code(format!("saltern beacon list {minion}"))) "."
                 }
             } @else {

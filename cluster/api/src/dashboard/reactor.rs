@@ -48,7 +48,10 @@ pub async fn list(
 /// Renders the table of the rules, and of the other automations that have no list of their own.
 pub(super) fn list_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
     let has_no_list = |view: &&AutomationView| {
-        view.schedule().is_none() && view.returner().is_none() && view.peers().is_none()
+        view.schedule().is_none()
+            && view.returner().is_none()
+            && view.peers().is_none()
+            && view.as_window().is_none()
     };
     let views: Vec<&AutomationView> = automations.iter().filter(has_no_list).collect();
     if views.is_empty() {

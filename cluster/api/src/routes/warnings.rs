@@ -163,10 +163,10 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
     let noun = automation.definition.noun();
     let (check, if_paused) = match automation.definition.kind {
         DefinitionKind::Schedule(_) => {
-            ("schedules", "it does not run until you run `saltern schedule resume`")
+            ("schedules", "it does not run until you run `saltern schedule resume NAME`")
         }
         DefinitionKind::Window(_) => {
-            ("windows", "it stays closed until you run `saltern automation resume`")
+            ("windows", "it stays closed until you run `saltern automation resume NAME`")
         }
         DefinitionKind::Peers(_) => {
             ("peers", "peer calls are refused until you run `saltern automation resume peers`")
@@ -202,7 +202,7 @@ fn rule_warning(automation: &Automation, now: LogicalTime) -> Option<ClusterWarn
     let error = automation.last_error.as_ref().filter(|_| is_failing(automation, now))?;
     let text =
         format!("the {noun} had a failure {}", failure_text(&automation.definition.kind, error));
-    Some(warning(text, "see the reason with `saltern automation show`", false))
+    Some(warning(text, "see the reason with `saltern automation show NAME`", false))
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ impl Scenario {
             ("schedule list", "The cluster has no schedules."),
             ("returner list", "There are no returners."),
             ("peer list", "No minion may make peer calls."),
-            ("beacon list '*'", "The minions that answered have none."),
+            ("beacon list '*'", "The minions that answered have no beacons."),
         ] {
             self.check(&format!("saltern {command}"), 0, &[note])?;
         }

@@ -58,19 +58,20 @@ pub struct MinionEntry {
 /// written.
 pub async fn run_beacon(command: BeaconCommand, session: &mut Session) -> Result<u8, CliError> {
     let BeaconCommand::List { expression, target } = command;
-    list(target.target(expression)?, "beacons.status", beacons_table, session).await
+    list(target.target(expression)?, "beacons.status", "beacons", beacons_table, session).await
 }
 
 /// Prints the schedules of the minions in `target`, and returns the exit code of `saltern run`.
 pub(super) async fn list_schedules(target: Target, session: &mut Session) -> Result<u8, CliError> {
-    list(target, "schedule.job_status", schedules_table, session).await
+    list(target, "schedule.job_status", "schedules", schedules_table, session).await
 }
 
-/// Runs `function` on `target`, and prints the entries that it returns. Warns about each minion
-/// that failed or did not return.
+/// Runs `function` on `target`, and prints the entries that it returns, which are `things`. Warns
+/// about each minion that failed or did not return.
 async fn list(
     target: Target,
     function: &str,
+    things: &str,
     to_table: fn(&[MinionEntry]) -> Table,
     session: &mut Session,
 ) -> Result<u8, CliError> {
@@ -104,7 +105,7 @@ async fn list(
     }
 
     let page = ListPage::new(&entries, to_table(&entries));
-    session.screen.show_list(&page, "The minions that answered have none.")?;
+    session.screen.show_list(&page, &format!("The minions that answered have no {things}."))?;
     for problem in &problems {
         session.screen.warn(&sanitize(problem))?;
     }

@@ -159,13 +159,15 @@ pub(super) fn state_text(view: &AutomationView, now: LogicalTime) -> String {
 fn automations_table(views: &[AutomationView], now: LogicalTime) -> Table {
     let mut table = Table::new(&["NAME", "KIND", "STATE", "LAG", "ACTIONS", "FAILED", "SKIPPED"]);
     for view in views {
+        // The actions of a returner are the events that it has written.
         let counts = &view.automation.counts;
+        let actions = view.status.returner.as_ref().map_or(counts.acted, |totals| totals.written);
         table.row([
             view.id().to_string(),
             kind_word(&view.automation.definition.kind).to_owned(),
             state_text(view, now),
             view.lag_text(),
-            counts.acted.to_string(),
+            actions.to_string(),
             counts.failed.to_string(),
             counts.skipped.values().sum::<u64>().to_string(),
         ]);
