@@ -420,10 +420,12 @@ groups:
             `saltern automation resume --all`.
           runbook: ops/docs/runbook/schedule.md
 
+      # The counter is replicated. `increase` would count all past failures again when a master
+      # joins or catches up.
       - alert: SalternOrchestrationFailed
         expr: >-
-          max by (job, status)
-          (increase(saltern_orchestrations_ended_total{status=~"failed|stopped"}[15m])) > 0
+          max by (job, status) (saltern_orchestrations_ended_total{status=~"failed|stopped"})
+          > min_over_time((max by (job, status) (saltern_orchestrations_ended_total))[15m:1m])
         for: 1m
         labels:
           severity: warning
@@ -459,7 +461,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: an orchestration has made no progress for six hours
+            {{ $labels.job }}: an orchestration has been at the same step for six hours
           description: >-
             It is paused, or a step waits for a minion or an event. Run `saltern orchestration list
             --active` to find the orchestration.

@@ -816,6 +816,17 @@ tests:
                 the step and the reason.
               runbook: ops/docs/runbook/orchestration.md
 
+  - name: a master that catches up with past failures of orchestrations raises no alert
+    interval: 1m
+    input_series:
+      - series: saltern_orchestrations_ended_total{job="saltern", instance="m1", status="failed"}
+        values: 7x30
+      - series: saltern_orchestrations_ended_total{job="saltern", instance="m2", status="failed"}
+        values: 0x5 7x25
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: SalternOrchestrationFailed
+
   - name: an orchestration is blocked
     interval: 1m
     input_series:
@@ -852,7 +863,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: an orchestration has made no progress for six hours"
+              summary: "saltern: an orchestration has been at the same step for six hours"
               description: >-
                 It is paused, or a step waits for a minion or an event. Run `saltern orchestration
                 list --active` to find the orchestration.
