@@ -168,6 +168,7 @@ pub(super) fn show_body(
         }
     };
 
+    let labels = view.step_labels();
     let columns = ["Step", "~Function", "State", "Details", "~Duration", "Job"];
     let steps = html! {
         @if !view.errors.is_empty() {
@@ -176,7 +177,9 @@ pub(super) fn show_body(
         }
         @if !view.steps.is_empty() {
             (table(&plural(view.steps.len(), "step"), &columns, html! {
-                @for step in &view.steps { (step_row(step, children, now)) }
+                @for (step, label) in view.steps.iter().zip(&labels) {
+                    (step_row(step, label, children, now))
+                }
             }))
         }
     };
@@ -189,7 +192,12 @@ pub(super) fn show_body(
 }
 
 /// Renders one step. The row has the step's ID, so that the page of its job can link to it.
-fn step_row(step: &OrchestrationStep, children: &BTreeSet<JobId>, now: LogicalTime) -> Markup {
+fn step_row(
+    step: &OrchestrationStep,
+    label: &str,
+    children: &BTreeSet<JobId>,
+    now: LogicalTime,
+) -> Markup {
     let tone = match step.status {
         StepStatus::Pending | StepStatus::Skipped => Tone::Plain,
         StepStatus::Running => Tone::Busy,
@@ -200,7 +208,7 @@ fn step_row(step: &OrchestrationStep, children: &BTreeSet<JobId>, now: LogicalTi
 
     html! {
         tr id=(step_anchor(&step.id)) {
-            th scope="row" { (step.id) " " span class="ago" { (step.source) } }
+            th scope="row" { (label) " " span class="ago" { (step.source) } }
             td class="wide" { (code(&step.function)) }
             td { (badge(tone, step.status.as_str())) }
             td { (step.detail_text()) }

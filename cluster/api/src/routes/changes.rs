@@ -2,7 +2,7 @@
 //! minion. Plans are created and applied through `POST /v1/jobs`.
 
 use super::extract::Fresh;
-use super::job::no_such_job;
+use super::job::not_a_job;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart};
 use axum::Extension;
@@ -30,7 +30,7 @@ pub async fn show(
     api.read_unpinned(move |api, tables| {
         changes::changes(tables, &api.presence, id, &operator.scope)
             .map_err(view_error_to_http)?
-            .ok_or_else(|| no_such_job(id.jid))
+            .ok_or_else(|| not_a_job(tables, id.jid))
     })
     .await
 }

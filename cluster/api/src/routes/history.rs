@@ -1,6 +1,6 @@
 //! The route that shows the history of a job on one minion.
 
-use super::job::no_such_job;
+use super::job::not_a_job;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::Fresh;
@@ -42,7 +42,7 @@ pub async fn show(
         let whereabouts = api.presence.where_is(&minion);
         match gather_facts(tables, whereabouts, master_list.as_ref(), jid, &minion)? {
             Some(known) => Ok(history(&known)),
-            None if tables.job(&jid)?.is_none() => Err(no_such_job(jid)),
+            None if tables.job(&jid)?.is_none() => Err(not_a_job(tables, jid)),
             None => {
                 let message = format!(
                     "job {jid} does not target minion {minion}; run `saltern job show {jid}` to \

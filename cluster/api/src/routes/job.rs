@@ -384,7 +384,7 @@ pub async fn events(
 ) -> Result<Response, HttpError> {
     let jid: JobId = jid.parse()?;
     let slot = api.reserve_stream_slot(&client)?;
-    let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
+    let events = api.watch.job(jid)?.ok_or_else(|| not_a_job(api.consensus.tables(), jid))?;
 
     // Hide the existence of a job if the operator may read none of its minions. Both sets hold
     // ordinals, the numbers that identify accepted minions. An unrestricted operator has no such
@@ -422,6 +422,7 @@ pub(super) fn not_a_job(tables: &Tables, jid: JobId) -> HttpError {
     let noun = match tables.workflow(jid) {
         Some(workflow) => workflow.kind.noun(),
         None if matches!(tables.orchestration_summary(jid), Ok(Some(_))) => "orchestration",
+        None if tables.rollout_status(jid).is_some() => "rollout",
         None => return no_such_job(jid),
     };
     let message =

@@ -364,6 +364,16 @@ impl Api {
         })
     }
 
+    /// Advances the `as_of` of a response to the current cluster time, unless the response is stale.
+    /// A client needs that time to say how long something has been running, because the log of an
+    /// idle cluster gets an entry only once a minute.
+    pub(crate) fn as_of_now<T>(&self, mut answer: Json<Answer<T>>) -> Json<Answer<T>> {
+        if answer.0.stale_ms.is_none() {
+            answer.0.as_of = answer.0.as_of.max(self.consensus.now());
+        }
+        answer
+    }
+
     /// Waits until `is_done` holds for the tables, but for no longer than [`LONG_POLL_MAX`].
     /// `is_done` is called after every batch of log entries, so it must be cheap.
     ///

@@ -99,14 +99,15 @@ pub async fn show(
 ) -> ApiResult<OrchestrationView> {
     let jid: JobId = jid.parse()?;
     if query.wait {
-        api.wait_briefly(|tables| Ok(find(tables, jid, &operator)?.status.has_ended())).await?;
+        find(api.consensus.tables(), jid, &operator)?;
+        api.wait_briefly(|tables| Ok(tables.workflow(jid).is_none())).await?;
     }
 
-    api.read(move |_, tables| {
+    let view = api.read(move |_, tables| {
         find(tables, jid, &operator)?;
         tables.orchestration(jid)?.ok_or_else(|| no_such_orchestration(jid))
-    })
-    .await
+    });
+    Ok(api.as_of_now(view.await?))
 }
 
 /// Handles `GET /v1/orchestrations/{jid}/result`: returns the value that `state.orchestrate`

@@ -103,7 +103,7 @@ pub async fn show(
         api.wait_briefly(has_ended).await?;
     }
 
-    view(&api, operator, id).await
+    Ok(api.as_of_now(view(&api, operator, id).await?))
 }
 
 /// Handles `POST /v1/rollouts/preview`: returns the waves that a request would have, and starts

@@ -10,7 +10,7 @@ use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode, JobSummary, JobView};
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::catalog::Read;
-use saltern_wire::automation::orchestration::OrchestrationSummary;
+use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
 use saltern_wire::job::Progress;
@@ -131,14 +131,34 @@ impl Reading<'_> {
         let mut functions = self.arguments.globs("function", Budget::full())?;
         let only_open = false;
         let found = self.scan(only_open, 1, |job| functions.matches(&job.function))?;
-        match found.jobs.first() {
-            Some(job) => self.job(job.jid, Read::JobByJid),
+
+        // The result of an orchestration is not for every reader of jobs.
+        let mut newest = found.jobs.first().map(|job| job.jid);
+        for orchestration in self.orchestrations(only_open)? {
+            if newest < Some(orchestration.jid)
+                && orchestration.require_result_reader(&self.caller.actor).is_ok()
+                && functions.matches(&runner_name(&orchestration))?
+            {
+                newest = Some(orchestration.jid);
+            }
+        }
+
+        match newest {
+            Some(jid) => self.job(jid, Read::JobByJid),
             None => Ok(with_cut_warning(json!({}), found.stopped_at)),
         }
     }
 
-    /// Runs `jobs.exit_success`. A minion that has not returned counts as failed.
+    /// Runs `jobs.exit_success`. A minion that has not returned counts as failed, and so does an
+    /// orchestration that has not ended.
     pub(super) fn job_success(&self, jid: JobId) -> Result<Value, ApiError> {
+        if let Some(orchestration) = self.tables.orchestration_summary(jid)?
+            && orchestration.is_visible_to(&self.scope, self.caller.actor.token)
+        {
+            let has_succeeded = orchestration.status == OrchestrationStatus::Succeeded;
+            return Ok(json!({ MASTER_ID: has_succeeded }));
+        }
+
         let record = self.tables.job(&jid)?.ok_or_else(|| no_such_job(jid))?;
         let progress = self.readable_progress(jid)?;
         self.require_some(jid, progress.len())?;

@@ -22,6 +22,9 @@ last:
 /// An orchestration whose only step fails.
 const FAILING: &str = "fails:\n  salt.function: [{name: test.false}, {tgt: minion-1}]\n";
 
+/// An orchestration with two steps that share an ID.
+const TWINS: &str = "twin:\n  test.nop: [{names: [left, right]}]\n";
+
 /// A cluster of three masters and two minions. Its methods are the steps of one test, and build on
 /// each other.
 struct Scenario {
@@ -38,12 +41,15 @@ async fn an_operator_can_follow_and_control_orchestrations() -> anyhow::Result<(
     std::fs::create_dir(&tree)?;
     std::fs::write(tree.join("gated.sls"), GATED)?;
     std::fs::write(tree.join("failing.sls"), FAILING)?;
+    std::fs::write(tree.join("twins.sls"), TWINS)?;
     scenario.check("saltern files push tree", 0, &[])?;
 
     scenario.mistakes_say_what_to_do()?;
+    scenario.check("saltern orchestration start twins", 0, &["twin (left)", "twin (right)"])?;
     scenario.a_failure_is_reported_everywhere()?;
     scenario.an_open_orchestration_shows_what_it_waits_for()?;
     scenario.tokens_see_only_what_they_may()?;
+    scenario.a_terminal_is_redrawn_in_place()?;
     scenario.the_web_ui_shows_and_controls_the_steps()?;
     scenario.salt_run_survives_its_master()
 }
@@ -73,6 +79,8 @@ impl Scenario {
         self.check(&format!("salt-run jobs.lookup_jid {jid}"), 1, &result)?;
         self.check(&format!("salt-run jobs.list_job {jid}"), 0, &["runner.state.orchestrate"])?;
         self.check("salt-run jobs.list_jobs search_function='runner.*'", 0, &[&jid])?;
+        self.check("salt-run jobs.last_run function='runner.*'", 0, &[&jid])?;
+        self.check(&format!("salt-run jobs.exit_success {jid}"), 0, &["False"])?;
         self.check(&format!("saltern job show {jid}"), 1, &["is not a job on minions"])?;
         self.check(&format!("saltern doctor --no-local | grep {jid}"), 0, &["failed"])?;
         self.has_metric("saltern_orchestrations_ended_total{status=\"failed\"} 1")?;
@@ -110,6 +118,18 @@ impl Scenario {
         self.check(&command("resume"), 0, &[])?;
         self.check(&command("follow"), 0, &["Status: succeeded", "Steps: 3 of 3."])?;
         Ok(())
+    }
+
+    fn a_terminal_is_redrawn_in_place(&self) -> anyhow::Result<()> {
+        let jid = self.start_gated("shown")?;
+
+        // `script` gives the command a pseudo-terminal. Plain output has no pending steps.
+        let line = format!(
+            "env -u NO_COLOR TERM=xterm script -qefc 'saltern orchestration follow {jid}' screen \
+             </dev/null >/dev/null & until grep -qs 'pending.*last' screen || ! kill -0 $!; do \
+             sleep 0.1; done; touch shown; wait $! && cat -v screen"
+        );
+        self.check(&line, 0, &["pending", "^[[2K", "Status: succeeded"]).map(drop)
     }
 
     fn tokens_see_only_what_they_may(&self) -> anyhow::Result<()> {

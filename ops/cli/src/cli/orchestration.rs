@@ -326,7 +326,8 @@ impl Followed for OrchestrationView {
             notes.extend(format!("Reason: {reason}").lines().map(str::to_owned));
         }
 
-        Frame { title, rows: self.steps.iter().map(|step| step_row(step, now)).collect(), notes }
+        let rows = self.steps.iter().zip(self.step_labels());
+        Frame { title, rows: rows.map(|(step, label)| step_row(step, label, now)).collect(), notes }
     }
 
     fn has_ended(&self) -> bool {
@@ -335,7 +336,7 @@ impl Followed for OrchestrationView {
 }
 
 /// Returns the row of the progress display for `step`.
-fn step_row(step: &OrchestrationStep, now: LogicalTime) -> Row {
+fn step_row(step: &OrchestrationStep, label: String, now: LogicalTime) -> Row {
     let mark = match (step.status, &step.waits_for) {
         (StepStatus::Running, Some(WaitsFor::Event { .. } | WaitsFor::Retry { .. })) => {
             Mark::Waiting
@@ -358,7 +359,7 @@ fn step_row(step: &OrchestrationStep, now: LogicalTime) -> Row {
         detail = format!("{detail} [{jid}]").trim_start().to_owned();
     }
 
-    Row { elapsed: step.elapsed(now), ..Row::new(mark, step.id.as_str(), detail) }
+    Row { elapsed: step.elapsed(now), ..Row::new(mark, label, detail) }
 }
 
 /// Returns the sentences that say why an orchestration does not go on, or how it has ended.
@@ -469,9 +470,9 @@ impl Printable for ViewPage {
     fn table(&self) -> Table {
         let mut table =
             Table::new(&["STEP", "FUNCTION", "SOURCE", "STATUS", "DURATION", "JID", "DETAILS"]);
-        for step in &self.view.steps {
+        for (step, label) in self.view.steps.iter().zip(self.view.step_labels()) {
             table.row([
-                step.id.clone(),
+                label,
                 step.function.clone(),
                 step.source.clone(),
                 step.status.as_str().to_owned(),

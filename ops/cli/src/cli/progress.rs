@@ -84,9 +84,6 @@ async fn show_until_end<T: Followed>(
     let mut frame = Frame::default();
     let mut last_contact = clock.monotonic();
 
-    // The time of an idle cluster advances only once a minute, so this machine's clock fills in.
-    let mut now = LogicalTime::ZERO;
-
     // A command that has not reached any master yet fails at once, like every other command.
     let has_had_contact = session.client.has_had_response();
     loop {
@@ -100,8 +97,7 @@ async fn show_until_end<T: Followed>(
             {
                 *has_begun = true;
                 last_contact = clock.monotonic();
-                now = now.plus(silence).max(as_of);
-                frame = view.frame(now);
+                frame = view.frame(as_of);
                 if view.has_ended() {
                     if !is_quiet {
                         display.finish(&frame, &mut session.screen)?;

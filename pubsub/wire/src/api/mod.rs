@@ -84,7 +84,8 @@ pub const EVENTS_KEEPALIVE_MS: u64 = 3_000;
 pub struct Answer<T> {
     /// The last Raft log index that the responding master had applied.
     pub revision: LogIndex,
-    /// The cluster time at that log index.
+    /// The cluster time at that log index. The views of one orchestration and of one rollout have
+    /// the current cluster time instead, unless they are stale.
     pub as_of: LogicalTime,
     /// The time since the master last had contact with a quorum, in milliseconds. Present only if
     /// the master has lost that contact, which means that the response may be out of date.

@@ -2,11 +2,14 @@
 
 use super::{ApiError, ApiErrorCode};
 use crate::access::{Actor, Role};
-use crate::automation::orchestration::{OrchestrationStep, OrchestrationSummary};
+use crate::automation::orchestration::{
+    OrchestrationStep, OrchestrationSummary, OrchestrationView,
+};
 use crate::event::Cause;
 use crate::{JobId, LogicalTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time without progress after which a blocked orchestration is reported.
@@ -68,6 +71,23 @@ impl OrchestrationSummary {
             jid = self.jid
         );
         Err(ApiError::new(ApiErrorCode::Forbidden, message))
+    }
+}
+
+impl OrchestrationView {
+    /// Returns the label of each step, which is its ID. Steps that share an ID, as those made by
+    /// `names` do, also have their name.
+    pub fn step_labels(&self) -> Vec<String> {
+        let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
+        for step in &self.steps {
+            *uses.entry(step.id.as_str()).or_default() += 1;
+        }
+
+        let label = |step: &OrchestrationStep| match uses.get(step.id.as_str()) {
+            Some(1) => step.id.clone(),
+            _ => format!("{} ({})", step.id, step.name),
+        };
+        self.steps.iter().map(label).collect()
     }
 }
 

@@ -31,7 +31,7 @@ pub fn judge(newest: &[OrchestrationSummary], now: LogicalTime) -> Vec<Finding> 
         // The text has no name and no reason, because it is also written to the debug bundle.
         let jid = summary.jid;
         let text = format!(
-            "the orchestration of {} {} {} ago",
+            "the orchestration, started by {}, {} {} ago",
             summary.starter_text(),
             summary.status.as_str(),
             human(age)
@@ -65,7 +65,7 @@ mod tests {
 
         let texts: Vec<String> = judge(&newest, now).into_iter().map(|found| found.text).collect();
 
-        assert_eq!(texts, ["the orchestration of alice stopped 12 h ago"]);
+        assert_eq!(texts, ["the orchestration, started by alice, stopped 12 h ago"]);
         assert!(judge(&newest, now.plus(Duration::from_secs(1))).is_empty());
     }
 }
