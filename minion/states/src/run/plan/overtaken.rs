@@ -1,16 +1,21 @@
-//! Keeps a job that was kept for an offline minion from undoing the work of a newer job.
+//! Keeps a job that has waited from undoing the work of a newer job.
 //!
 //! Kept jobs run in their order, but a new job, such as that of `startup_states`, can reach the
 //! minion before them. The minion therefore records which job last applied each SLS, and at which
 //! revisions.
 //!
-//! **Invariant.** A kept job never applies an SLS that a newer job has applied at other revisions.
+//! An automatic job can be late, too. A schedule's batch may wait a day for its maintenance window,
+//! and would then take back what a rollout has changed in the meantime.
+//!
+//! **Invariant.** A job that was kept for an offline minion, or is automatic, never applies an SLS
+//! that a newer job has applied at other revisions.
 
 use super::applied::AppliedRecord;
 use super::{Digest, REFUSED};
 use crate::run::engine::Engine;
 use saltern_sls::compile::Low;
 use saltern_wire::JobId;
+use saltern_wire::hold::RunSource;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -27,10 +32,11 @@ pub(super) struct SlsUse {
 }
 
 impl Engine {
-    /// Fails with the reason if this is a real run of a kept job, and a newer job has applied one
-    /// of the SLS in `low` at other revisions.
+    /// Fails with the reason if this is a real run of a kept or an automatic job, and a newer job
+    /// has applied one of the SLS in `low` at other revisions.
     pub(super) fn refuse_if_overtaken(&self, low: &Low) -> Result<(), String> {
-        if self.run_context.location.runs_after.is_none() {
+        let location = &self.run_context.location;
+        if location.runs_after.is_none() && location.source != RunSource::Automatic {
             return Ok(());
         }
 
