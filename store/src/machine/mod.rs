@@ -95,6 +95,9 @@ pub(crate) struct Transaction<'a> {
     effect_causes: event::EffectCauses,
     /// The orchestrations and rollouts whose jobs the current command has changed.
     woken: BTreeSet<AutomationId>,
+    /// Whether an operator has asked for the actions of the current command on automations, so that
+    /// its jobs ignore the maintenance window of their rule or schedule.
+    ignores_windows: bool,
     /// The range of jids that retention has purged in this transaction, if any.
     pub(crate) freed: PurgedJobRange,
     /// A cache of the targeted minions of jobs that are no longer open, so that each job's row is
@@ -137,6 +140,7 @@ impl<'a> Transaction<'a> {
             effects: Vec::new(),
             effect_causes: Vec::new(),
             woken: BTreeSet::new(),
+            ignores_windows: false,
             freed: None,
             closed_jobs,
         }

@@ -17,7 +17,7 @@ impl Outside for Program {
 }
 
 /// Starts a driver whose Python files return `calls`.
-fn lead(world: &World, calls: &Value) -> Driver {
+pub(super) fn lead(world: &World, calls: &Value) -> Driver {
     let context = world.context();
     context.runners.replace_outside(Arc::new(Program(calls.clone())));
     Driver::start(context)

@@ -40,6 +40,11 @@ impl World {
         self.replica.tables().window(&id("night")).unwrap()
     }
 
+    fn progress_of_first_job(&self) -> Vec<Progress> {
+        let minions = self.replica.tables().progress(&self.opened()[0].jid).unwrap();
+        minions.into_iter().map(|(_, _, progress)| progress).collect()
+    }
+
     fn refusal_of(&self, command: AutomationCommand) -> String {
         self.replica.apply(Command::Automation(command), None).applied.unwrap_err().to_string()
     }
@@ -130,18 +135,17 @@ async fn a_schedule_runs_as_its_window_opens_and_skips_as_it_closes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_offers_no_slot_outside_its_window_even_if_its_schedule_is_deleted() {
-    let entry = json!({ "tgt": "web-*", "cron": "* * * * *", "batch": 1, "timeout": 30 });
+    let entry = json!({ "tgt": "web-*", "cron": "* * * * *", "batch": 1, "timeout": 20 });
     let world = World::new(&schedule(entry));
     let _driver = world.start();
     world.pass_until(40).await;
     world.pass_until(40).await;
     let tables = world.replica.tables();
     let job = world.opened().remove(0);
-    let progress = || -> Vec<Progress> {
-        tables.progress(&job.jid).unwrap().into_iter().map(|(_, _, progress)| progress).collect()
-    };
+    let progress = || world.progress_of_first_job();
 
-    // The first minion's slot has timed out after the window had closed.
+    // The first minion's slot lasts 10 seconds longer than `timeout`, so it has outlasted the
+    // window.
     assert_eq!(progress(), [Progress::Expired, Progress::Held]);
     let notice = tables.job_notices(&job, None).remove(0);
     assert!(notice.starts_with("the rest of the batch waits for window night"), "{notice}");
@@ -166,8 +170,58 @@ async fn an_extra_run_does_not_wait_for_the_window() {
     let request = saltern_wire::RequestId::from_bytes([1; 16]);
     driver.automations.run_schedule(admin("ann"), &id("shop"), request).await.unwrap();
 
-    let minions = world.replica.tables().progress(&world.opened()[0].jid).unwrap();
-    assert_eq!(minions[0].2, Progress::Waiting);
+    assert_eq!(world.progress_of_first_job(), [Progress::Waiting, Progress::Held]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_batch_of_an_extra_run_goes_on_after_the_window_has_closed() {
+    let entry = json!({ "tgt": "web-*", "cron": "0 2 * * *", "batch": 1, "timeout": 20 });
+    let world = World::new(&schedule(entry));
+    let driver = world.start();
+    world.pass_until(5).await;
+
+    let request = saltern_wire::RequestId::from_bytes([1; 16]);
+    driver.automations.run_schedule(admin("ann"), &id("shop"), request).await.unwrap();
+    world.pass_until(45).await;
+
+    assert_eq!(world.progress_of_first_job(), [Progress::Expired, Progress::Waiting]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_a_python_file_returns_after_the_window_has_closed_waits() {
+    let rule = json!({ "files": "python.sls", "window": "night" });
+    let world = World::new(&with_night(shop("shop/*", rule)));
+    let calls = json!({ "a": { "local.test.ping": [{ "tgt": "web-*" }, { "batch": 1 }] } });
+    let _driver = super::python::lead(&world, &calls);
+    world.pass_until(19).await;
+
+    // The file takes two seconds.
+    world.send("shop/a");
+    world.pass_until(40).await;
+    assert_eq!(world.progress_of_first_job(), [Progress::Held, Progress::Held]);
+
+    world.pass_until(3).await;
+    assert_eq!(world.progress_of_first_job(), [Progress::Waiting, Progress::Held]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_with_phases_stays_in_its_phase_until_its_window_opens() {
+    let phases = json!({
+        "calm": [{ "event": "shop/a", "to": "busy" }],
+        "busy": [{ "after": "30s", "do": "job.sls", "to": "calm" }],
+    });
+    let rule = json!({ "phases": phases, "window": "night" });
+    let world = World::new(&with_night(json!({ "reactor_phases": { "shop": rule } })));
+    let driver = world.start();
+    world.pass_until(5).await;
+    world.send("shop/a");
+
+    world.pass_until(55).await;
+    assert_eq!(driver.status(&world.row("shop")).await.phase.unwrap().name, "busy");
+    assert!(world.opened().is_empty());
+
+    world.pass_until(3).await;
+    assert_eq!(world.opened().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,6 +66,9 @@ pub(super) fn apply(
         token: None,
     });
 
+    tx.ignores_windows =
+        matches!(command, AutomationCommand::Retry { .. } | AutomationCommand::RunSchedule(_));
+
     let mut reply = Reply::Done;
     match command {
         AutomationCommand::Push { definitions, based_on } => push(tx, definitions, *based_on)?,

@@ -47,14 +47,12 @@ pub(crate) fn is_open(index: &Index, name: &AutomationId, now: LogicalTime) -> b
 
 /// Returns the window within which `job` may offer its slots, if it is opened as a batch now.
 pub(in crate::machine) fn of_job(tx: &Transaction<'_>, job: &Job) -> Option<AutomationId> {
-    let row = tx.index.automations.rows.get(&job.cause.as_ref()?.rule)?;
-    let definition = &row.automation.definition;
-    let name = definition.window().filter(|_| !super::rollout::ignores_window(job))?;
+    if tx.ignores_windows || super::rollout::ignores_window(job) {
+        return None;
+    }
 
-    // The steps of rules and schedules open no job outside the window. Such a job comes from an
-    // operator's retry or extra run, which must not wait.
-    let is_from_operator = is_rule_or_schedule(definition) && !is_open(tx.index, name, tx.time);
-    (!is_from_operator).then(|| name.clone())
+    let row = tx.index.automations.rows.get(&job.cause.as_ref()?.rule)?;
+    row.automation.definition.window().cloned()
 }
 
 /// Checks that the rule or schedule in `row` may take `step` now. Any other automation may.
