@@ -4,13 +4,11 @@ use crate::context::Context;
 use saltern_wire::api::reactor::is_rule;
 use saltern_wire::automation::{Definition, DefinitionKind};
 use saltern_wire::time::human;
-use std::time::Duration;
 
 /// Returns one message for each window that a rule in `definitions` uses, and that stays closed for
 /// longer than events are kept.
 pub(crate) fn problems(context: &Context, definitions: &[Definition]) -> Vec<String> {
-    let settings = context.tables().settings();
-    let kept = Duration::from_secs(settings.keep_events_seconds.min(settings.keep_jobs_seconds));
+    let kept = context.tables().settings().event_retention();
     let now_ms = context.replica.now().unix_micros() / 1000;
 
     let mut problems = Vec::new();

@@ -111,7 +111,7 @@ pub(super) fn record(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 ///
 /// Fails only on a storage error.
 pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    let period = retention_period(tx.index);
+    let period = tx.index.settings.event_retention();
     let Some(end) = time_before(tx.time, period) else { return Ok(()) };
 
     // Events expire in the same buckets as jobs, so they go no later than the jobs that they name.
@@ -122,12 +122,8 @@ pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError>
 
 /// Returns the longest time for which an event is retained, which includes its bucket.
 pub(super) fn lifetime_max(index: &Index) -> Duration {
-    let period = retention_period(index);
+    let period = index.settings.event_retention();
     period + Duration::from_micros(retention::bucket_micros(period))
-}
-
-fn retention_period(index: &Index) -> Duration {
-    Duration::from_secs(index.settings.keep_events_seconds.min(index.settings.keep_jobs_seconds))
 }
 
 /// Deletes the oldest rows if the events exceed `keep_events_bytes`.

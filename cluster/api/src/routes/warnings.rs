@@ -2,13 +2,15 @@
 
 use super::Api;
 use saltern_wire::api::ClusterWarning;
-use saltern_wire::api::reactor::{failure_text, is_failing, pause_text};
+use saltern_wire::api::reactor::{failure_text, is_failing, is_rule, pause_text};
 use saltern_wire::automation::orchestration::OrchestrationSummary;
+use saltern_wire::automation::window::WindowView;
 use saltern_wire::automation::{Automation, DefinitionKind, PauseReason};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The maximum number of environments whose hidden files get a warning. Branches tend to repeat
 /// those of `base`.
@@ -54,7 +56,12 @@ pub(super) fn collect(
         });
     }
     warnings.extend(hidden_sls_files(api));
-    warnings.extend(rule_warnings(&api.consensus.tables().automations(), api.consensus.now()));
+
+    let automations = api.consensus.tables().automations();
+    let now = api.consensus.now();
+    warnings.extend(rule_warnings(&automations, now));
+    let windows = api.consensus.tables().windows();
+    warnings.extend(window_warnings(&windows, &automations, settings.event_retention(), now));
 
     // The status must stay available even if the orchestrations cannot be read.
     let only_open = true;
@@ -134,6 +141,45 @@ fn orchestration_warnings(open: &[OrchestrationSummary], now: LogicalTime) -> Ve
         })
     };
     open.iter().rev().filter_map(warning).take(RULE_WARNINGS_MAX).collect()
+}
+
+/// Returns a warning for the first few `windows` that are in use and never open again, or that open
+/// too late for the events that reach a rule at `now`. Events are kept for `retention`.
+fn window_warnings(
+    windows: &[WindowView],
+    automations: &[Automation],
+    retention: Duration,
+    now: LogicalTime,
+) -> Vec<ClusterWarning> {
+    let warning = |window: &WindowView| {
+        if window.open || window.paused || window.pending || window.used_by.is_empty() {
+            return None;
+        }
+
+        let mut definitions = automations.iter().map(|automation| &automation.definition);
+        let has_rule =
+            definitions.any(|each| is_rule(&each.kind) && each.window() == Some(&window.name));
+        let (text, remedy) = match window.next_opening {
+            None => (
+                "the window does not open again, so the work that uses it never begins",
+                "push other times for it; `saltern window list` shows what uses it",
+            ),
+            Some(opening) if has_rule && opening.since(now) > retention => (
+                "the events that wait for the window will be deleted before it opens",
+                "raise keep_events_seconds and keep_jobs_seconds, or open the window earlier",
+            ),
+            Some(_) => return None,
+        };
+
+        Some(ClusterWarning {
+            check: "windows".into(),
+            subject: window.name.to_string(),
+            text: text.into(),
+            remedy: remedy.into(),
+            is_error: false,
+        })
+    };
+    windows.iter().filter_map(warning).take(RULE_WARNINGS_MAX).collect()
 }
 
 /// Returns warnings about the automations that are paused or failing, with errors first.
@@ -247,6 +293,32 @@ mod tests {
         let warnings = format!("{:?}", after(60));
         assert!(warnings.contains("the orchestration is blocked"), "{warnings}");
         assert!(!warnings.contains("hunter2"), "{warnings}");
+    }
+
+    #[test]
+    fn a_window_that_opens_too_late_for_its_rule_or_never_is_reported() {
+        let rule = json!({
+            "reactor": [{"a": {"files": "a.sls", "window": "night"}}],
+            "windows": {"night": {"when": "2:00", "hours": 1}},
+        });
+        let definitions = saltern_wire::automation::parse(&rule).expect("definitions");
+        let definition = definitions.into_iter().find(|each| is_rule(&each.kind)).expect("a rule");
+        let rules = [Automation { definition, ..automation("paused", json!(null)) }];
+        let day = Duration::from_secs(86_400);
+        let texts = |opens_in: Option<Duration>, automations: &[Automation]| -> Vec<String> {
+            let window = json!({
+                "name": "night", "times": "", "open": false, "paused": false, "pending": false,
+                "next_opening": opens_in.map(|time| LogicalTime::ZERO.plus(time)), "used_by": ["a"],
+            });
+            let windows = [serde_json::from_value(window).expect("a window")];
+            let warnings = window_warnings(&windows, automations, day, LogicalTime::ZERO);
+            warnings.into_iter().map(|warning| warning.text).collect()
+        };
+
+        assert!(texts(Some(day), &rules).is_empty());
+        assert!(texts(Some(day * 2), &[]).is_empty(), "only rules have events");
+        assert!(texts(Some(day * 2), &rules)[0].contains("will be deleted before it opens"));
+        assert!(texts(None, &[])[0].contains("the window does not open again"));
     }
 
     #[test]

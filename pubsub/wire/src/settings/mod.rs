@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// The upper limit of a setting in seconds: ten years, which in practice means "never".
 const SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
@@ -509,6 +510,11 @@ impl fmt::Display for OverriddenSetting {
 }
 
 impl Settings {
+    /// Returns the time for which events are kept. They do not outlast the jobs that they name.
+    pub fn event_retention(&self) -> Duration {
+        Duration::from_secs(self.keep_events_seconds.min(self.keep_jobs_seconds))
+    }
+
     /// Returns the values that an operator can choose for the setting `name`, or `None` if there is
     /// no numeric setting with that name.
     pub fn range(name: &str) -> Option<&'static RangeInclusive<u64>> {
