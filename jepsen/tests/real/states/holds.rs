@@ -1,8 +1,12 @@
 //! A rollout that waits for its maintenance window, and holds its minions meanwhile.
 
+use super::orchestration::show;
+use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
-use anyhow::Context;
-use saltern_jepsen::real::RealCluster;
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
+use saltern_wire::automation::orchestration::OrchestrationStatus;
+use std::path::Path;
 
 /// The start of what an automatic run returns on a held minion.
 const LEFT_OUT: &str = "Left out: no state was applied, because this minion is held by rollout";
@@ -12,6 +16,14 @@ const SALT_CALL: &str = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml $LAB/bi
 
 /// A cron expression whose time does not come during a test.
 const NEVER: &str = "0 0 29 2 *";
+
+/// The reaction files and orchestrations. Each leads to a highstate on minion-1.
+const AUTOMATION_FILES: [(&str, &str); 4] = [
+    ("apply.sls", "apply: {local.state.apply: [tgt: minion-1]}"),
+    ("orchestrate.sls", "start: {runner.state.orchestrate: [mods: parent]}"),
+    ("parent.sls", "child: {salt.runner: [name: state.orchestrate, mods: child]}"),
+    ("child.sls", "apply: {salt.state: [tgt: minion-1, highstate: true, queue: true]}"),
+];
 
 /// A cluster of three masters and two minions. Its methods are the steps of one test, and build on
 /// each other. The highstate writes the file `<minion id>.out`.
@@ -35,15 +47,23 @@ async fn a_rollout_holds_its_minions_while_it_waits_for_its_window() -> anyhow::
     scenario.the_hold_and_the_window_are_shown(&rollout)?;
     scenario.conflicting_requests_are_refused(&plan, &rollout)?;
 
+    let archive = scenario.test_cluster.dir.path().join("backup.archive");
+    save_backup(&scenario.test_cluster, &[0, 1, 2], &archive)?;
+
     let leader = scenario.test_cluster.leader(0).await?;
     scenario.test_cluster.kill_master(leader)?;
     scenario.shell.retry("saltern --consistent holds")?;
-    scenario.test_cluster.cluster.fleet.start_minion(1)?;
-    scenario.wait_until_left_out(&deployment)?;
+    scenario.a_minion_that_returns_does_not_catch_up(&deployment)?;
     scenario.automatic_runs_are_left_out()?;
+    scenario.a_run_that_finds_the_minion_busy_is_left_out()?;
+    scenario.only_automatic_orchestrations_are_left_out()?;
     scenario.the_runs_of_operators_go_on()?;
     scenario.holds_and_freezes_end_separately(&rollout)?;
-    scenario.a_rollout_that_succeeds_releases_its_minions()
+    scenario.a_rollout_that_succeeds_releases_its_minions()?;
+    scenario.a_late_automatic_run_undoes_nothing()?;
+
+    scenario.restore(&archive, leader).await?;
+    scenario.a_restored_cluster_keeps_the_hold(&rollout)
 }
 
 impl HoldScenario {
@@ -84,6 +104,16 @@ impl HoldScenario {
         self.check(rule, 0, &["rule a would lose events", "or use --force"]).map(drop)
     }
 
+    fn a_minion_that_returns_does_not_catch_up(&mut self, deployment: &str) -> anyhow::Result<()> {
+        let fleet = &mut self.test_cluster.cluster.fleet;
+        let environment = &mut fleet.minions[1].environment;
+        environment.insert("SALTERN_MINION_STARTUP_STATES".into(), "highstate".into());
+        fleet.start_minion(1)?;
+
+        self.wait_until_left_out(deployment)?;
+        self.wait_until_left_out(&self.job_of_user("startup_states")?)
+    }
+
     fn automatic_runs_are_left_out(&self) -> anyhow::Result<()> {
         self.shell.retry("salt '*' cmd.run true")?;
         for schedule in ["nested", "apply"] {
@@ -96,11 +126,37 @@ impl HoldScenario {
         let own = "saltern job list --scheduled -o table | grep -om1 '[0-9]\\{20\\}'";
         self.wait_until_left_out(&self.shell.retry(own)?)?;
 
+        self.run("salt-run event.send shop/apply")?;
+        self.wait_until_left_out(&self.job_of_user("Reactor")?)?;
+
         let peer = format!("{SALT_CALL} publish.publish minion-2 state.apply timeout=60");
         self.check(&peer, 0, &[LEFT_OUT])?;
 
         self.run("! saltern job list --failed -o table | grep '[0-9]\\{20\\}'")?;
         self.run("test ! -e minion-1.out && test ! -e minion-2.out").map(drop)
+    }
+
+    fn a_run_that_finds_the_minion_busy_is_left_out(&self) -> anyhow::Result<()> {
+        self.while_busy(|| self.wait_until_left_out(&self.run_schedule("busy")?))
+    }
+
+    fn only_automatic_orchestrations_are_left_out(&self) -> anyhow::Result<()> {
+        // The held step is in a child, which must inherit its source.
+        self.run("salt-run event.send shop/orchestrate")?;
+        let oldest = "saltern orchestration list -o table | grep -o '^[0-9]\\{20\\}' | sort | \
+                      grep -m1 .";
+        let parent = self.shell.retry(oldest)?;
+        self.check(&format!("saltern orchestration follow {parent}"), 1, &[])?;
+
+        let view = show(&self.shell, &parent)?;
+        ensure!(view.summary.status == OrchestrationStatus::Failed, "{view:#?}");
+        let child = view.steps[0].jids.first().context("the step has no child")?;
+        let view = show(&self.shell, &child.to_string())?;
+        let comment = &view.steps[0].comment;
+        ensure!(comment.starts_with("Left out, because a rollout holds: minion-1"), "{view:#?}");
+        self.run("test ! -e minion-1.out")?;
+
+        self.run("saltern orchestration start parent && rm minion-1.out").map(drop)
     }
 
     fn the_runs_of_operators_go_on(&self) -> anyhow::Result<()> {
@@ -141,24 +197,90 @@ impl HoldScenario {
         self.shell.retry("cd $LAB; grep -x two minion-1.out && grep -x two minion-2.out").map(drop)
     }
 
+    fn a_late_automatic_run_undoes_nothing(&self) -> anyhow::Result<()> {
+        let late = self.while_busy(|| {
+            let late = self.run_schedule("late")?;
+            self.push_states("three")?;
+            self.run("salt minion-1 state.apply concurrent=True")?;
+            Ok(late)
+        })?;
+
+        self.shell.retry(&format!("saltern job show {late} -o json | grep 'the newer job'"))?;
+        self.run("grep -x three minion-1.out").map(drop)
+    }
+
+    /// Replaces the cluster with one master that is restored from `archive`. The master `dead` has
+    /// been killed already.
+    async fn restore(&mut self, archive: &Path, dead: usize) -> anyhow::Result<()> {
+        let test_cluster = &mut self.test_cluster;
+        for master in (0..3).filter(|master| *master != dead) {
+            test_cluster.kill_master(master)?;
+        }
+
+        let data = test_cluster.cluster.fleet.masters[0].data();
+        std::fs::rename(&data, data.with_file_name("former"))?;
+        restore_backup(test_cluster, 0, archive)?;
+        test_cluster.start_master(0)?;
+        test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+        test_cluster.cluster.wait_for_connected(0, 2).await?;
+        Ok(())
+    }
+
+    /// The backup has the rollout that was waiting for its window, and the states `one`.
+    fn a_restored_cluster_keeps_the_hold(&self, rollout: &str) -> anyhow::Result<()> {
+        self.shell.retry(&format!("saltern rollout show {rollout} | grep restored"))?;
+        self.check("saltern window list", 0, &["paused"])?;
+        self.run("saltern automation resume --all")?;
+        self.wait_until_left_out(&self.run_schedule("apply")?)?;
+        self.run("grep -x three minion-1.out && grep -x two minion-2.out")?;
+
+        self.run("saltern key delete minion-2 --yes")?;
+        let held = self.check("saltern holds", 0, &["minion-1", rollout])?;
+        ensure!(!held.contains("minion-2"), "{held}");
+
+        self.run(&format!("saltern rollout dismiss {rollout} --yes"))?;
+        self.run_schedule("apply")?;
+        self.shell.retry("grep -x one $LAB/minion-1.out").map(drop)
+    }
+
+    /// Calls `action` while an operator's state run has the run lock of minion-1.
+    fn while_busy<T>(&self, action: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let command = "touch $LAB/busy; while [ -e $LAB/busy ]; do sleep 0.1; done";
+        self.shell.start_job(&format!("minion-1 state.single cmd.run \"{command}\" queue=True"))?;
+        self.shell.retry("test -e $LAB/busy")?;
+
+        let result = action();
+        self.run("rm busy")?;
+        result
+    }
+
+    /// Waits until `user` has opened a job, and returns the jid of the newest one.
+    fn job_of_user(&self, user: &str) -> anyhow::Result<String> {
+        let jobs = format!("saltern job list -o table | grep -w {user}");
+        self.shell.retry(&format!("{jobs} | grep -om1 '^[0-9]\\{{20\\}}'"))
+    }
+
     /// Waits until the job `jid` has ended, with a return that says that it was left out.
     fn wait_until_left_out(&self, jid: &str) -> anyhow::Result<()> {
         self.shell.retry(&format!("! saltern --consistent job active | grep {jid}"))?;
         self.shell.retry(&format!("saltern job show {jid} -o json | grep '{LEFT_OUT}'")).map(drop)
     }
 
-    /// Publishes a state tree that writes `content`.
+    /// Publishes a state tree that writes `content`, with [`AUTOMATION_FILES`].
     fn push_states(&self, content: &str) -> anyhow::Result<()> {
         self.run(&format!(
             "mkdir -p salt && echo \"base: {{'*': [out]}}\" > salt/top.sls && echo \
              \"$LAB/{{{{ grains.id }}}}.out: {{file.managed: [contents: {content}]}}\" > \
              salt/out.sls"
         ))?;
+        for (name, text) in AUTOMATION_FILES {
+            std::fs::write(self.test_cluster.dir.path().join("salt").join(name), text)?;
+        }
         self.shell.retry("saltern files push $LAB/salt").map(drop)
     }
 
-    /// Pushes the window `night`, which opens at the times of `cron`, and schedules that run only
-    /// on request.
+    /// Pushes the window `night`, which opens at the times of `cron`, two rules, and schedules that
+    /// run only on request.
     fn push_definitions(&self, cron: &str) -> anyhow::Result<()> {
         self.run(&format!(
             "cat > automation.yaml <<END
@@ -167,8 +289,13 @@ windows:
 schedule:
   apply: {{function: state.apply, tgt: '*', cron: '{NEVER}', window: night}}
   dry: {{function: state.apply, kwargs: {{test: true}}, tgt: minion-1, cron: '{NEVER}'}}
+  busy: {{function: state.apply, tgt: minion-1, cron: '{NEVER}'}}
+  late: {{function: state.apply, kwargs: {{queue: true}}, tgt: minion-1, cron: '{NEVER}'}}
   nested:
     {{function: cmd.run, args: ['{SALT_CALL} state.apply'], tgt: minion-1, cron: '{NEVER}'}}
+reactor:
+  - shop/apply: ['salt://apply.sls']
+  - shop/orchestrate: ['salt://orchestrate.sls']
 peer:
   minion-1: [state.apply]
 END
