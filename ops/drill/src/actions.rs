@@ -12,6 +12,7 @@ use crate::probe::{self, ProbeContext};
 use crate::restore;
 use crate::scenario::ActionKind;
 use crate::undo::{self, PendingUndos};
+use crate::workload::Workload;
 use parking_lot::Mutex;
 use saltern_client::{ClientError, segment};
 use saltern_lab::fleet::jobs;
@@ -57,6 +58,8 @@ pub struct StepExecutor {
     pub revocable_minion: Option<String>,
     /// The names of all masters.
     pub masters: Vec<String>,
+    /// The minions that run the drill's test jobs and its workloads, sorted by id.
+    pub canaries: Vec<String>,
     /// The first failure that stopped the drill's steps, if any.
     pub failure: Mutex<Option<AbortReason>>,
 }
@@ -119,11 +122,30 @@ impl StepExecutor {
                 self.context.record(note).await;
                 Ok(())
             }
+            ActionKind::Start => self.start_workload(step, fault_tasks).await,
             ActionKind::Wait => {
                 tokio::time::sleep(duration).await;
                 Ok(())
             }
         }
+    }
+
+    /// Starts the workload of `step`, and adds a task to `fault_tasks` that follows it to its end.
+    /// The undo at the end of the drill removes the workload.
+    async fn start_workload(
+        &self,
+        step: &Step,
+        fault_tasks: &mut JoinSet<()>,
+    ) -> Result<(), ClientError> {
+        let Some(kind) = step.workload else { return Ok(()) };
+        let workload =
+            Workload::new(self.context.clone(), kind, self.canaries.clone(), step.for_ms)
+                .map_err(step_error)?;
+
+        self.register_undo(UndoStep::RemoveWorkload { name: workload.name.clone() }).await?;
+        let started = workload.start().await.map_err(step_error)?;
+        fault_tasks.spawn(workload.follow(started, self.context.elapsed_ms()));
+        Ok(())
     }
 
     /// Builds the request that injects `fault` into a master for `duration_ms` (at least 1 ms).

@@ -34,3 +34,4 @@ pub mod runner;
 pub mod scenario;
 mod tally;
 pub mod undo;
+mod workload;

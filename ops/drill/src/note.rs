@@ -7,6 +7,7 @@
 //! All times are milliseconds since the drill began, on the monotonic clock of the program that
 //! runs it. The masters' clocks are not used.
 
+use crate::scenario::WorkloadKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -81,6 +82,27 @@ pub struct ObservedMember {
     pub lag: Option<u64>,
     /// Whether this master has stopped participating because its data may be corrupt.
     pub quarantined: bool,
+}
+
+/// A piece of a workload that must run exactly once, such as the reaction to one event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Task {
+    /// The name of the task in the report, such as `step 2 of the orchestration`.
+    pub name: String,
+    /// The lines that would show that the task ran, each as a minion and a line of that minion's
+    /// log. Exactly one of them must have been written.
+    pub marks: Vec<(String, String)>,
+    /// Whether the task may also not have run, because the event for it was never acknowledged.
+    pub optional: bool,
+}
+
+/// The work that a rule, schedule, orchestration or rollout of a drill had to do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkloadOutcome {
+    /// The tasks, each of which must have run exactly once.
+    pub tasks: Vec<Task>,
+    /// A description of how the orchestration or rollout ended, if that is not how it had to end.
+    pub wrong_end: Option<String>,
 }
 
 /// One action or observation of a drill. All times are milliseconds since the drill began.
@@ -247,10 +269,21 @@ pub enum Note {
     Ran {
         /// The minion that ran the test jobs.
         minion: String,
-        /// The number of executions, by jid.
+        /// The number of executions, by jid or by the line that a task of a workload writes.
         jobs: BTreeMap<String, u64>,
         /// The error, if the minion's record could not be read.
         failed: Option<String>,
+    },
+    /// The end of a rule, schedule, orchestration or rollout that the drill started.
+    Workload {
+        /// The kind of automation.
+        kind: WorkloadKind,
+        /// The time at which it had been started.
+        began_ms: u64,
+        /// The time at which the drill stopped following it.
+        ended_ms: u64,
+        /// The work that it had to do, or the reason why it cannot be checked.
+        outcome: Result<WorkloadOutcome, String>,
     },
     /// The result of restoring a backup into a scratch cluster and comparing it with the real one.
     Restored {

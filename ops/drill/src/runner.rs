@@ -171,6 +171,7 @@ impl DrillRunner {
             pending_undos: pending_undos.clone(),
             revocable_minion: self.revocable_minion.clone(),
             masters: self.clients.names(),
+            canaries: self.canaries.clone(),
             failure: Mutex::default(),
         };
 
@@ -415,6 +416,7 @@ impl NoteRecorder<'_> {
             | Note::Served { .. }
             | Note::JobRecord { .. }
             | Note::Ran { .. }
+            | Note::Workload { .. }
             | Note::Restored { .. } => {}
         }
 

@@ -1,4 +1,4 @@
-//! Tracks and undoes a drill's cluster-wide changes: rejected keys and drained masters.
+//! Tracks and undoes a drill's cluster-wide changes: rejected keys, drained masters and workloads.
 //!
 //! Before the drill makes such a change, it adds the matching undo to a list and sends that list to
 //! the masters. Later it performs the undo and removes it from the list. If this program dies in
@@ -9,7 +9,7 @@
 use crate::clients::{MasterClients, REQUEST_TIMEOUT, with_request_timeout};
 use parking_lot::Mutex;
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::drill::{DrillRequest, UndoList, UndoStep};
+use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
 use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
@@ -95,8 +95,8 @@ pub async fn perform(
     })
 }
 
-/// Makes one attempt to perform `undo` (undraining a master, or accepting a minion key again)
-/// through any master. Succeeds too if the key turns out to be accepted already.
+/// Makes one attempt to perform `undo` through any master. Succeeds too if the change turns out to
+/// be undone already.
 async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), ClientError> {
     let mut client = clients.any();
     match undo {
@@ -114,6 +114,11 @@ async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), Client
             )
             .await
             .map(drop)
+        }
+        UndoStep::RemoveWorkload { name } => {
+            let request = DrillRequest::RemoveWorkload { name: name.clone() };
+            let removal = client.post::<_, DrillView>("/v1/drill", &request);
+            with_request_timeout(REQUEST_TIMEOUT * 3, removal).await.map(drop)
         }
         UndoStep::Accept { fingerprint, .. } => {
             let select = KeySelection::Fingerprint(fingerprint.to_string());

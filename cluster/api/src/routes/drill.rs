@@ -1,6 +1,6 @@
 //! Routes through which the coordinator of a fault-injection drill controls this master.
 //!
-//! Each request affects only the master that receives it. The caller must be an admin, and the
+//! A fault affects only the master that receives the request. The caller must be an admin, and the
 //! replicated setting `drills_allowed` must be on. Reverting faults and ending a drill need neither
 //! that setting nor a quorum.
 
@@ -11,7 +11,7 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_members::drill::active_faults::InjectedFault;
-use saltern_members::drill::{Drill, outage, shared_request_id};
+use saltern_members::drill::{Drill, outage, shared_request_id, workload};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
@@ -127,6 +127,13 @@ pub async fn perform_step(
                 operator = operator.name,
                 "drill ended on this master; no action is needed"
             );
+        }
+
+        // Like every undo, this needs neither a lease nor `drills_allowed`.
+        DrillRequest::RemoveWorkload { name } => {
+            workload::remove(&api.consensus, &api.files, operator.actor(), &name)
+                .await
+                .map_err(|reason| HttpError::new(ApiErrorCode::Conflict, reason))?;
         }
         DrillRequest::Canary { drill: id, value } => {
             // A canary is a test write that shows whether the cluster can still commit.

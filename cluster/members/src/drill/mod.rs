@@ -28,6 +28,7 @@ pub mod active_faults;
 mod link_faults;
 pub mod outage;
 pub mod undo;
+pub mod workload;
 mod wrappers;
 
 pub use link_faults::DrillMesh;

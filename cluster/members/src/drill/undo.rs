@@ -4,10 +4,11 @@
 //!
 //! A change is undone only if it is still in effect, and only for the exact key or master that the
 //! drill named. All masters derive the same request id for an attempt, so their attempts take
-//! effect only once. A failed attempt is retried for as long as this master runs, because no master
-//! can do better without a quorum.
+//! effect only once. Removing a workload needs no such id, because it is harmless to repeat. A
+//! failed attempt is retried for as long as this master runs, because no master can do better
+//! without a quorum.
 
-use super::{Drill, shared_request_id};
+use super::{Drill, shared_request_id, workload};
 use crate::membership::change::MemberAdmin;
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_delivery::presence::Presence;
@@ -145,6 +146,10 @@ impl Cleanup {
                     .applied
                     .map(drop)
                     .map_err(|refused| refused.to_string())
+            }
+
+            UndoStep::RemoveWorkload { name } => {
+                workload::remove(&self.consensus, &self.files, actor, name).await
             }
         }
     }

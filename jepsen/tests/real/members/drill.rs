@@ -1,7 +1,7 @@
 //! Drills (scripted fault exercises) against real masters.
 //!
-//! Every shipped drill runs in a shortened form. Two drills run against masters with a planted bug
-//! and must fail. Two more lose their coordinator, the `saltern drill run` process, halfway
+//! Every shipped drill runs in a shortened form. Three drills run against masters with a planted
+//! bug and must fail. Others lose their coordinator, the `saltern drill run` process, halfway
 //! through.
 
 use crate::support::shell::Shell;
@@ -16,10 +16,12 @@ use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{DrillRequest, DrillView, UndoList, UndoStep};
+use saltern_wire::api::files::EnvironmentView;
 use saltern_wire::api::member::{
     MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
 };
 use saltern_wire::api::{AuditPage, ClusterStatus, KeyView};
+use saltern_wire::automation::rollout::RolloutSummary;
 use saltern_wire::key::KeyState;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -60,6 +62,15 @@ const SHORTENED_DRILLS: [(&str, &str); 17] = [
     ("rotate-secret", "2.5 s of load behind it instead of 5 s"),
     ("transfer-leader", "2.5 s of load behind it instead of 5 s"),
     ("drain", "drained for 2.5 s instead of 45 s"),
+];
+
+/// The shipped drills that crash the leader during an automation, each with the result that its
+/// report must show. They have a test of their own, in which they run for 2.5 s instead of 15 s.
+const WORKLOAD_DRILLS: [(&str, &str); 4] = [
+    ("reaction-failover", " reactions"),
+    ("schedule-failover", " runs"),
+    ("orchestration-failover", "4 of 4 steps"),
+    ("rollout-failover", "2 of 2 changes"),
 ];
 
 /// Returns the scenario of the built-in drill (scripted fault exercise) `name`, with shortened
@@ -178,7 +189,7 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
     .await?;
     let cluster = check_refusals_and_allow_drills(&mut test_cluster).await?;
     assert_eq!(
-        SHORTENED_DRILLS.map(|(name, _)| name).to_vec(),
+        SHORTENED_DRILLS.iter().chain(&WORKLOAD_DRILLS).map(|(name, _)| *name).collect::<Vec<_>>(),
         SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
     );
 
@@ -230,6 +241,96 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
     test_cluster.cluster.wait_for_connected(0, 4).await?;
     check_reports_are_stored(&test_cluster).await?;
     the_audit_log_names_each_drill_once(&test_cluster).await
+}
+
+/// Returns the cluster's definitions and the names of its environments, which no drill may change.
+async fn definitions_and_environments(
+    test_cluster: &RealCluster,
+) -> anyhow::Result<(Value, Vec<String>)> {
+    let mut client = test_cluster.cluster.client(0);
+    let definitions = client.get::<Value>("/v1/reactor/config", "consistent=true").await?.value;
+    let environments =
+        client.get::<Vec<EnvironmentView>>("/v1/files/environments", "").await?.value;
+    Ok((definitions, environments.iter().map(|view| view.name.to_string()).collect()))
+}
+
+/// Runs the drills that crash the leader during an automation, on a cluster that has automations
+/// and files of its own. Then kills a drill that has all four workloads at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn automations_act_once_in_drills_that_leave_nothing_behind() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(3, 3).await?;
+    let cluster = allow_drills(&mut test_cluster).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let lab = test_cluster.dir.path().to_owned();
+
+    std::fs::create_dir(lab.join("tree"))?;
+    std::fs::write(lab.join("tree/ping.sls"), "ping: {local.test.ping: [{tgt: minion-1}]}\n")?;
+    let own = serde_json::json!({
+        "reactor": [{ "shop/*": ["salt://ping.sls"] }],
+        "schedule": { "nightly": { "function": "test.ping", "tgt": "*", "cron": "0 3 1 1 *" } },
+    });
+    std::fs::write(lab.join("automation.yaml"), own.to_string())?;
+    shell.retry("saltern files push $LAB/tree")?;
+    shell.retry("saltern automation push $LAB/automation.yaml --yes")?;
+    let before = definitions_and_environments(&test_cluster).await?;
+
+    let mut all_at_once = shortened_scenario("rollout-failover")?;
+    all_at_once.actions.clear();
+    for (name, measured) in WORKLOAD_DRILLS {
+        // The crash follows at once, so that it hits the shortened workload.
+        let mut scenario = shortened_scenario(name)?;
+        scenario.actions[1].at_ms = Some(500);
+        test_cluster.cluster.wait_for_voters(3).await?;
+        let outcome = run_drill(&test_cluster, &scenario, &cluster, &[])?;
+        assert_passed(&outcome);
+
+        let objectives = outcome.1["findings"]["objectives"].as_array();
+        let result = objectives.and_then(|all| all.last()).context("no objective")?;
+        assert!(
+            result["measured"].as_str().is_some_and(|text| text.ends_with(measured)),
+            "{result}"
+        );
+        assert!(outcome.1["findings"]["recovery"]["elect_ms"].is_u64(), "{:#}", outcome.1);
+        assert_eq!(definitions_and_environments(&test_cluster).await?, before, "{name}");
+
+        scenario.actions[0].for_ms = Some(60_000);
+        all_at_once.actions.push(scenario.actions[0].clone());
+    }
+    let mut client = test_cluster.cluster.client(0);
+    let active = client.get::<Vec<Value>>("/v1/rollouts", "active=true&consistent=true").await?;
+    assert!(active.value.is_empty(), "the canaries are still held: {:?}", active.value);
+
+    // The rollout starts last. Kill the coordinator as soon as it is there.
+    let mut command = drill_command(&test_cluster, &all_at_once, &cluster, &[])?;
+    command.stderr(Stdio::null());
+    let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
+    let has_two = |rollouts: &Vec<RolloutSummary>| rollouts.len() == 2;
+    test_cluster.cluster.wait(0, "the second rollout", "/v1/rollouts", has_two).await?;
+    let view = client.get::<DrillView>("/v1/drill", "").await?.value;
+    child.kill().await?;
+    assert_eq!(view.pending_undos.len(), 4, "{view:?}");
+    assert_ne!(definitions_and_environments(&test_cluster).await?, before);
+
+    // The masters remove the environment of the rollout last.
+    let removed = async {
+        while definitions_and_environments(&test_cluster).await? != before {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        anyhow::Ok(())
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, removed)
+        .await
+        .context("the workloads are still there")??;
+    let rollouts = client.get::<Vec<RolloutSummary>>("/v1/rollouts", "consistent=true").await?;
+    assert!(!rollouts.value.iter().any(RolloutSummary::is_active), "{:?}", rollouts.value);
+    shell.retry("saltern orchestration list | grep -E 'killed|succeeded' | wc -l | grep -x 2")?;
+
+    // The killed coordinator never collected the minions' logs.
+    let drill = view.lease.context("it has a lease")?.drill;
+    for minion in ["minion-1", "minion-2", "minion-3"] {
+        drop(std::fs::remove_file(execution_log_path(&drill, minion)));
+    }
+    Ok(())
 }
 
 /// Follows the two examples of the guide to schedules: a drift check, and a drill in which the
@@ -488,6 +589,28 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
         .map(|objective| &objective["name"])
         .collect();
     assert_eq!(missed, ["a revoked key is served"], "no other objective may be missed: {report:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_fails_on_masters_that_exceed_a_failure_budget() -> anyhow::Result<()> {
+    let bug = "unfinished-hosts-not-counted";
+    let mut test_cluster = cluster_with_planted_bug(bug, 3).await?;
+    let cluster = allow_drills(&mut test_cluster).await?;
+    ensure!(has_planted_bug(&test_cluster, 0, bug)?, "the planted bug is off");
+
+    // Both failing minions must have their turn before the first of them returns.
+    let mut rollout = shortened_scenario("rollout-failover")?;
+    rollout.actions[0].for_ms = Some(10_000);
+    let (output, report) = run_drill(&test_cluster, &rollout, &cluster, &[])?;
+    assert_eq!(output.status.code(), Some(1), "{}", describe_output(&output));
+    assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
+    assert!(
+        report["findings"]["duplicated"][1][0]
+            .as_str()
+            .is_some_and(|text| text.contains("instead of once, on minion-2, minion-3")),
+        "{report:#}"
+    );
     Ok(())
 }
 

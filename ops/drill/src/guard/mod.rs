@@ -256,6 +256,7 @@ impl Guard {
             | Note::Served { .. }
             | Note::JobRecord { .. }
             | Note::Ran { .. }
+            | Note::Workload { .. }
             | Note::Restored { .. }
             | Note::Unwell { .. }
             | Note::Remark { .. } => {}

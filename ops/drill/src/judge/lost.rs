@@ -14,7 +14,7 @@ pub(super) struct Examples {
 
 impl Examples {
     /// Counts one more problem, and keeps its description if there are not enough examples yet.
-    fn add(&mut self, description: String) {
+    pub(super) fn add(&mut self, description: String) {
         self.count += 1;
         if self.shown.len() < EXAMPLES_MAX {
             self.shown.push(description);

@@ -8,6 +8,7 @@
 //! - An acknowledged job is lost if a master has no record of it at the end.
 //! - A return is lost if the minion's own log shows that it ran the job, but the masters have no
 //!   return from it.
+//! - A task of a workload, such as a step of an orchestration, is lost if no minion's log shows it.
 //!
 //! A job is duplicated if a minion's log shows that it ran more than once. The checks of jobs
 //! compare two independent sources: the masters' records, and the files that the minions wrote on
@@ -15,6 +16,7 @@
 
 mod gaps;
 mod lost;
+mod workloads;
 
 use crate::guard::AbortReason;
 use crate::note::{JobKind, Note, Phase};
@@ -25,6 +27,7 @@ use saltern_lab::measure::Spread;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use workloads::check_workloads;
 
 /// The maximum number of examples that a report shows for one kind of problem.
 const EXAMPLES_MAX: usize = 10;
@@ -188,6 +191,7 @@ pub fn judge(
     find_lost_writes(notes, &mut lost);
     let mut counts = check_jobs(notes, &mut lost, &mut duplicated, &mut unknown);
     count_writes_and_reads(notes, &mut counts);
+    let workloads = check_workloads(notes, &mut lost, &mut duplicated, &mut unknown);
 
     // Measure the outages and collect other violations.
     let (write_gap_ms, write_gaps_ms) = write_gaps(notes, start_ms, end_ms);
@@ -221,6 +225,7 @@ pub fn judge(
     let was_injected = injection_start.is_some();
     let ran_to_end = was_injected && tally_start.is_some();
     findings.objectives = evaluate_objectives(objectives, &findings, was_injected);
+    findings.objectives.extend(workloads);
     findings.verdict = verdict(&findings, aborted, ran_to_end);
     findings
 }
@@ -323,7 +328,9 @@ fn end_time_ms(note: &Note) -> u64 {
         | Note::Unwell { at_ms, .. }
         | Note::Remark { at_ms, .. } => *at_ms,
         Note::Fault { from_ms, to_ms, .. } => to_ms.unwrap_or(*from_ms),
-        Note::Write { ended_ms, .. } | Note::Read { ended_ms, .. } => *ended_ms,
+        Note::Write { ended_ms, .. }
+        | Note::Read { ended_ms, .. }
+        | Note::Workload { ended_ms, .. } => *ended_ms,
         Note::Job { acked_ms, settled_ms, .. } => settled_ms.unwrap_or(*acked_ms),
         Note::JobRecord { .. } | Note::Ran { .. } => 0,
     }
@@ -372,8 +379,8 @@ fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
 }
 
 /// Returns descriptions of up to [`EXAMPLES_MAX`] violations other than lost data: masters with
-/// different state hashes, a backup that differs from the cluster, and a cluster that did not
-/// recover in time.
+/// different state hashes, a backup that differs from the cluster, a workload that ended in the
+/// wrong way, and a cluster that did not recover in time.
 fn other_violations(notes: &[Note]) -> Vec<String> {
     let mut violations: Vec<String> = Vec::new();
     let mut hashes: BTreeMap<u64, (&str, &str)> = BTreeMap::new();
@@ -394,6 +401,9 @@ fn other_violations(notes: &[Note]) -> Vec<String> {
                     "the cluster restored from the backup differs from the original: {difference}"
                 )
             }));
+        }
+        if let Note::Workload { outcome: Ok(outcome), .. } = note {
+            violations.extend(outcome.wrong_end.clone());
         }
         if let Note::Unwell { words, .. } = note {
             violations.push(format!("the cluster did not recover in time: {words}"));

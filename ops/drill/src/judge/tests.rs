@@ -1,7 +1,8 @@
 //! Tests the verdicts that hand-written drill notes produce.
 
 use super::*;
-use crate::note::{ObservedMember, OperationOutcome};
+use crate::note::{ObservedMember, OperationOutcome, Task, WorkloadOutcome};
+use crate::scenario::WorkloadKind;
 
 /// The time of the first fault in these tests, in milliseconds.
 const FAULT_MS: u64 = 5_000;
@@ -455,4 +456,78 @@ fn differing_state_hashes_or_a_failed_recovery_miss_the_objectives() {
     let mut notes = successful_drill();
     notes.push(Note::Unwell { at_ms: END_MS, words: "m1 does not answer".into() });
     assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Missed);
+}
+
+/// Returns the work of a rollout whose change must reach `db-1`, and one of `db-2` and `db-3`.
+fn rollout_outcome() -> WorkloadOutcome {
+    let task = |name: &str, minions: &[&str]| Task {
+        name: name.into(),
+        marks: minions.iter().map(|minion| ((*minion).into(), "rollout-change".into())).collect(),
+        optional: false,
+    };
+    let tasks = vec![task("the good change", &["db-1"]), task("the bad change", &["db-2", "db-3"])];
+    WorkloadOutcome { tasks, wrong_end: None }
+}
+
+/// Judges a drill with a rollout that ended at `ended_ms`. `runs` has a minion and the number of
+/// times that it applied the change.
+fn judge_rollout(
+    outcome: Result<WorkloadOutcome, String>,
+    ended_ms: u64,
+    runs: &[(&str, u64)],
+) -> Findings {
+    let mut notes = successful_drill();
+    notes.push(Note::Workload { kind: WorkloadKind::Rollout, began_ms: 4_000, ended_ms, outcome });
+    notes.push(Note::Fault {
+        from_ms: FAULT_MS,
+        to_ms: Some(25_000),
+        kind: "crash".into(),
+        masters: vec!["m1".into()],
+        words: "crash m1".into(),
+    });
+    notes.extend(runs.iter().map(|(minion, times)| Note::Ran {
+        minion: (*minion).into(),
+        jobs: BTreeMap::from([("rollout-change".to_owned(), *times)]),
+        failed: None,
+    }));
+    judge_with_defaults(&notes)
+}
+
+#[test]
+fn a_workload_passes_only_if_the_minions_ran_each_task_exactly_once() {
+    let findings = judge_rollout(Ok(rollout_outcome()), 9_000, &[("db-1", 1), ("db-3", 1)]);
+    assert_eq!(findings.verdict, Verdict::Pass, "{findings:?}");
+    assert_eq!(findings.objectives.last().expect("the rollout").measured, "2 of 2 changes");
+
+    for (runs, found) in [
+        (vec![("db-2", 1)], "the good change never ran"),
+        (vec![("db-1", 2), ("db-2", 1)], "minion db-1 ran job rollout-change 2 times"),
+        (vec![("db-1", 1), ("db-2", 1), ("db-3", 1)], "2 times instead of once, on db-2, db-3"),
+        (vec![("db-1", 1), ("db-2", 1), ("db-4", 1)], "rollout-change, which was never due"),
+    ] {
+        let findings = judge_rollout(Ok(rollout_outcome()), 9_000, &runs);
+        assert_eq!(findings.verdict, Verdict::Missed, "{found}");
+        assert_eq!(findings.objectives.last().expect("the rollout").met, Some(false), "{found}");
+
+        let examples = [findings.lost.1, findings.duplicated.1].concat();
+        assert!(examples.len() == 1 && examples[0].contains(found), "{found}: {examples:?}");
+    }
+}
+
+#[test]
+fn a_workload_does_not_pass_if_it_ends_wrongly_misses_the_fault_or_cannot_be_followed() {
+    let runs = [("db-1", 1), ("db-2", 1)];
+    let succeeded = WorkloadOutcome { wrong_end: Some("it succeeded".into()), ..rollout_outcome() };
+    let findings = judge_rollout(Ok(succeeded), 9_000, &runs);
+    assert_eq!(findings.verdict, Verdict::Missed);
+    assert_eq!(findings.violations, ["it succeeded"]);
+
+    for (outcome, ended_ms, reason) in [
+        (Ok(rollout_outcome()), 4_500, "no fault began during the drill's rollout"),
+        (Err("no answer".to_owned()), 9_000, "cannot check the drill's rollout: no answer"),
+    ] {
+        let findings = judge_rollout(outcome, ended_ms, &runs);
+        assert_eq!(findings.verdict, Verdict::Unknown, "{reason}");
+        assert!(findings.unknown[0].contains(reason), "{:?}", findings.unknown);
+    }
 }

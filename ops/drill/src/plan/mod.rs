@@ -7,7 +7,7 @@
 //! The set of offline masters is computed over the whole timeline. This catches two actions that
 //! are harmless alone but lose the quorum when they overlap.
 
-use crate::scenario::{Action, ActionKind, Holder, Scenario, Target};
+use crate::scenario::{Action, ActionKind, Holder, Scenario, Target, WorkloadKind};
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::api::drill::{Direction, Fault};
 use schemars::JsonSchema;
@@ -57,13 +57,15 @@ pub struct ClusterFacts {
     /// The minion whose key the drill may revoke, from `--sacrifice`. `None` unless the operator
     /// named a minion and its key is accepted.
     pub revocable_minion: Option<String>,
+    /// The number of canaries, which are the minions that run the drill's test jobs.
+    pub canaries: usize,
 }
 
 impl ClusterFacts {
     /// Builds the facts from the cluster's status.
     ///
-    /// The status does not cover the reachable APIs, the `drills_allowed` setting, a running drill
-    /// or the minion to revoke. The caller must fill in those fields.
+    /// The status does not cover the reachable APIs, the `drills_allowed` setting, a running drill,
+    /// the canaries or the minion to revoke. The caller must fill in those fields.
     pub fn from_status(status: &ClusterStatus) -> Self {
         let mut masters: Vec<MasterFacts> = status
             .members
@@ -89,6 +91,7 @@ impl ClusterFacts {
             drills_allowed: false,
             running_drill: None,
             revocable_minion: None,
+            canaries: 0,
         }
     }
 
@@ -116,6 +119,9 @@ pub struct Step {
     pub masters: Vec<String>,
     /// The faults to inject, as pairs of a master's name and its fault.
     pub faults: Vec<(String, Fault)>,
+    /// The kind of automation that the step starts, if it starts one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<WorkloadKind>,
     /// A human-readable description of the step.
     #[serde(alias = "words")]
     pub description: String,
@@ -231,7 +237,8 @@ pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
             | ActionKind::Clock
             | ActionKind::Transfer
             | ActionKind::RotateSecret
-            | ActionKind::Restore => {}
+            | ActionKind::Restore
+            | ActionKind::Start => {}
         }
 
         let faults = faults(action, &masters, cluster);
@@ -242,6 +249,7 @@ pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
             for_ms,
             masters,
             faults,
+            workload: action.workload,
             description,
         });
     }
@@ -344,8 +352,18 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
 /// Returns the names of the masters that `action` targets, or an empty list if it has no target.
 ///
 /// Fails with a message for the operator if the target is invalid or matches no master, if there is
-/// no leader, or if a `revoke` action has no minion to revoke.
+/// no leader, if a `revoke` action has no minion to revoke, or if a workload has too few canaries.
 fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>, String> {
+    if let Some(kind) = action.workload.filter(|kind| cluster.canaries < kind.canaries_min()) {
+        return Err(format!(
+            "too few canaries: the drill has {} and its {} needs {}; name more connected minions \
+             with --canaries",
+            cluster.canaries,
+            kind.name(),
+            kind.canaries_min()
+        ));
+    }
+
     if action.kind == ActionKind::Revoke {
         let message = "the scenario temporarily revokes a minion's key; choose an accepted minion \
                        with --sacrifice MINION";
@@ -521,6 +539,7 @@ fn faults(action: &Action, masters: &[String], cluster: &ClusterFacts) -> Vec<(S
         | ActionKind::RotateSecret
         | ActionKind::Revoke
         | ActionKind::Restore
+        | ActionKind::Start
         | ActionKind::Wait => Vec::new(),
     }
 }
@@ -580,6 +599,18 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
             "restore a backup into a temporary cluster on this machine, and compare it with the \
              original"
                 .into()
+        }
+        ActionKind::Start => {
+            let workload = match action.workload {
+                Some(WorkloadKind::Reaction) => "a temporary rule, and send events to it",
+                Some(WorkloadKind::Schedule) => "a temporary schedule, which runs every second",
+                Some(WorkloadKind::Orchestration) => "an orchestration, which runs",
+                Some(WorkloadKind::Rollout) => {
+                    "a rollout, which holds the canaries, fails on purpose and runs"
+                }
+                None => "nothing",
+            };
+            format!("start {workload} for about {seconds} s")
         }
         ActionKind::Wait => format!("wait for {seconds} s"),
     }

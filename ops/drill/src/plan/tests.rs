@@ -26,6 +26,7 @@ fn healthy_cluster(masters: usize) -> ClusterFacts {
         drills_allowed: true,
         running_drill: None,
         revocable_minion: Some("web-1".into()),
+        canaries: 3,
     }
 }
 
@@ -242,4 +243,11 @@ fn a_cut_enforced_by_the_other_masters_has_the_reverse_direction() {
     let expect =
         vec![("m1".to_owned(), held.clone()), ("m3".to_owned(), held), ("m2".to_owned(), minions)];
     assert_eq!(cut(", held_by: others, minions: true"), expect);
+}
+
+#[test]
+fn a_rollout_is_refused_with_too_few_canaries() {
+    let rollout = scenario("  - { do: start, workload: rollout, for_ms: 1000 }\n", "");
+    let refused = plan(&rollout, &ClusterFacts { canaries: 2, ..healthy_cluster(3) }).refused;
+    assert!(refused[0].contains("the drill has 2 and its rollout needs 3"), "{refused:?}");
 }

@@ -318,6 +318,7 @@ fn log_line(note: &Note) -> Option<(u64, String)> {
         | Note::Served { .. }
         | Note::JobRecord { .. }
         | Note::Ran { .. }
+        | Note::Workload { .. }
         | Note::Restored { .. } => None,
     }
 }

@@ -24,6 +24,7 @@ pub fn from_notes(notes: &[Note]) -> Series {
         | Note::Served { .. }
         | Note::JobRecord { .. }
         | Note::Ran { .. }
+        | Note::Workload { .. }
         | Note::Restored { .. }
         | Note::Unwell { .. } => 0,
     });

@@ -12,6 +12,10 @@ use serde_saphyr::Spanned;
 /// The maximum number of actions in a scenario. The report of a longer one would be unreadable.
 const ACTIONS_MAX: usize = 32;
 
+/// The maximum duration of a workload, in milliseconds. An aborted drill waits for the workload's
+/// current command, which takes a part of this time.
+const WORKLOAD_MS_MAX: u64 = 60_000;
+
 /// The maximum size of a scenario file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -178,6 +182,8 @@ pub enum ActionKind {
     Revoke,
     /// Takes a backup, restores it into an empty cluster on this machine, and compares the result.
     Restore,
+    /// Starts a workload, which goes on during the following actions.
+    Start,
     /// Does nothing for a while.
     Wait,
 }
@@ -198,8 +204,41 @@ impl ActionKind {
             Self::RotateSecret => "rotate_secret",
             Self::Revoke => "revoke",
             Self::Restore => "restore",
+            Self::Start => "start",
             Self::Wait => "wait",
         }
+    }
+}
+
+/// A kind of automation that a drill starts, in order to check that it acts exactly once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkloadKind {
+    /// A reactor rule that opens one job for each event that the drill sends.
+    Reaction,
+    /// A schedule that opens one job every second.
+    Schedule,
+    /// An orchestration whose steps each open one job.
+    Orchestration,
+    /// A rollout with a failure budget of 1, whose change fails on the last two minions.
+    Rollout,
+}
+
+impl WorkloadKind {
+    /// Returns the workload's name as it is written in a scenario file.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Reaction => "reaction",
+            Self::Schedule => "schedule",
+            Self::Orchestration => "orchestration",
+            Self::Rollout => "rollout",
+        }
+    }
+
+    /// Returns the number of canaries that the workload needs. A rollout needs one minion that
+    /// succeeds, one that fails, and one that the failure budget protects.
+    pub fn canaries_min(self) -> usize {
+        if self == Self::Rollout { 3 } else { 1 }
     }
 }
 
@@ -238,6 +277,9 @@ pub struct Action {
     /// The offset that `clock` adds to the wall clock, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset_ms: Option<i64>,
+    /// The kind of automation that `start` starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<WorkloadKind>,
 }
 
 /// The side of a network cut that blocks the messages.
@@ -308,6 +350,16 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
             )
         };
         check_action(action).map_err(action_error)?;
+
+        // The minions' logs could not tell two workloads of one kind apart.
+        if let Some(kind) = action.workload
+            && scenario.actions[..index].iter().any(|earlier| earlier.workload == Some(kind))
+        {
+            return Err(action_error(format!(
+                "an earlier action already starts the workload {}; remove one of them",
+                kind.name()
+            )));
+        }
     }
 
     Ok(scenario)
@@ -369,6 +421,7 @@ fn allowed_keys(kind: ActionKind) -> (&'static [&'static str], &'static [&'stati
         ActionKind::Clock => (&["target", "for_ms", "offset_ms"], &[]),
         ActionKind::Transfer => (&[], &["target"]),
         ActionKind::RotateSecret | ActionKind::Restore => (&[], &[]),
+        ActionKind::Start => (&["workload", "for_ms"], &[]),
         ActionKind::Revoke | ActionKind::Wait => (&["for_ms"], &[]),
     }
 }
@@ -385,6 +438,7 @@ fn check_action(action: &Action) -> Result<(), String> {
         ("delay_ms", action.delay_ms.is_some()),
         ("level", action.level.is_some()),
         ("offset_ms", action.offset_ms.is_some()),
+        ("workload", action.workload.is_some()),
     ]
     .into_iter()
     .filter_map(|(key, set)| set.then_some(key))
@@ -406,9 +460,11 @@ fn check_action(action: &Action) -> Result<(), String> {
         Target::parse(target)?;
     }
 
-    // Faults that stop the master's process have their own limit on duration.
+    // Workloads, and faults that stop the master's process, have their own limits on duration.
     let for_ms_max = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) {
         DOWN_MS_MAX
+    } else if action.kind == ActionKind::Start {
+        WORKLOAD_MS_MAX
     } else {
         FAULT_MS_MAX
     };
@@ -503,6 +559,10 @@ pub const SHIPPED: &[(&str, &str)] = &[
     ("rotate-secret", include_str!("../../scenarios/rotate-secret.yaml")),
     ("transfer-leader", include_str!("../../scenarios/transfer-leader.yaml")),
     ("drain", include_str!("../../scenarios/drain.yaml")),
+    ("reaction-failover", include_str!("../../scenarios/reaction-failover.yaml")),
+    ("schedule-failover", include_str!("../../scenarios/schedule-failover.yaml")),
+    ("orchestration-failover", include_str!("../../scenarios/orchestration-failover.yaml")),
+    ("rollout-failover", include_str!("../../scenarios/rollout-failover.yaml")),
 ];
 
 #[cfg(test)]

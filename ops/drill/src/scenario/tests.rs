@@ -95,3 +95,15 @@ fn invalid_keys_and_values_are_reported_with_the_valid_alternatives() {
         &["invalid write_gap_ms 0", "3600000"],
     );
 }
+
+#[test]
+fn a_workload_is_started_at_most_once_and_for_a_limited_time() {
+    let with = |actions: &str| GOOD.replace("actions:\n", &format!("actions:\n{actions}"));
+    let start = "  - { do: start, workload: rollout, for_ms: 1000 }\n";
+    let scenario = parse("mine.yaml", &with(start)).expect("it is good");
+    assert_eq!(scenario.actions[0].workload, Some(WorkloadKind::Rollout));
+
+    assert_parse_error(&with(&start.repeat(2)), 6, &["already starts the workload rollout"]);
+    assert_parse_error(&with(&start.replace("1000", "60001")), 5, &["from 1 to 60000"]);
+    assert_parse_error(&with(&start.replace("start", "wait")), 5, &["key workload does not"]);
+}

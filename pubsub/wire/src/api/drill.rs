@@ -9,10 +9,11 @@
 //! an action, the coordinator sends every master the steps that undo it ([`UndoList`]). If the
 //! masters lose the coordinator, they perform those steps themselves.
 //!
-//! A request to `POST /v1/drill` affects only the master that receives it. The reports of finished
-//! drills are in [`super::drill_reports`].
+//! A fault that `POST /v1/drill` injects affects only the master that receives the request. The
+//! reports of finished drills are in [`super::drill_reports`].
 
 use crate::crypto::Fingerprint;
+use crate::files::Environment;
 use crate::id::{LogIndex, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -165,15 +166,24 @@ pub enum UndoStep {
         /// The fingerprint of the key.
         fingerprint: Fingerprint,
     },
+    /// Removes the rule, schedule, orchestration or rollout that the drill has started, together
+    /// with its files.
+    RemoveWorkload {
+        /// The name that the workload's definition, SLS file and environment share.
+        name: Environment,
+    },
 }
 
-/// Formats the step as the command that an operator would run to perform it.
+/// Formats the step as an instruction for an operator, which is a command where one is enough.
 impl fmt::Display for UndoStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Undrain { master } => write!(f, "saltern cluster undrain {master}"),
             Self::Accept { minion, .. } => {
                 write!(f, "saltern key accept --include-decided {minion}")
+            }
+            Self::RemoveWorkload { name } => {
+                write!(f, "remove the automation and the environment {name}")
             }
         }
     }
@@ -201,7 +211,7 @@ impl UndoList {
 }
 
 /// A request to one master from the coordinator, the process that runs a drill (a fault-injection
-/// exercise). Every request identifies the drill by a random id that the coordinator chose.
+/// exercise). A request identifies the drill by a random id that the coordinator chose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum DrillRequest {
@@ -248,6 +258,12 @@ pub enum DrillRequest {
     End {
         /// The id of the drill.
         drill: String,
+    },
+    /// Removes the rule, schedule, orchestration or rollout that the drill has started, together
+    /// with its files. This affects the whole cluster. Repeating the request changes nothing.
+    RemoveWorkload {
+        /// The name that the workload's definition, SLS file and environment share.
+        name: Environment,
     },
     /// Tests whether writes work, by committing a harmless change to the setting `drill_canary`.
     Canary {

@@ -176,6 +176,7 @@ async fn prepare(
 
     // The canaries run the test jobs. The floor is the minimum of voters that must stay available.
     let canaries = choose_canaries(&scenario, arguments, connected, seed)?;
+    facts.canaries = canaries.len();
     let plan = plan(&scenario, &facts);
     let floor = VoterFloor::for_scenario(&scenario, &facts);
 
@@ -232,7 +233,10 @@ fn choose_canaries(
         )));
     }
     if !arguments.canaries.is_empty() {
-        return Ok(arguments.canaries.clone());
+        let mut named = arguments.canaries.clone();
+        named.sort();
+        named.dedup();
+        return Ok(named);
     }
 
     connected.retain(|name| Some(name) != arguments.sacrifice.as_ref());
