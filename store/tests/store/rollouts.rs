@@ -65,7 +65,7 @@ pub fn sample_commands(id: JobId) -> [(&'static str, Command); 3] {
     [
         ("rollout_start", start(id, &[1, 2])),
         ("rollout_step", step(id, 7, RolloutAction::Lose([2].into_iter().collect()))),
-        ("rollout_control", control(id, RolloutControl::Approve)),
+        ("rollout_control", control(id, RolloutControl::Approve { wave: 2 })),
     ]
 }
 

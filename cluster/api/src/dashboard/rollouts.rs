@@ -37,14 +37,16 @@ const ROWS_MAX: usize = 100;
 /// The most characters of a target that the list shows.
 const TARGET_CHARS_MAX: usize = 80;
 
-/// The commands to a rollout, with the labels of their buttons.
-const CONTROLS: [(RolloutControl, &str); 5] = [
-    (RolloutControl::Approve, "Approve"),
-    (RolloutControl::Pause, "Pause"),
-    (RolloutControl::Resume, "Resume"),
-    (RolloutControl::Kill, "Kill"),
-    (RolloutControl::Dismiss, "Dismiss"),
-];
+/// Returns the commands to a rollout in wave number `wave`, with the labels of their buttons.
+fn controls(wave: u32) -> [(RolloutControl, &'static str); 5] {
+    [
+        (RolloutControl::Approve { wave }, "Approve"),
+        (RolloutControl::Pause, "Pause"),
+        (RolloutControl::Resume, "Resume"),
+        (RolloutControl::Kill, "Kill"),
+        (RolloutControl::Dismiss, "Dismiss"),
+    ]
+}
 
 /// Serves `GET /ui/rollouts`. Fails if the API cannot list the rollouts.
 pub async fn list(
@@ -103,6 +105,9 @@ pub async fn show(
 pub struct ConfirmParameters {
     /// The name of the command to confirm.
     operation: String,
+    /// The number of the wave that the rollout was in when the operator chose the command.
+    #[serde(default)]
+    wave: u32,
 }
 
 /// Serves `GET /ui/rollouts/{jid}/change`, which describes a command and asks for confirmation.
@@ -116,7 +121,7 @@ pub async fn confirm(
     Query(parameters): Query<ConfirmParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (control, label) = parse_control(&parameters.operation)?;
+    let (control, label) = parse_control(&parameters.operation, parameters.wave)?;
     let query = Query(RolloutQuery::default());
     let answer = rollout::show(State(Arc::clone(&api)), operator, id, query, fresh).await?;
     let (freshness, RolloutView { summary, .. }) = Freshness::split(answer);
@@ -135,6 +140,7 @@ pub async fn confirm(
         form method="post" action=(rollout_path(summary.id).segment("change")) {
             (form_key_field(&viewer))
             (hidden_field("operation", control.as_str()))
+            (hidden_field("wave", parameters.wave))
             (hidden_field("request", request_id))
             p class="actions" {
                 button id="do" class=[is_dangerous.then_some("danger")] { (label) " rollout" }
@@ -162,16 +168,21 @@ pub async fn change(
 ) -> Result<Response, HttpError> {
     let id: JobId = id.parse()?;
     let request_id = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
-    let (control, _) = parse_control(form.field("operation"))?;
+
+    // No rollout has a wave 0, so an approval without a valid number is refused.
+    let wave = form.field("wave").parse().unwrap_or(0);
+    let (control, _) = parse_control(form.field("operation"), wave)?;
     let answer = rollout::control(&api, caller, id, control, request_id).await?;
 
     // With `revision`, the next page waits until its master has applied this change.
     Ok(redirect(&rollout_path(id).query("revision", answer.0.revision.0)))
 }
 
-/// Returns the command that is called `name`, with its label. Fails if there is none.
-fn parse_control(name: &str) -> Result<(RolloutControl, &'static str), HttpError> {
-    CONTROLS.into_iter().find(|(control, _)| control.as_str() == name).ok_or_else(|| {
+/// Returns the command that is called `name`, with its label. An approval is for `wave`.
+///
+/// Fails if there is no such command.
+fn parse_control(name: &str, wave: u32) -> Result<(RolloutControl, &'static str), HttpError> {
+    controls(wave).into_iter().find(|(control, _)| control.as_str() == name).ok_or_else(|| {
         let message = format!(
             "invalid rollout operation {name:?}; expected approve, pause, resume, kill or dismiss"
         );
@@ -254,7 +265,7 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
 fn control_links(summary: &RolloutSummary) -> Markup {
     let needed = summary.needed_control();
     let is_offered = |control| match control {
-        RolloutControl::Approve | RolloutControl::Resume | RolloutControl::Dismiss => {
+        RolloutControl::Approve { .. } | RolloutControl::Resume | RolloutControl::Dismiss => {
             needed == Some(control)
         }
         RolloutControl::Pause => {
@@ -265,9 +276,10 @@ fn control_links(summary: &RolloutSummary) -> Markup {
 
     html! {
         p class="actions" {
-            @for (control, label) in CONTROLS {
+            @for (control, label) in controls(summary.wave) {
                 @if is_offered(control) {
                     @let path = rollout_path(summary.id).segment("change");
+                    @let path = path.query("wave", summary.wave);
                     @let class = if needed == Some(control) { "button" } else { "button quiet" };
                     a id=(control.as_str()) class=(class)
                         href=(path.query("operation", control.as_str())) { (label) "…" }

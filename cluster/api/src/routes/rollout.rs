@@ -134,7 +134,28 @@ pub async fn start(
     view(&api, operator, id).await
 }
 
-/// Defines the handler of `POST /v1/rollouts/{jid}/<name>` for each command to a rollout.
+/// The approval of one wave of a rollout.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RolloutApproval {
+    /// The number of the wave that needs an approval. The first wave is 1.
+    pub wave: u32,
+}
+
+/// Handles `POST /v1/rollouts/{jid}/approve`.
+///
+/// Returns and fails as [`control`] does.
+pub async fn approve(
+    State(api): State<Arc<Api>>,
+    caller: MayRollOut,
+    PathPart(id): PathPart,
+    request_id: ClientRequestId,
+    JsonBody(RolloutApproval { wave }): JsonBody<RolloutApproval>,
+) -> ApiResult<RolloutView> {
+    control(&api, caller, id.parse()?, RolloutControl::Approve { wave }, request_id).await
+}
+
+/// Defines the handler of `POST /v1/rollouts/{jid}/<name>` for each command without a body.
 macro_rules! control_handlers {
     ($($name:ident: $control:ident),*) => {$(
         #[doc = concat!("Handles `POST /v1/rollouts/{jid}/", stringify!($name), "`.")]
@@ -151,7 +172,7 @@ macro_rules! control_handlers {
     )*};
 }
 
-control_handlers!(approve: Approve, pause: Pause, resume: Resume, kill: Kill, dismiss: Dismiss);
+control_handlers!(pause: Pause, resume: Resume, kill: Kill, dismiss: Dismiss);
 
 /// Commits `control` for the rollout `id`, and returns the rollout as it is afterwards.
 ///
@@ -165,7 +186,7 @@ pub async fn control(
     request_id: ClientRequestId,
 ) -> ApiResult<RolloutView> {
     let action = format!("rollout.{}", control.as_str());
-    let request_id = request_id.bind(api, &operator, &action, &id)?;
+    let request_id = request_id.bind(api, &operator, &action, &(id, control))?;
     let command = Command::Automation(AutomationCommand::ControlRollout { id, control });
     api.propose(&operator, command, request_id).await?.applied?;
     view(api, operator, id).await

@@ -326,8 +326,10 @@ async fn waves_soak_and_wait_for_approval_and_the_hold_ends_with_the_last_check(
 
     run.finish_job().await;
     assert_eq!(run.status(), RolloutStatus::AwaitingApproval);
-    run.control(RolloutControl::Approve).unwrap();
-    assert_has(&run.control(RolloutControl::Approve).unwrap_err(), "because its status is");
+    let approve = |wave| run.control(RolloutControl::Approve { wave });
+    assert_has(&approve(1).unwrap_err(), "because the wave that needs an approval is wave 2");
+    approve(2).unwrap();
+    assert_has(&approve(2).unwrap_err(), "because its status is");
     fleet.pass(1).await;
     assert_eq!(run.offered(), [2, 3, 4]);
 

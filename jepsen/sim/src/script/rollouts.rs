@@ -90,7 +90,7 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
         }
         session.sleep(0..500).await;
         note(session, Fact::Approved);
-        session.control(command(RolloutControl::Approve)).await?;
+        session.control(command(RolloutControl::Approve { wave: view.summary.wave })).await?;
     };
 
     note(session, Fact::Ended(report(&view)?));

@@ -92,7 +92,7 @@ impl RolloutScenario {
         self.wait_until_shown(id, "Waiting for an operator to approve wave 2")?;
         self.expect_applied("two", &[1])?;
 
-        let approve = format!("saltern rollout approve {id}");
+        let approve = format!("saltern rollout approve {id} --wave 2");
         self.check(
             &format!("saltern rollout show {id}"),
             0,
@@ -141,7 +141,7 @@ impl RolloutScenario {
         browser.wait_for("an operator to approve wave 2")?;
         browser.tab_to("#approve")?;
         browser.press("Enter")?;
-        browser.wait_for("The next wave will get the change.")?;
+        browser.wait_for("Wave 2 will get the change.")?;
         browser.tab_to("#do")?;
         browser.press("Enter")?;
 
@@ -153,7 +153,10 @@ impl RolloutScenario {
     fn the_last_wave_waits_while_the_rollout_is_paused(&self, id: &str) -> anyhow::Result<()> {
         let resume = format!("saltern rollout resume {id}");
         self.check(&format!("saltern rollout pause {id}"), 0, &["is paused", &resume])?;
-        self.run(&format!("saltern rollout approve {id}"))?;
+
+        // An operator who has missed the approval of wave 2 cannot approve wave 3 by accident.
+        self.check(&format!("saltern rollout approve {id} --wave 2"), 1, &["approval is wave 3"])?;
+        self.run(&format!("saltern rollout approve {id} --wave 3"))?;
 
         // A job for the same minions shows that they would have had the time to start.
         self.run("salt '*' cmd.run true")?;
@@ -186,7 +189,7 @@ impl RolloutScenario {
         let plan = self.plan("two")?;
         let id = self.start_rollout(&plan, "--waves 1,2,100% --approve --back-to previous")?;
         self.wait_until_shown(&id, "Waiting for an operator to approve wave 2")?;
-        self.run(&format!("touch minion-1/sick-two && saltern rollout approve {id}"))?;
+        self.run(&format!("touch minion-1/sick-two && saltern rollout approve {id} --wave 2"))?;
 
         let dismiss = format!("saltern rollout dismiss {id}");
         let stop = "was rolled back, because its failure budget is used up: 2 of 4 minions changed";

@@ -140,7 +140,7 @@ pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
             ("rollout.start", format!("{} of plan {plan} on {minions} minions", spec.id))
         }
         AutomationCommand::ControlRollout { id, control } => {
-            (rollout::audit_action(*control), id.to_string())
+            rollout::describe_control(*id, *control)
         }
         AutomationCommand::Run(action) => runner::describe(action),
     }

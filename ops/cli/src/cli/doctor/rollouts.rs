@@ -18,7 +18,7 @@ pub fn judge(rollout: &RolloutSummary) -> Finding {
         Some(_) if rollout.needs_dismissal() => {
             format!("{review}, fix or revert the change, and run `saltern rollout dismiss {id}`")
         }
-        Some(control) => format!("{review}, and run `saltern rollout {} {id}`", control.as_str()),
+        Some(control) => format!("{review}, and run `{}`", control.command_line(id)),
         None if rollout.stop.is_some() => review,
         None => return Finding::ok("rollouts", "cluster", text),
     };

@@ -58,8 +58,15 @@ pub enum RolloutCommand {
     ))]
     Follow(Selection),
     /// Let the next wave of a rollout begin
-    #[command(after_help = "Example:\n  saltern rollout approve 20261123000712004501")]
-    Approve(Selection),
+    #[command(after_help = "Example:\n  saltern rollout approve 20261123000712004501 --wave 2")]
+    Approve {
+        /// The id of the rollout
+        id: JobId,
+        /// The number of the wave. If somebody else has approved it meanwhile, the command fails
+        /// instead of approving the following one
+        #[arg(long, value_name = "N")]
+        wave: u32,
+    },
     /// Let no further minion of a rollout start until it is resumed
     #[command(after_help = "Example:\n  saltern rollout pause 20261123000712004501")]
     Pause(Selection),
@@ -188,8 +195,8 @@ pub async fn run(command: RolloutCommand, session: &mut Session) -> Result<u8, C
             let view = session.unwrap_response(response)?;
             session.screen.show(&RolloutPage { view: &view, now })?;
         }
-        RolloutCommand::Approve(Selection { id }) => {
-            send(id, RolloutControl::Approve, session).await?;
+        RolloutCommand::Approve { id, wave } => {
+            send(id, RolloutControl::Approve { wave }, session).await?;
         }
         RolloutCommand::Pause(Selection { id }) => send(id, RolloutControl::Pause, session).await?,
         RolloutCommand::Resume(Selection { id }) => {
@@ -279,7 +286,12 @@ async fn confirm_and_send(
 /// Sends `control` to the rollout `id`, and prints the rollout's new status.
 async fn send(id: JobId, control: RolloutControl, session: &mut Session) -> Result<(), CliError> {
     let route = format!("{}/{}", path(id), control.as_str());
-    let response = session.client.post(&route, &json!({})).await?;
+    let body = if let RolloutControl::Approve { wave } = control {
+        json!({ "wave": wave })
+    } else {
+        json!({})
+    };
+    let response = session.client.post(&route, &body).await?;
     let view: RolloutView = session.unwrap_response(response)?;
     session.screen.show(&Outcome(&view))?;
 

@@ -29,8 +29,7 @@ pub(super) fn headline(summary: &RolloutSummary) -> String {
 /// operator.
 pub(super) fn advice(summary: &RolloutSummary) -> Vec<String> {
     let Some(control) = summary.needed_control() else { return Vec::new() };
-    let verb = control.as_str();
-    let command = format!("To {verb} it, run: saltern rollout {verb} {}", summary.id);
+    let command = format!("To {} it, run: {}", control.as_str(), control.command_line(summary.id));
     summary.hold_text().into_iter().chain([command]).collect()
 }
 

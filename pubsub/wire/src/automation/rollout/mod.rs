@@ -22,6 +22,7 @@ pub use view::{
 
 use super::AutomationId;
 use super::runner::is_http_url;
+use crate::JobId;
 use crate::batch::BatchSize;
 use crate::plan::PlanId;
 use crate::time::human_millis;
@@ -98,8 +99,12 @@ pub struct RolloutRequest {
 /// An operator's command to a rollout that has been started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutControl {
-    /// Lets the next wave begin.
-    Approve,
+    /// Lets a wave begin. It is refused unless that wave needs an approval now, so an approval that
+    /// comes late cannot let the following wave begin.
+    Approve {
+        /// The number of the wave. The first one is 1.
+        wave: u32,
+    },
     /// Lets no further minion start until the rollout is resumed.
     Pause,
     /// Ends a pause.
@@ -114,12 +119,18 @@ impl RolloutControl {
     /// Returns the name of the command, such as `approve`.
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Approve => "approve",
+            Self::Approve { .. } => "approve",
             Self::Pause => "pause",
             Self::Resume => "resume",
             Self::Kill => "kill",
             Self::Dismiss => "dismiss",
         }
+    }
+
+    /// Returns the command line that sends this command to the rollout `id`.
+    pub fn command_line(self, id: JobId) -> String {
+        let line = format!("saltern rollout {} {id}", self.as_str());
+        if let Self::Approve { wave } = self { format!("{line} --wave {wave}") } else { line }
     }
 }
 
@@ -234,7 +245,7 @@ fn default_timeout_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JobId, LogicalTime};
+    use crate::LogicalTime;
 
     fn request(waves: &str) -> RolloutRequest {
         let plan = PlanId { jid: JobId::mint(LogicalTime::ZERO, 0), within: None };

@@ -53,7 +53,7 @@ impl RolloutSummary {
     /// no operator.
     pub fn needed_control(&self) -> Option<RolloutControl> {
         match self.status {
-            RolloutStatus::AwaitingApproval => Some(RolloutControl::Approve),
+            RolloutStatus::AwaitingApproval => Some(RolloutControl::Approve { wave: self.wave }),
             RolloutStatus::Paused => Some(RolloutControl::Resume),
             RolloutStatus::Running
             | RolloutStatus::Stopping
@@ -80,7 +80,7 @@ impl RolloutSummary {
     /// Describes what `control` would do to this rollout, for an operator who has to confirm it.
     pub fn consequences(&self, control: RolloutControl) -> String {
         match control {
-            RolloutControl::Approve => "The next wave will get the change.".into(),
+            RolloutControl::Approve { wave } => format!("Wave {wave} will get the change."),
             RolloutControl::Pause => "No further minion will start until the rollout is resumed. \
                                       Minions that are applying states will finish."
                 .into(),

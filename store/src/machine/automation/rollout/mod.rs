@@ -193,15 +193,16 @@ pub(super) fn control(
     apply_control(tx, id, control, &actor.name)
 }
 
-/// Returns the name of `control` in the audit log.
-pub(super) fn audit_action(control: RolloutControl) -> &'static str {
-    match control {
-        RolloutControl::Approve => "rollout.approve",
+/// Returns the action and the target for the audit log of a command to the rollout `id`.
+pub(super) fn describe_control(id: JobId, control: RolloutControl) -> (&'static str, String) {
+    let action = match control {
+        RolloutControl::Approve { wave } => return ("rollout.approve", format!("{id}, wave {wave}")),
         RolloutControl::Pause => "rollout.pause",
         RolloutControl::Resume => "rollout.resume",
         RolloutControl::Kill => "rollout.kill",
         RolloutControl::Dismiss => "rollout.dismiss",
-    }
+    };
+    (action, id.to_string())
 }
 
 /// Carries out an authorized command of the operator `by`. Repeating a pause, a resumption or a
@@ -216,7 +217,7 @@ pub(super) fn apply_control(
     check_status(&rollout, control)?;
 
     match control {
-        RolloutControl::Approve => {
+        RolloutControl::Approve { .. } => {
             if let Some(wave) = rollout.waves.get_mut(rollout.wave) {
                 wave.approved_by = Some(by.to_owned());
             }
@@ -261,10 +262,17 @@ fn check_status(rollout: &Rollout, control: RolloutControl) -> Result<(), Comman
             format!("wait for it to end, or first run `saltern rollout kill {id}`")
         }
         _ if rollout.has_ended() => "to go on, dismiss it and start another rollout".to_owned(),
-        RolloutControl::Approve if rollout.stage != Stage::AwaitingApproval => {
+        RolloutControl::Approve { .. } if rollout.stage != Stage::AwaitingApproval => {
             format!("no wave needs an approval now, see `saltern rollout show {id}`")
         }
-        RolloutControl::Approve
+        RolloutControl::Approve { wave } if wave as usize != rollout.wave + 1 => {
+            return Err(CommandError::Conflict(format!(
+                "cannot approve wave {wave} of rollout {id}, because the wave that needs an \
+                 approval is wave {}; review the rollout with `saltern rollout show {id}`",
+                rollout.wave + 1
+            )));
+        }
+        RolloutControl::Approve { .. }
         | RolloutControl::Pause
         | RolloutControl::Resume
         | RolloutControl::Kill => return Ok(()),
