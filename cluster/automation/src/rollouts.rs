@@ -89,11 +89,14 @@ async fn draft(
 ) -> Result<Draft, ApiError> {
     request.check().map_err(invalid)?;
     let tables = context.tables();
-    let revisions = context.jobs.revisions_of_plan(request.plan)?;
+    let mut revisions = context.jobs.revisions_of_plan(request.plan)?;
     let report = read_plan(context, actor, &request).await?;
     let (Some(plan), Some(report)) = (tables.job(&request.plan.jid)?, report) else {
         return Err(no_minions(&request));
     };
+
+    // Checks and the rollback use the plan's pillar too. Newer grains must not select from it.
+    revisions.chosen.get_or_insert(plan.job.opened);
 
     // A minion that returns later must not become part of a plan that has been reviewed without it.
     request.plan = report.plan.unwrap_or(request.plan);

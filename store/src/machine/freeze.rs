@@ -82,6 +82,8 @@ pub(super) fn apply(
         }
     }
 
+    // A minion that has been offered its turn in a rollout must lose it before it can start.
+    super::automation::rollout::advance_all(tx)?;
     Ok(Reply::Done)
 }
 

@@ -388,6 +388,7 @@ pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), 
     }
 
     // Close the job: record its end, cancel its timers and start its retention period.
+    rollout::record_last_results(tx, jid)?;
     workflow::wake_owner(tx, jid);
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
     let end = JobEndRow {

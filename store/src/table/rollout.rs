@@ -30,10 +30,11 @@ impl Encoded for RolloutRow {
 pub(crate) fn put(overlay: &mut Overlay, all: &mut Rollouts, mut rollout: Rollout) {
     // A bitmap's encoding depends on its history, and all replicas must write the same bytes.
     let own = [&mut rollout.spec.minions, &mut rollout.lost, &mut rollout.absent];
+    let left_out = [&mut rollout.frozen, &mut rollout.unchecked];
     let of_waves = rollout.waves.iter_mut().map(|wave| &mut wave.minions);
     let of_jobs = (rollout.jobs.iter_mut())
         .flat_map(|job| [&mut job.started, &mut job.passed, &mut job.failed]);
-    for minions in own.into_iter().chain([&mut rollout.frozen]).chain(of_waves).chain(of_jobs) {
+    for minions in own.into_iter().chain(left_out).chain(of_waves).chain(of_jobs) {
         minions.remove_run_compression();
     }
 

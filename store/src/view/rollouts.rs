@@ -88,7 +88,7 @@ impl Tables {
                 return Ok(RoaringBitmap::new());
             };
 
-            // An operator may take a frozen minion down, but the rollout cannot wait for it.
+            // An operator may take a frozen minion down, unless it is still applying states.
             let awaited = awaited(index, &rollout, false);
             if rollout.is_rolling_back() {
                 return Ok(awaited);
@@ -163,11 +163,8 @@ fn awaited(index: &Index, rollout: &Rollout, with_offers: bool) -> RoaringBitmap
     let Some(job) = rollout.current_job() else { return RoaringBitmap::new() };
     let Some(open) = index.open.get(&job.jid) else { return RoaringBitmap::new() };
 
-    let mut awaited = open.accepted.clone();
-    if with_offers || job.purpose == JobPurpose::Check {
-        awaited |= &open.waiting;
-    }
-    awaited - &job.failed
+    let awaited = rollout::awaited(index, job, open);
+    if with_offers || job.purpose == JobPurpose::Check { awaited } else { awaited & &open.accepted }
 }
 
 fn summary(index: &Index, rollout: &Rollout) -> RolloutSummary {
@@ -187,7 +184,7 @@ fn summary(index: &Index, rollout: &Rollout) -> RolloutSummary {
         minions: count(&spec.minions),
         changed: count(&rollout.changed()),
         failed: count(&rollout.failed()),
-        skipped: count(&(rollout.unplanned() | &rollout.absent | &rollout.frozen)),
+        skipped: count(&rollout.skipped()),
         budget: cast::saturating::<u32>(spec.budget),
         held: index.holds.get(&spec.id).map_or(0, |row| count(&row.minions)),
         stop: rollout.stop.clone(),
@@ -269,7 +266,13 @@ fn view(index: &Index, rollout: &Rollout) -> RolloutView {
     if let Some(reason) = &rollout.interrupted {
         notices.push(format!("after it had stopped, the rollout ended early, because {reason}"));
     }
-    let left_out = rollout.unplanned() | &rollout.absent | &rollout.frozen;
+    if rollout.stop.is_none() && !rollout.unchecked.is_empty() {
+        notices.push(format!(
+            "the last check after a wave left out these frozen minions, which have the change: {}",
+            name_some(&index.sorted_names(&rollout.unchecked))
+        ));
+    }
+    let left_out = rollout.skipped();
     if rollout.status() == RolloutStatus::Succeeded && !left_out.is_empty() {
         notices.push(format!(
             "the rollout skipped {}; the next state run there brings the change without health \
@@ -349,9 +352,16 @@ fn minion_view(index: &Index, rollout: &Rollout, minion: u32) -> Option<RolloutM
             jid = if failed_in.is_some() { jid } else { Some(job.jid) };
         } else if has_turn || is_running(job) {
             state = MinionState::RollingBack;
+        } else if rollout.frozen.contains(minion) {
+            state = MinionState::NotRolledBack;
+            detail = Some("was frozen at its turn in the rollback");
         } else if !is_lost {
             state = MinionState::NotRolledBack;
-            detail = Some("was offline or frozen at its turn, or the rollback had ended by then");
+            detail = Some(if rollout.absent.contains(minion) {
+                "was offline at its turn in the rollback"
+            } else {
+                "the rollback ended before its turn"
+            });
         }
     }
 

@@ -197,6 +197,31 @@ fn the_records_of_rollouts_are_bounded() {
 }
 
 #[test]
+fn the_results_of_ten_thousand_minions_do_not_rewrite_the_record() {
+    let storage = TestStorage::memory();
+    let mut scene = Scene::new(&storage, &[1]);
+    let names: Vec<String> = (3..=10_001).map(|number| format!("web-{number}")).collect();
+    scene.replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let minions: Vec<u32> = (2..=10_001).collect();
+    scene.id = JobId::mint(scene.replica.now, 3);
+    scene.replica.run(start(scene.id, &minions)).unwrap();
+    let (jid, open) = scene.wave_job(&minions);
+    scene.step(open).unwrap();
+
+    let row = WorkflowKind::Rollout.id(scene.id);
+    let opened = scene.replica.tables.automation(&row).unwrap().version;
+    let parts = return_parts(jid, &outcome("yes", true));
+    for minion in minions {
+        assert_eq!(scene.replica.tables.automation(&row).unwrap().version, opened);
+        scene.replica.run(accept_job(jid, minion)).unwrap();
+        scene.replica.run(record_return(minion, parts.clone())).unwrap();
+    }
+
+    let summary = scene.view().summary;
+    assert_eq!((summary.changed, summary.failed), (10_000, 0));
+}
+
+#[test]
 fn a_rollout_without_a_budget_is_refused() {
     let storage = TestStorage::memory();
     let mut scene = Scene::new(&storage, &[1]);

@@ -4,14 +4,15 @@
 //! makes a rollout go on, so a leader that is slow or gone cannot let a bad change spread.
 //!
 //! A new leader counts the time for which a minion has been offline from its own first look. After
-//! an outage of the masters, the minions therefore get the whole timeout to reconnect.
+//! an outage of the masters, the minions therefore get the whole timeout to reconnect, before they
+//! count as failed or lose their turn.
 
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
 use crate::runners::OutsideCall;
 use roaring::RoaringBitmap;
 use saltern_wire::access::Grant;
-use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::{ApiErrorCode, Presence};
 use saltern_wire::automation::rollout::record::Stage;
 use saltern_wire::automation::rollout::view::JobPurpose;
 use saltern_wire::automation::rollout::{Rollout, RolloutAction};
@@ -49,6 +50,8 @@ pub(crate) struct RolloutKind {
     offline_since: BTreeMap<u32, Duration>,
     /// The monotonic time of the next look at the minions.
     next_watch: Duration,
+    /// The monotonic time before which no minion loses its turn. The first look sets it.
+    no_skips_before: Option<Duration>,
     /// The job that checks the changed minions, and the monotonic time at which it was first seen.
     check: Option<(JobId, Duration)>,
 }
@@ -105,14 +108,18 @@ impl RolloutKind {
         self.next_watch = now + WATCH_INTERVAL;
 
         let tables = context.tables();
-        let mut offline = rollout.spec.minions.clone();
-        for ordinal in context.presence.all().iter().filter_map(|id| tables.ordinal_of(id)) {
-            offline.remove(ordinal.0);
-        }
+        let is_offline = |minion: &u32| {
+            let id = tables.name_of(Ordinal(*minion));
+            id.is_none_or(|id| context.presence.where_is(&id).presence != Presence::Connected)
+        };
+        let offline = rollout.spec.minions.iter().filter(is_offline);
         let since = |minion: u32| (minion, self.offline_since.get(&minion).copied().unwrap_or(now));
-        self.offline_since = offline.iter().map(since).collect();
+        self.offline_since = offline.map(since).collect();
 
         let timeout = Duration::from_millis(rollout.spec.request.timeout_ms);
+        let has_taken_over = !rollout.jobs.is_empty();
+        self.no_skips_before.get_or_insert(if has_taken_over { now + timeout } else { now });
+
         let mut lost = self.offline_for(timeout, now);
         if !lost.is_empty() {
             lost &= tables.watched_minions(rollout.spec.id)?;
@@ -137,8 +144,13 @@ impl RolloutKind {
     /// Returns the minions that have their turn in the current job, but are offline.
     fn find_absent(&self, context: &Context, rollout: &Rollout) -> Option<RoaringBitmap> {
         let job = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check)?;
+        let now = context.io.clock.monotonic();
+        if self.no_skips_before.is_some_and(|start| now < start) {
+            return None;
+        }
+
         let timeout = Duration::from_millis(rollout.spec.request.timeout_ms);
-        let offline = self.offline_for(timeout.min(ABSENT_AFTER), context.io.clock.monotonic());
+        let offline = self.offline_for(timeout.min(ABSENT_AFTER), now);
         Some(context.tables().waiting_for(&job.jid)? & offline).filter(|absent| !absent.is_empty())
     }
 

@@ -322,6 +322,8 @@ async fn waves_soak_and_wait_for_approval_and_the_hold_ends_with_the_last_check(
     fleet.pass(10).await;
     let check = run.job();
     assert_eq!((check.function.as_str(), &check.keywords["mods"]), ("state.check", &json!("app")));
+    let planned = run.tables().job(&fleet.plan.jid).unwrap().unwrap().job.opened;
+    assert_eq!(check.revisions.unwrap().chosen, Some(planned));
     assert!(!check.by_admin, "the plan's pillar must not become trusted");
 
     run.finish_job().await;
@@ -387,23 +389,118 @@ async fn a_minion_that_is_cut_off_keeps_its_place_and_then_counts_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_in_an_earlier_wave_takes_back_a_turn_that_was_already_offered() {
+async fn a_failure_without_a_turn_takes_back_a_turn_that_was_already_offered() {
     let fleet = Fleet::new().await;
-    let options = json!({ "waves": ["1", "100%"], "budget": "2", "timeout_ms": 5000 });
-    let run = fleet.start(options).await;
-    run.finish_wave().await;
-    assert_eq!(run.offered(), [2, 3]);
+    let run = fleet.start(json!({ "waves": ["100%"], "budget": "2" })).await;
+    assert_eq!(run.offered(), [1, 2]);
 
-    fleet.disconnect(1);
-    fleet.pass(7).await;
-    assert_eq!(run.offered(), [3]);
+    record(&fleet.world, run.job().jid, 8, false, json!("refused"));
+    assert_eq!(run.offered(), [2]);
 
     // The minion that lost its turn gets another job.
     run.finish_job().await;
-    assert_eq!(run.offered(), [2]);
+    assert_eq!(run.offered(), [1]);
     run.finish_wave().await;
     assert_eq!(run.status(), RolloutStatus::Succeeded);
-    assert_eq!(run.states()[..3], [Lost, Healthy, Healthy]);
+    assert_eq!((run.states()[0], run.states()[7]), (Healthy, Failed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_check_after_a_wave_stops_the_rollout_below_its_budget() {
+    let fleet = Fleet::new().await;
+    let options = json!({ "waves": ["2", "100%"], "budget": "5", "back_to": "previous" });
+    let run = fleet.start(options).await;
+    run.finish_job().await;
+
+    run.answer(2, false);
+
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::RollingBack, StopReason::LateFailure));
+    assert_eq!(run.reason().to_string(), "a minion failed after it had passed its checks");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_minion_that_is_lost_after_it_had_passed_stops_the_rollout_below_its_budget() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "budget": "3", "timeout_ms": 5000 })).await;
+    run.answer(1, true);
+    run.accept(2);
+
+    fleet.disconnect(2);
+    fleet.pass(6).await;
+    assert_eq!((run.status(), run.offered()), (RolloutStatus::Running, vec![3, 4]));
+
+    fleet.disconnect(1);
+    fleet.pass(7).await;
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::LateFailure));
+    assert_eq!(run.states()[..3], [Lost, Lost, Pending]);
+    assert!(run.offered().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_lets_minions_reconnect_before_it_skips_them() {
+    let mut fleet = Fleet::new().await;
+    let id = fleet.start(json!({ "waves": ["100%"], "timeout_ms": 30_000 })).await.id;
+    (fleet.driver, fleet.presence) = lead(&fleet.world);
+    fleet.disconnect(1);
+    let run = Run { fleet: &fleet, id };
+
+    fleet.pass(25).await;
+    assert_eq!(run.offered(), [1]);
+    fleet.pass(8).await;
+    assert_eq!((run.offered(), run.states()[0]), (vec![2], Absent));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_freeze_takes_an_offered_turn_at_once_and_is_not_checked() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"] })).await;
+    fleet.freeze(&[1]);
+    assert_eq!(run.offered(), [2]);
+    run.finish_job().await;
+
+    // The check does not wait for a minion that an operator has frozen meanwhile.
+    fleet.freeze(&[8]);
+    (2..=7).for_each(|number| run.answer(number, true));
+
+    assert_eq!(run.status(), RolloutStatus::Succeeded);
+    let notices = run.view().notices.join("\n");
+    assert_has(&notices, "left out these frozen minions, which have the change: web-8");
+    assert_has(&notices, "the rollout skipped web-1;");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_skips_and_names_a_frozen_minion_and_leaves_its_freeze() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "back_to": "previous" })).await;
+    run.answer(1, true);
+    fleet.freeze(&[1]);
+    run.answer(2, false);
+    fleet.pass(1).await;
+    run.finish_job().await;
+
+    let view = run.view();
+    assert_eq!((view.summary.status, view.summary.skipped), (RolloutStatus::RollbackFailed, 0));
+    assert_eq!(run.states()[..3], [NotRolledBack, RolledBack, Pending]);
+    let detail = view.waves[0].minions[0].detail.as_deref();
+    assert_eq!(detail, Some("was frozen at its turn in the rollback"));
+
+    run.control(RolloutControl::Dismiss).unwrap();
+    assert!(run.tables().frozen().contains(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kill_takes_offered_turns_at_once_and_keeps_the_results_that_follow() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "budget": "2" })).await;
+    run.accept(1);
+
+    run.control(RolloutControl::Kill).unwrap();
+    assert!(run.offered().is_empty());
+
+    // This result arrives before the tick that closes the job.
+    record(&fleet.world, run.job().jid, 1, true, json!({}));
+    fleet.pass(2).await;
+    assert_eq!(run.states()[..2], [Healthy, Pending]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -123,12 +123,15 @@ pub struct Rollout {
     /// The minions that stopped answering after they had started to apply the plan.
     #[serde(with = "bitmap")]
     pub lost: RoaringBitmap,
-    /// The minions that were offline at their turn.
+    /// The minions that were offline at their turn, in their wave or in the rollback.
     #[serde(with = "bitmap")]
     pub absent: RoaringBitmap,
-    /// The minions that were frozen at their turn.
+    /// The minions that were frozen at their turn, in their wave or in the rollback.
     #[serde(with = "bitmap")]
     pub frozen: RoaringBitmap,
+    /// The changed minions that were left out of the newest check, because they were frozen.
+    #[serde(with = "bitmap")]
+    pub unchecked: RoaringBitmap,
     /// The operator who has paused the rollout.
     pub paused_by: Option<String>,
     /// The reason why no further minion may apply the plan.
@@ -264,6 +267,7 @@ impl Rollout {
             lost: RoaringBitmap::new(),
             absent: RoaringBitmap::new(),
             frozen: RoaringBitmap::new(),
+            unchecked: RoaringBitmap::new(),
             paused_by: None,
             stop: None,
             interrupted: None,
@@ -280,6 +284,11 @@ impl Rollout {
     /// Returns the minions that are in no wave, because they did not return for the plan.
     pub fn unplanned(&self) -> RoaringBitmap {
         self.waves.iter().fold(self.spec.minions.clone(), |rest, wave| rest - &wave.minions)
+    }
+
+    /// Returns the minions that have not got the change, because they were offline or frozen.
+    pub fn skipped(&self) -> RoaringBitmap {
+        (self.unplanned() | &self.absent | &self.frozen) - self.changed()
     }
 
     /// Moves `available` minions from the later waves into the current one, as many as it was
@@ -325,8 +334,12 @@ impl Rollout {
 
     /// Returns whether the rollout has stopped for a reason that calls for the earlier revision.
     pub fn needs_rollback(&self) -> bool {
-        let has_failed =
-            |stop: &Stop| matches!(stop.reason, StopReason::Budget | StopReason::Check(_));
+        let has_failed = |stop: &Stop| {
+            matches!(
+                stop.reason,
+                StopReason::Budget | StopReason::LateFailure | StopReason::Check(_)
+            )
+        };
         self.spec.back_to.is_some()
             && self.stop.as_ref().is_some_and(has_failed)
             && !self.changed().is_empty()
@@ -388,7 +401,7 @@ impl Rollout {
                     job.started.insert(minion) | job.failed.insert(minion)
                 }
                 Progress::Expired | Progress::Unreachable => {
-                    job.purpose == JobPurpose::Apply
+                    job.purpose != JobPurpose::Check
                         && !job.started.contains(minion)
                         && self.absent.insert(minion)
                 }

@@ -153,6 +153,8 @@ pub struct Stop {
 pub enum StopReason {
     /// As many minions have failed as the budget allows.
     Budget,
+    /// A minion has failed or stopped answering after it had passed its health checks.
+    LateFailure,
     /// The check of the URL has failed with this message.
     Check(String),
     /// The named operator has killed the rollout.
@@ -399,6 +401,7 @@ impl fmt::Display for StopReason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Budget => write!(out, "its failure budget is used up"),
+            Self::LateFailure => write!(out, "a minion failed after it had passed its checks"),
             Self::Check(message) => write!(out, "the check of its URL failed: {message}"),
             Self::Killed(user) => write!(out, "{user} killed it"),
             Self::Error(message) => write!(out, "it cannot continue: {message}"),

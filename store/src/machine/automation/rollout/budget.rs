@@ -2,12 +2,16 @@
 //!
 //! Every minion that is unfinished may yet fail, so it takes a place in the budget, as does every
 //! minion that has failed. A minion that has cut itself off never returns, and keeps its place.
+//!
+//! A minion gives its place up when it has passed its health checks. The budget cannot limit a
+//! fault that shows only after that, so the first such failure stops the rollout.
 
 use crate::index::{Index, OpenJob};
 use roaring::RoaringBitmap;
 use saltern_wire::JobId;
-use saltern_wire::automation::rollout::Rollout;
+use saltern_wire::automation::rollout::record::RolloutJob;
 use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::automation::rollout::{Rollout, StopReason};
 use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::job::Job;
 use saltern_wire::plan::APPLY_PLAN;
@@ -22,6 +26,13 @@ pub(super) fn owner(index: &Index, jid: JobId) -> Option<&Rollout> {
 /// Returns the minions that are frozen.
 pub(crate) fn frozen(index: &Index) -> RoaringBitmap {
     index.freezes.values().fold(RoaringBitmap::new(), |all, row| all | &row.minions)
+}
+
+/// Returns the minions whose return a rollout awaits for its current `job`, which is `open`. A
+/// check does not wait for frozen minions, because an operator may be working on them.
+pub(crate) fn awaited(index: &Index, job: &RolloutJob, open: &OpenJob) -> RoaringBitmap {
+    let awaited = (&open.waiting | &open.accepted) - &job.failed;
+    if job.purpose == JobPurpose::Check { awaited - frozen(index) } else { awaited }
 }
 
 /// Returns whether `job` rolls a rollout back. A broken host must not wait for the next window.
@@ -80,6 +91,24 @@ pub(super) fn failed(index: &Index, rollout: &Rollout) -> RoaringBitmap {
         failed |= &open.failed;
     }
     failed
+}
+
+/// Returns the reason why the failures so far stop `rollout`, unless it has stopped already.
+pub(super) fn reason_to_stop(index: &Index, rollout: &Rollout) -> Option<StopReason> {
+    if rollout.stop.is_some() {
+        return None;
+    }
+
+    let failed = failed(index, rollout);
+    if failed.len() >= rollout.spec.budget {
+        return Some(StopReason::Budget);
+    }
+
+    // Only minions that have passed so far are checked.
+    let check = rollout.jobs.last().filter(|job| job.purpose == JobPurpose::Check)?;
+    let has_failed = !failed.is_disjoint(&check.failed)
+        || index.open.get(&check.jid).is_some_and(|open| !failed.is_disjoint(&open.failed));
+    has_failed.then_some(StopReason::LateFailure)
 }
 
 /// Returns the minions that were healthy until they failed in the rollback, whose job is `open`.

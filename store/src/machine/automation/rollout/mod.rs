@@ -13,7 +13,8 @@
 //!
 //! - A minion starts to apply the plan only while the failed and the unfinished minions together
 //!   are fewer than the budget. A minion that has failed counts for good.
-//! - A rollout stops in the log entry that records the failure which uses up its budget.
+//! - A rollout stops in the log entry that records the failure which uses up its budget, or any
+//!   failure of a minion that had passed its health checks.
 //! - A minion starts to apply the plan at most once, and the earlier revision at most once.
 //! - A rollout holds its minions from its start until it succeeds or is dismissed.
 
@@ -21,9 +22,9 @@ mod budget;
 mod stages;
 mod step;
 
-pub(crate) use budget::frozen;
 pub(in crate::machine) use budget::{admit, ignores_window};
-pub(in crate::machine) use stages::{lose_unreachable, review};
+pub(crate) use budget::{awaited, frozen};
+pub(in crate::machine) use stages::{lose_unreachable, record_last_results, review};
 pub(super) use step::step;
 
 use super::{window, workflow};
@@ -196,7 +197,9 @@ pub(super) fn control(
 /// Returns the action and the target for the audit log of a command to the rollout `id`.
 pub(super) fn describe_control(id: JobId, control: RolloutControl) -> (&'static str, String) {
     let action = match control {
-        RolloutControl::Approve { wave } => return ("rollout.approve", format!("{id}, wave {wave}")),
+        RolloutControl::Approve { wave } => {
+            return ("rollout.approve", format!("{id}, wave {wave}"));
+        }
         RolloutControl::Pause => "rollout.pause",
         RolloutControl::Resume => "rollout.resume",
         RolloutControl::Kill => "rollout.kill",
@@ -313,16 +316,24 @@ pub(in crate::machine) fn cancel_all(tx: &mut Transaction<'_>) -> Result<(), Sto
     open.into_iter().try_for_each(|id| interrupt(tx, id, &Interruption::Restored))
 }
 
-/// Advances the current jobs, whose minions may have been frozen or unfrozen, and deletes the
-/// records that have outlived `keep_jobs_seconds`. The periodic `Tick` command calls this.
+/// Advances the current job of each rollout. Call this when minions have been frozen or unfrozen.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn advance_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let rollouts = tx.index.automations.rollouts.values();
+    let current: Vec<JobId> =
+        rollouts.filter_map(Rollout::current_job).map(|job| job.jid).collect();
+    current.into_iter().try_for_each(|jid| job::close_if_done(tx, jid))
+}
+
+/// Advances the current jobs, since a freeze may have expired, and deletes the records that have
+/// outlived `keep_jobs_seconds`. The periodic `Tick` command calls this.
 ///
 /// Fails only on a storage error.
 pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let retention = Duration::from_secs(tx.index.settings.keep_jobs_seconds);
-    let mut current = Vec::new();
     let mut expired = Vec::new();
     for (id, rollout) in &tx.index.automations.rollouts {
-        current.extend(rollout.current_job().map(|job| job.jid));
         let last_change = rollout.dismissed.unwrap_or(rollout.since);
         if is_history(tx.index, rollout) && tx.time.since(last_change) > retention {
             expired.push(*id);
@@ -332,7 +343,7 @@ pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreErro
     for id in expired {
         table::rollout::delete(&mut tx.overlay, &mut tx.index.automations.rollouts, id);
     }
-    current.into_iter().try_for_each(|jid| job::close_if_done(tx, jid))
+    advance_all(tx)
 }
 
 /// Returns the rollout `id`. Fails with `NotFound` if it is not stored.

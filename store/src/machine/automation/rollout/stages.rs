@@ -15,6 +15,7 @@
 use super::{announce, budget, store};
 use crate::command::Effect;
 use crate::error::StoreError;
+use crate::index::OpenJob;
 use crate::machine::automation::window;
 use crate::machine::automation::workflow::{self, CLUSTER_USER};
 use crate::machine::{Transaction, batch, hold, job};
@@ -36,18 +37,48 @@ const JOBS_MAX: usize = 200;
 ///
 /// Fails only on a storage error.
 pub(in crate::machine) fn review(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
-    let is_newest = |rollout: &&Rollout| rollout.jobs.last().is_some_and(|job| job.jid == jid);
-    let Some(mut rollout) = budget::owner(tx.index, jid).filter(is_newest).cloned() else {
-        return Ok(());
-    };
+    let is_current = |rollout: &&Rollout| rollout.current_job().is_some_and(|job| job.jid == jid);
+    let Some(stored) = budget::owner(tx.index, jid).filter(is_current) else { return Ok(()) };
 
-    if rollout.stage == Stage::Running {
-        update(tx, &mut rollout)?;
-    } else if rollout.has_ended() && tx.index.open.get(&jid).is_some_and(|open| open.is_done()) {
-        // The minions that were running when the rollout was killed have now returned.
-        table::rollout::absorb(&tx.overlay, &mut rollout)?;
+    // Most results change nothing in the record, which is large if it has thousands of minions.
+    if !needs_update(tx, stored) {
+        return Ok(());
     }
+
+    let mut rollout = stored.clone();
+    update(tx, &mut rollout)?;
     store(tx, rollout);
+    Ok(())
+}
+
+/// Returns whether [`update`] has anything to do for `rollout`, which waits for a job.
+fn needs_update(tx: &Transaction<'_>, rollout: &Rollout) -> bool {
+    let Some(job) = rollout.current_job() else { return true };
+    let Some(open) = tx.index.open.get(&job.jid) else { return true };
+    let limits_batch = job.purpose != JobPurpose::Check
+        && (is_batch_stopped(rollout, open) || !lost_turns(tx, rollout, open).is_empty());
+
+    limits_batch
+        || open.is_killed()
+        || budget::reason_to_stop(tx.index, rollout).is_some()
+        || is_job_over(tx, rollout, job.jid, job.purpose)
+}
+
+/// Copies the results of the job `jid`, which is about to close, into its rollout if that has ended
+/// while minions were still running the job. Does nothing for any other job.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn record_last_results(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+) -> Result<(), StoreError> {
+    let has_ended_in_job = |rollout: &&Rollout| {
+        rollout.has_ended() && rollout.jobs.last().is_some_and(|job| job.jid == jid)
+    };
+    if let Some(mut rollout) = budget::owner(tx.index, jid).filter(has_ended_in_job).cloned() {
+        table::rollout::absorb(&tx.overlay, &mut rollout)?;
+        store(tx, rollout);
+    }
     Ok(())
 }
 
@@ -79,17 +110,24 @@ pub(super) fn lose(tx: &mut Transaction<'_>, rollout: &mut Rollout, minions: &Ro
         return;
     }
 
-    newest.started |= open.map(|open| &open.accepted & &minions).unwrap_or_default();
+    let running = open.map(|open| &open.accepted & &minions).unwrap_or_default();
+    let has_passed_before = newest.purpose == JobPurpose::Apply && running.len() < minions.len();
+    newest.started |= running;
     newest.failed |= &minions;
     if newest.purpose != JobPurpose::Rollback {
         rollout.lost |= minions;
     }
     announce(tx, rollout, "minion_lost", None);
+
+    stop_if_failed(tx, rollout);
+    if has_passed_before {
+        stop(tx, rollout, StopReason::LateFailure);
+    }
 }
 
-/// Stops `rollout` if its budget is used up, and begins its next stage if the current one is over.
+/// Stops `rollout` if it has failed, and begins its next stage if the current one is over.
 pub(super) fn update(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), StoreError> {
-    stop_at_budget(tx, rollout);
+    stop_if_failed(tx, rollout);
     let Some((jid, purpose)) = rollout.current_job().map(|job| (job.jid, job.purpose)) else {
         if rollout.stop.is_some() && !rollout.has_ended() && !rollout.is_rolling_back() {
             return wind_up(tx, rollout);
@@ -104,7 +142,7 @@ pub(super) fn update(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<
     }
 
     if purpose != JobPurpose::Check {
-        limit_batch(tx, rollout, jid, purpose)?;
+        limit_batch(tx, rollout, jid)?;
     }
     if !is_job_over(tx, rollout, jid, purpose) {
         return Ok(());
@@ -117,14 +155,14 @@ pub(super) fn update(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<
         && rollout.stop.is_none()
     {
         // A check that could not be made has not passed.
-        job.failed |= &open.expected - &job.passed;
+        job.failed |= &open.expected - &job.passed - budget::frozen(tx.index);
     }
 
     // A lost minion that has not begun must not begin when it comes back.
     if open.is_some_and(|open| open.running() > 0) {
         batch::kill_deferred(tx, jid, CLUSTER_USER);
     }
-    stop_at_budget(tx, rollout);
+    stop_if_failed(tx, rollout);
     finish(tx, rollout, purpose)
 }
 
@@ -136,9 +174,10 @@ fn killer_of(tx: &Transaction<'_>, jid: JobId) -> Option<String> {
     })
 }
 
-fn stop_at_budget(tx: &mut Transaction<'_>, rollout: &mut Rollout) {
-    if budget::failed(tx.index, rollout).len() >= rollout.spec.budget {
-        stop(tx, rollout, StopReason::Budget);
+/// Stops `rollout` if its budget is used up, or if a minion has failed the check after a wave.
+fn stop_if_failed(tx: &mut Transaction<'_>, rollout: &mut Rollout) {
+    if let Some(reason) = budget::reason_to_stop(tx.index, rollout) {
+        stop(tx, rollout, reason);
     }
 }
 
@@ -155,39 +194,47 @@ fn limit_batch(
     tx: &mut Transaction<'_>,
     rollout: &mut Rollout,
     jid: JobId,
-    purpose: JobPurpose,
 ) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
-    let is_stopped = if purpose == JobPurpose::Rollback {
-        budget::broken_by_rollback(rollout, open).len() >= rollout.spec.budget
-    } else {
-        rollout.stop.is_some()
-    };
-    if is_stopped {
+    if is_batch_stopped(rollout, open) {
         return batch::stop_after_failure(tx, jid);
     }
 
-    // A failure in an earlier wave can take a place that has been offered already. That minion
-    // stays in its wave, and gets another job.
-    let excess = budget::places_taken(tx.index, rollout, open).saturating_sub(rollout.spec.budget);
-    let withdrawn: Vec<u32> = open.waiting.iter().take(cast::saturating::<usize>(excess)).collect();
+    let skipped = lost_turns(tx, rollout, open);
+    rollout.frozen |= &skipped & budget::frozen(tx.index);
+    skipped.iter().try_for_each(|minion| job::settle(tx, jid, Ordinal(minion), Progress::Skipped))
+}
+
+/// Returns whether no further minion may start `open`, the current batch job of `rollout`.
+fn is_batch_stopped(rollout: &Rollout, open: &OpenJob) -> bool {
+    if rollout.is_rolling_back() {
+        budget::broken_by_rollback(rollout, open).len() >= rollout.spec.budget
+    } else {
+        rollout.stop.is_some()
+    }
+}
+
+/// Returns the minions that lose their turn in `open`, the current batch job of `rollout`, because
+/// they are frozen or the budget has no place for them any more.
+fn lost_turns(tx: &Transaction<'_>, rollout: &Rollout, open: &OpenJob) -> RoaringBitmap {
+    let frozen = budget::frozen(tx.index);
+    let mut minions = &open.waiting & &frozen;
+
+    // A refusal that arrives late can take a place that has been offered to another minion. That
+    // one stays in its wave, and gets another job.
+    let taken = budget::places_taken(tx.index, rollout, open).saturating_sub(minions.len());
+    let excess = cast::saturating::<usize>(taken.saturating_sub(rollout.spec.budget));
+    minions.extend((&open.waiting - &frozen).iter().take(excess));
 
     // Frozen minions wait until the others have had their turn, in case they are unfrozen by then.
     let is_open = |name| window::is_open(tx.index, name, tx.time);
     let may_start = rollout.paused_by.is_none()
         && !open.status.paused
-        && (purpose == JobPurpose::Rollback || rollout.spec.request.window.iter().all(is_open));
-    let frozen = budget::frozen(tx.index);
-    let mut skipped = &open.waiting & &frozen;
+        && (rollout.is_rolling_back() || rollout.spec.request.window.iter().all(is_open));
     if may_start && open.queued.is_subset(&frozen) {
-        skipped.extend(open.queued.iter().take(batch::MINIONS_PER_STEP_MAX));
+        minions.extend(open.queued.iter().take(batch::MINIONS_PER_STEP_MAX));
     }
-
-    if purpose == JobPurpose::Apply {
-        rollout.frozen |= &skipped;
-    }
-    skipped.extend(withdrawn);
-    skipped.iter().try_for_each(|minion| job::settle(tx, jid, Ordinal(minion), Progress::Skipped))
+    minions
 }
 
 /// Returns whether `rollout` has no more reason to wait for its current job `jid`.
@@ -198,7 +245,7 @@ fn is_job_over(tx: &Transaction<'_>, rollout: &Rollout, jid: JobId, purpose: Job
 
     let is_moot = purpose == JobPurpose::Check && rollout.stop.is_some();
     let has_queue = !open.queued.is_empty() && open.status.end_reason.is_none();
-    is_moot || (!has_queue && (&open.waiting | &open.accepted).is_subset(&job.failed))
+    is_moot || (!has_queue && budget::awaited(tx.index, job, open).is_empty())
 }
 
 /// Begins the stage that follows a job with this `purpose`. The job is over, or was not needed.
@@ -218,12 +265,23 @@ pub(super) fn finish(
         }
         JobPurpose::Apply | JobPurpose::Check if rollout.stop.is_some() => wind_up(tx, rollout),
         JobPurpose::Apply => finish_applying(tx, rollout),
-        JobPurpose::Check if rollout.spec.request.check_url.is_some() => {
-            rollout.enter(Stage::CheckingUrl, tx.time);
-            Ok(())
-        }
-        JobPurpose::Check => pass_wave(tx, rollout),
+        JobPurpose::Check => finish_checking(tx, rollout),
     }
+}
+
+/// Notes the frozen minions that the check after a wave has left out, and goes on to the URL.
+fn finish_checking(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<(), StoreError> {
+    let mut unchecked = (rollout.changed() - rollout.failed()) & budget::frozen(tx.index);
+    if let Some(check) = rollout.jobs.last().filter(|job| job.purpose == JobPurpose::Check) {
+        unchecked -= &check.passed;
+    }
+    rollout.unchecked = unchecked;
+
+    if rollout.spec.request.check_url.is_none() {
+        return pass_wave(tx, rollout);
+    }
+    rollout.enter(Stage::CheckingUrl, tx.time);
+    Ok(())
 }
 
 /// Begins the soak time, or asks for another job if the current wave is not complete.
@@ -296,12 +354,24 @@ pub(super) fn abort(
     let (status, by) = match &reason {
         StopReason::Killed(by) => (RolloutStatus::Killed, by.as_str()),
         _ if rollout.is_rolling_back() => (RolloutStatus::RollbackFailed, CLUSTER_USER),
-        StopReason::Budget | StopReason::Check(_) | StopReason::Error(_) | StopReason::Restored => {
-            (RolloutStatus::Stopped, CLUSTER_USER)
-        }
+        StopReason::Budget
+        | StopReason::LateFailure
+        | StopReason::Check(_)
+        | StopReason::Error(_)
+        | StopReason::Restored => (RolloutStatus::Stopped, CLUSTER_USER),
     };
     if let Some(open) = workflow::find(tx.index, rollout.spec.id).cloned() {
         workflow::kill_jobs(tx, &open, by);
+    }
+
+    // A minion that has been offered its turn could otherwise take it until the next tick. A
+    // restore cancels the job instead, because such a minion may have run it since the backup.
+    let current = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check);
+    if let Some(jid) = current.map(|job| job.jid).filter(|_| reason != StopReason::Restored) {
+        let offered = tx.index.open.get(&jid).map(|open| open.waiting.clone()).unwrap_or_default();
+        for minion in &offered {
+            job::settle(tx, jid, Ordinal(minion), Progress::Killed)?;
+        }
     }
     table::rollout::absorb(&tx.overlay, rollout)?;
 

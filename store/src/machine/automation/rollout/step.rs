@@ -112,17 +112,13 @@ fn skip(
     minions: &RoaringBitmap,
 ) -> Result<(), ApplyError> {
     let current = rollout.current_job().filter(|job| job.purpose != JobPurpose::Check);
-    let Some((jid, purpose)) = current.map(|job| (job.jid, job.purpose)) else {
-        return Err(unexpected(rollout).into());
-    };
+    let Some(jid) = current.map(|job| job.jid) else { return Err(unexpected(rollout).into()) };
 
     let absent = tx.index.open.get(&jid).map(|open| &open.waiting & minions).unwrap_or_default();
     for minion in &absent {
         job::settle(tx, jid, Ordinal(minion), Progress::Expired)?;
     }
-    if purpose == JobPurpose::Apply {
-        rollout.absent |= absent;
-    }
+    rollout.absent |= absent;
     Ok(())
 }
 
