@@ -1,7 +1,7 @@
 //! Counts what a run has exercised, so that a series of runs can show its volume.
 
 use crate::check::occurrences_of;
-use crate::history::rollouts::{self, Ending, Report};
+use crate::history::rollouts::{self, Ending};
 use crate::history::{Op, Operation, orchestrations};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -37,6 +37,11 @@ pub struct Volume {
     pub rollouts_succeeded: usize,
     /// The number of rollouts that stopped.
     pub rollouts_stopped: usize,
+    /// The number of minions that counted as failed in a rollout without having returned a failure.
+    /// They had crashed or stopped answering.
+    pub minions_lost: usize,
+    /// The number of minions that were offline at their turn in a rollout.
+    pub minions_absent: usize,
 }
 
 impl Volume {
@@ -60,12 +65,6 @@ impl Volume {
             let Op::Orchestration { fact, .. } = &operation.op else { return None };
             if let orchestrations::Fact::Ended(steps) = fact { Some(steps.len()) } else { None }
         };
-        let has_succeeded = |operation: &Operation| {
-            let Op::Rollout { fact, .. } = &operation.op else { return None };
-            let rollouts::Fact::Ended(Report { ending, .. }) = fact else { return None };
-            Some(*ending == Ending::Succeeded)
-        };
-        let rollouts = history.iter().filter_map(has_succeeded);
 
         Self {
             leader_changes: count(|op| matches!(op, Op::Lead { .. })).saturating_sub(1),
@@ -81,9 +80,28 @@ impl Volume {
             dropped: history.iter().map(dropped).sum(),
             orchestrations: history.iter().filter_map(steps).count(),
             steps: history.iter().filter_map(steps).sum(),
-            rollouts_succeeded: rollouts.clone().filter(|succeeded| *succeeded).count(),
-            rollouts_stopped: rollouts.filter(|succeeded| !succeeded).count(),
+            ..Self::of_rollouts(history)
         }
+    }
+
+    /// Counts only the rollouts in `history`, and their minions.
+    fn of_rollouts(history: &[Operation]) -> Self {
+        let mut volume = Self::default();
+        let mut failures = BTreeSet::new();
+        for operation in history {
+            let Op::Rollout { name, fact } = &operation.op else { continue };
+            if matches!(fact, rollouts::Fact::Finished { succeeded: false, .. }) {
+                failures.insert((name, &operation.process));
+            }
+
+            let rollouts::Fact::Ended(report) = fact else { continue };
+            let lost = report.failed.iter().filter(|minion| !failures.contains(&(name, *minion)));
+            volume.minions_lost += lost.count();
+            volume.minions_absent += report.absent.len();
+            volume.rollouts_succeeded += usize::from(report.ending == Ending::Succeeded);
+            volume.rollouts_stopped += usize::from(report.ending != Ending::Succeeded);
+        }
+        volume
     }
 }
 
@@ -102,6 +120,8 @@ impl AddAssign for Volume {
         self.steps += other.steps;
         self.rollouts_succeeded += other.rollouts_succeeded;
         self.rollouts_stopped += other.rollouts_stopped;
+        self.minions_lost += other.minions_lost;
+        self.minions_absent += other.minions_absent;
     }
 }
 
@@ -128,7 +148,12 @@ impl fmt::Display for Volume {
             write!(f, ", {orchestrations} orchestrations with {steps} succeeded steps")?;
         }
         if rollouts_succeeded + rollouts_stopped > 0 {
-            write!(f, ", {rollouts_succeeded} succeeded and {rollouts_stopped} stopped rollouts")?;
+            let Self { minions_lost, minions_absent, .. } = self;
+            write!(
+                f,
+                ", {rollouts_succeeded} succeeded and {rollouts_stopped} stopped rollouts with \
+                 {minions_lost} lost and {minions_absent} absent minions"
+            )?;
         }
         Ok(())
     }

@@ -46,7 +46,8 @@ const STEPS: [(&str, &[&str], &[&str]); 10] = [
     ("call", &[SERVER], &["batched"]),
 ];
 
-/// The orchestration file. Each push replaces `VERSION`. The timeouts outlast every fault.
+/// The orchestration file. Each push replaces `VERSION`. The timeouts outlast every fault, except
+/// for that of `call`, which a new leader waits for if the outcome of that call is lost.
 const MAIN: &str = "\
 {% macro job(step, minions) %}name: cmd.run, tgt: '{{ minions }}', timeout: 3600, \
 arg: ['step/{{ pillar.name }}/{{ step }}/VERSION']{% endmacro %}
@@ -85,6 +86,7 @@ call:
   salt.runner:
     - name: http.query
     - url: http://server/step/{{ pillar.name }}/call/VERSION
+    - timeout: 1
     - require: [salt: batched]
 ";
 

@@ -55,7 +55,7 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
     let note = |session: &Session, fact| session.note(Op::Rollout { name: name.into(), fact });
     let plan = make_plan(session, name).await?;
 
-    // The timeout is sometimes shorter than a fault, so that minions are lost.
+    // Each new leader starts the timeout again, so only a short one lets minions be lost or absent.
     let rng = &mut session.rng;
     let budget: u32 = rng.random_range(1..=3);
     let early_waves = EARLY_WAVES.choose(rng).copied().unwrap_or_default();
@@ -64,7 +64,7 @@ async fn roll_out(session: &mut Session, name: &str) -> anyhow::Result<()> {
         waves: waves.chain([BatchSize::Percentage(10_000)]).collect(),
         budget: BatchSize::Minions(budget),
         soak_ms: rng.random_range(0..600),
-        timeout_ms: rng.random_range(2_000..10_000),
+        timeout_ms: rng.random_range(1_000..3_000),
         approve: rng.random_bool(PROBABILITY),
         back_to: rng.random_bool(0.5).then(|| PREVIOUS.into()),
         ..RolloutRequest::new(plan)

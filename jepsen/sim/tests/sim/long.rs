@@ -65,6 +65,7 @@ fn no_step_is_lost_or_doubled_in_a_thousand_leader_failures() {
 fn rollouts_keep_their_budget_in_a_thousand_leader_failures() {
     let volume = fail_a_thousand_leaders(Nemesis::Rollouts);
     assert!(volume.rollouts_succeeded >= 30 && volume.rollouts_stopped >= 30, "{volume}");
+    assert!(volume.minions_lost > 0 && volume.minions_absent > 0, "{volume}");
 }
 
 #[test]
