@@ -470,14 +470,15 @@ groups:
       - alert: SalternRolloutStopped
         expr: >-
           max by (job, status)
-          (saltern_rollouts_active{status=~"stopped|rolled_back|rollback_failed|killed"}
+          (saltern_rollouts_active{
+          status=~"stopping|rolling_back|stopped|rolled_back|rollback_failed|killed"}
           and on (job, instance) saltern_quorum_fresh == 1) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.job }}: a rollout has ended without success ({{ $labels.status }})
+            {{ $labels.job }}: a rollout has stopped ({{ $labels.status }})
           description: >-
             Schedules and rules apply no states to its minions until it is dismissed. Run `saltern
             rollout list --active` to find it.

@@ -888,7 +888,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, status: rolled_back }
             exp_annotations:
-              summary: "saltern: a rollout has ended without success (rolled_back)"
+              summary: "saltern: a rollout has stopped (rolled_back)"
               description: >-
                 Schedules and rules apply no states to its minions until it is dismissed. Run
                 `saltern rollout list --active` to find it.

@@ -1,13 +1,16 @@
 //! The warnings in the cluster's status: problems that are not visible on any single master's row.
 
 use super::Api;
+use saltern_wire::access::ReadScope;
 use saltern_wire::api::ClusterWarning;
 use saltern_wire::api::reactor::{failure_text, is_failing, is_rule, pause_text};
 use saltern_wire::automation::orchestration::OrchestrationSummary;
+use saltern_wire::automation::rollout::{RolloutStatus, RolloutSummary};
 use saltern_wire::automation::window::WindowView;
 use saltern_wire::automation::{Automation, DefinitionKind, PauseReason};
 use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
+use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,10 +66,14 @@ pub(super) fn collect(
     let windows = api.consensus.tables().windows();
     warnings.extend(window_warnings(&windows, &automations, settings.event_retention(), now));
 
-    // The status must stay available even if the orchestrations cannot be read.
+    // The status must stay available even if the orchestrations or rollouts cannot be read.
     let only_open = true;
     let open = api.consensus.tables().orchestrations(None, usize::MAX, only_open, &|_| true);
     warnings.extend(orchestration_warnings(&open.unwrap_or_default(), api.consensus.now()));
+    let rollouts = api.consensus.tables().rollouts(&ReadScope::default()).unwrap_or_default();
+    let mut about_rollouts: Vec<_> = rollouts.iter().filter_map(rollout_warning).collect();
+    about_rollouts.sort_by_key(|warning| !warning.is_error);
+    warnings.extend(about_rollouts.into_iter().take(RULE_WARNINGS_MAX));
 
     // Warn about settings in a master's configuration that the replicated settings override.
     for (master, configured) in configured {
@@ -141,6 +148,33 @@ fn orchestration_warnings(open: &[OrchestrationSummary], now: LogicalTime) -> Ve
         })
     };
     open.iter().rev().filter_map(warning).take(RULE_WARNINGS_MAX).collect()
+}
+
+/// Returns a warning if `rollout` needs an operator, or has stopped and is not over yet. It is an
+/// error if the rollback has failed.
+///
+/// The warning lacks the reason for a stop, because every viewer can read the cluster's status.
+fn rollout_warning(rollout: &RolloutSummary) -> Option<ClusterWarning> {
+    let mut text = format!("the rollout has the status \"{}\"", rollout.status);
+    let mut remedy = format!("review it with `saltern rollout show {}`", rollout.id);
+    if rollout.needs_dismissal() {
+        let held = plural(rollout.held, "minion");
+        text += &format!(", and keeps automatic state runs off {held}");
+        remedy += ", fix or revert the change";
+    }
+
+    match rollout.needed_control() {
+        Some(control) => remedy += &format!(", and run `{}`", control.command_line(rollout.id)),
+        None if rollout.stop.is_some() && !rollout.status.has_ended() => {}
+        None => return None,
+    }
+    Some(ClusterWarning {
+        check: "rollouts".into(),
+        subject: rollout.id.to_string(),
+        text,
+        remedy,
+        is_error: rollout.status == RolloutStatus::RollbackFailed,
+    })
 }
 
 /// Returns a warning for the first few `windows` that are in use and never open again, or that open

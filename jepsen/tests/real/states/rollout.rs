@@ -99,7 +99,7 @@ impl RolloutScenario {
             &["1 of 4 minions changed", &approve],
         )?;
         self.check("saltern rollout list --active", 0, &[id, "awaiting approval"])?;
-        self.check("saltern doctor --no-local || true", 0, &[&approve])?;
+        self.shell.retry(&format!("saltern cluster status 2>&1 | grep -F '{approve}'"))?;
         self.wait_for_metric("saltern_rollouts_active{status=\"awaiting_approval\"} 1")?;
         self.wait_for_metric("saltern_rollout_changed_minions 1")
     }

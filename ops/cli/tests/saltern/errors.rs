@@ -153,9 +153,6 @@ async fn doctor_reports_and_counts_problems() {
     });
     let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
     let script = move |request: &crate::fake_master::RecordedRequest| {
-        if request.line.contains("/v1/rollouts") {
-            return ok_reply(json!([]));
-        }
         if request.line.contains("/v1/freezes") || request.line.contains("/v1/files/environments") {
             return ok_reply(json!([]));
         }

@@ -24,6 +24,7 @@ use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationList, AutomationView, kind_word};
 use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};
 use saltern_wire::automation::orchestration::OrchestrationSummary;
+use saltern_wire::automation::rollout::RolloutSummary;
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};
 use schemars::JsonSchema;
@@ -208,6 +209,14 @@ async fn collect_from_masters(
             .map_err(|error| error.to_string()),
     ));
 
+    let rollouts = client.get::<Vec<RolloutSummary>>("/v1/rollouts", "").await;
+    parts.push((
+        "rollouts.json",
+        rollouts
+            .map(|response| rollouts_without_messages(&response.value))
+            .map_err(|error| error.to_string()),
+    ));
+
     for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
         parts.push((name, download_text(client, path).await));
     }
@@ -285,6 +294,25 @@ fn orchestrations_without_names(page: &OrchestrationPage) -> Value {
         })
     };
     page.orchestrations.iter().map(describe).collect()
+}
+
+/// Lists the progress of each rollout. The reason for a stop is left out, because it may quote the
+/// response to the check of a URL.
+fn rollouts_without_messages(rollouts: &[RolloutSummary]) -> Value {
+    let describe = |summary: &RolloutSummary| {
+        json!({
+            "id": summary.id,
+            "status": summary.status,
+            "started": summary.started,
+            "since": summary.since,
+            "wave": summary.wave,
+            "wave_count": summary.wave_count,
+            "minions": summary.counts_text(),
+            "held": summary.held,
+            "waiting_for": summary.waiting_for,
+        })
+    };
+    rollouts.iter().map(describe).collect()
 }
 
 /// Lists each job's function, user and progress, but not its arguments.

@@ -18,7 +18,6 @@ mod orchestrations;
 mod pillar;
 mod probe;
 mod reactor;
-mod rollouts;
 
 use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
@@ -186,9 +185,6 @@ pub(super) async fn examine(
 
     let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;
     findings.extend(freezes.iter().map(holds::judge_freeze));
-    let active: Vec<saltern_wire::automation::rollout::RolloutSummary> =
-        client.get("/v1/rollouts", "active=true").await?.value;
-    findings.extend(active.iter().map(rollouts::judge));
     let environments: Vec<saltern_wire::api::files::EnvironmentView> =
         client.get("/v1/files/environments", "").await?.value;
     findings.extend(environments.iter().filter_map(holds::judge_hold));

@@ -503,6 +503,7 @@ fn check_bundle_has_no_secrets(env: &OperatorCluster) -> anyhow::Result<()> {
         "minions.json",
         "automations.json",
         "orchestrations.json",
+        "rollouts.json",
     ] {
         assert!(text.contains(part), "the bundle has no {part}");
     }
