@@ -8,6 +8,7 @@ use super::duration::parse as parse_duration;
 use super::progress::{self, Ending};
 use super::{CliError, EXIT_MISSING, Session};
 use pages::{Outcome, RolloutList, RolloutPage};
+use saltern_client::ClientError;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutView,
@@ -215,14 +216,14 @@ pub async fn run(command: RolloutCommand, session: &mut Session) -> Result<u8, C
 
 /// Shows the waves, asks for confirmation, starts the rollout and follows it.
 async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, CliError> {
-    let request = arguments.to_request();
+    let mut request = arguments.to_request();
     request.check().map_err(CliError::Usage)?;
 
-    // With --yes there is no preview, so that a retry with --request-id finds its own rollout
-    // instead of a conflict with it.
-    if !arguments.yes {
-        let response = session.client.call("/v1/rollouts/preview", &request, None).await?;
-        let preview: RolloutPreview = session.unwrap_response(response)?;
+    // With --yes, only the start itself may fail. The preview of a retry with --request-id is
+    // refused, because it conflicts with the rollout that the first attempt has started.
+    let response = session.client.call("/v1/rollouts/preview", &request, None).await;
+    if !(arguments.yes && matches!(response, Err(ClientError::Refused { .. }))) {
+        let preview: RolloutPreview = session.unwrap_response(response?)?;
         if arguments.dry_run {
             session.screen.show(&preview)?;
             session.show_notices(&preview.notices)?;
@@ -231,8 +232,13 @@ async fn start(arguments: &StartArguments, session: &mut Session) -> Result<u8, 
 
         session.screen.note(pages::describe_preview(&preview).trim_end())?;
         session.show_notices(&preview.notices)?;
-        let minions = plural(preview.waves.iter().map(Vec::len).sum::<usize>(), "minion");
-        session.confirm(&format!("This applies plan {} to {minions}.", preview.plan))?;
+        if !arguments.yes {
+            let minions = plural(preview.waves.iter().map(Vec::len).sum::<usize>(), "minion");
+            session.confirm(&format!("This applies plan {} to {minions}.", preview.plan))?;
+
+            // This id leaves out the minions that have returned for the plan during the question.
+            request.plan = preview.plan;
+        }
     }
 
     let response = session.client.post("/v1/rollouts", &request).await?;

@@ -41,6 +41,11 @@ pub(super) fn describe_preview(preview: &RolloutPreview) -> String {
         text += &format!("Wave {number} has {count}: {}\n", name_some(minions));
     }
 
+    if !preview.unplanned.is_empty() {
+        let unplanned = name_some(&preview.unplanned);
+        text += &format!("In no wave, because they did not return for the plan: {unplanned}\n");
+    }
+
     let budget = plural(preview.budget, "failed minion");
     let afterwards = match &preview.back_to {
         Some(target) => sanitize(&format!("rolls back to {target}")),
@@ -122,7 +127,7 @@ impl Printable for RolloutPage<'_> {
 
     fn nested(&self) -> String {
         let summary = &self.view.summary;
-        let mut frame = Frame { title: headline(summary), ..self.view.frame(self.now) };
+        let mut frame = frame_with_title(self.view, headline(summary), self.now);
         frame.notes.splice(0..0, [origin_text(summary), options_text(self.view)]);
         frame.text()
     }
@@ -134,7 +139,7 @@ impl Printable for RolloutPage<'_> {
                 table.row([
                     wave.number.to_string(),
                     entry.minion.to_string(),
-                    state_text(entry),
+                    state_text(entry, self.view.summary.stop.is_some()),
                     entry.jid.map(|jid| jid.to_string()).unwrap_or_default(),
                     entry.detail.clone().unwrap_or_default(),
                 ]);
@@ -147,35 +152,51 @@ impl Printable for RolloutPage<'_> {
 impl Followed for RolloutView {
     fn frame(&self, now: LogicalTime) -> Frame {
         let summary = &self.summary;
-        let mut notes: Vec<String> =
-            self.notices.iter().map(|notice| format!("WARNING: {notice}")).collect();
-
-        let failures = self.waves.iter().flat_map(|wave| &wave.minions);
-        if let Some(jid) = failures.filter(|entry| entry.failed).find_map(|entry| entry.jid) {
-            notes.push(format!("To see a failure in full, run: saltern job show {jid}"));
+        let id = summary.id;
+        if self.has_ended() {
+            return frame_with_title(self, format!("Rollout {id} of plan {}", summary.plan), now);
         }
 
-        // The leader's steps take milliseconds, and would only make the display flicker.
-        if let Some(wait) = &summary.waiting_for
-            && (*wait != RolloutWait::Leader || now.since(summary.since).as_secs() > 2)
-        {
-            notes.push(format!("Waiting for {wait}."));
+        let title = format!("Rollout {id}: {}", summary.counts_text());
+        let mut frame = frame_with_title(self, title, now);
+        if summary.stop.is_some() {
+            frame.notes.insert(0, format!("The rollout {}.", summary.status_text()));
         }
-        notes.extend(advice(summary));
-
-        let mut rows: Vec<Row> =
-            self.waves.iter().map(|wave| wave_row(wave, summary, now)).collect();
-        if !self.unplanned.is_empty() {
-            let detail = format!("did not return for the plan: {}", name_some(&self.unplanned));
-            rows.push(Row::new(Mark::Skipped, "no wave", detail));
-        }
-
-        Frame { title: format!("Rollout {} of plan {}", summary.id, summary.plan), rows, notes }
+        frame
     }
 
     fn has_ended(&self) -> bool {
         self.summary.status.has_ended()
     }
+}
+
+/// Builds the rows and the notes that describe `view` at the cluster time `now`.
+fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime) -> Frame {
+    let summary = &view.summary;
+    let mut notes: Vec<String> =
+        view.notices.iter().map(|notice| format!("WARNING: {notice}")).collect();
+
+    let failures = view.waves.iter().flat_map(|wave| &wave.minions);
+    if let Some(jid) = failures.filter(|entry| entry.failed).find_map(|entry| entry.jid) {
+        notes.push(format!("To see a failure in full, run: saltern job show {jid}"));
+    }
+
+    // The leader's steps take milliseconds, and would only make the display flicker.
+    if let Some(wait) = &summary.waiting_for
+        && (*wait != RolloutWait::Leader || now.since(summary.since).as_secs() > 2)
+    {
+        notes.push(format!("Waiting for {wait}."));
+    }
+    notes.extend(advice(summary));
+
+    let mut rows: Vec<Row> =
+        view.waves.iter().map(|wave| wave_row(wave, summary, now)).collect();
+    if !view.unplanned.is_empty() {
+        let detail = format!("did not return for the plan: {}", name_some(&view.unplanned));
+        rows.push(Row::new(Mark::Skipped, "no wave", detail));
+    }
+
+    Frame { title, rows, notes }
 }
 
 /// Builds the row of one wave, with rows for its minions once it has begun.
@@ -259,11 +280,14 @@ fn minion_rows(minions: &[RolloutMinion], has_stopped: bool) -> Vec<Row> {
     rows
 }
 
-/// Describes a minion's state, and whether it had failed before it was rolled back.
-fn state_text(entry: &RolloutMinion) -> String {
+/// Describes a minion's state, and whether it had failed before it was rolled back. `has_stopped`
+/// says that no further minion will start.
+fn state_text(entry: &RolloutMinion, has_stopped: bool) -> String {
     let is_obvious = matches!(entry.state, MinionState::Failed | MinionState::Lost);
     if entry.failed && !is_obvious {
         format!("failed, {}", entry.state)
+    } else if has_stopped && entry.state == MinionState::Pending {
+        "not changed".to_owned()
     } else {
         entry.state.to_string()
     }
