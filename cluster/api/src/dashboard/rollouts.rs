@@ -58,7 +58,7 @@ pub async fn list(
     let query = Query(RolloutListQuery::default());
     let answer = rollout::list(State(Arc::clone(&api)), operator, query, fresh).await?;
     let (freshness, rollouts) = Freshness::split(answer);
-    let body = live_section("rollouts", rollouts_table(&rollouts, freshness.now(&api)));
+    let body = live_section("rollouts", list_body(&rollouts, freshness.now(&api)));
 
     let page = Page {
         title: "Rollouts",
@@ -82,12 +82,7 @@ pub async fn show(
     let answer = rollout::show(State(Arc::clone(&api)), operator, id, query, fresh).await?;
     let (freshness, view) = Freshness::split(answer);
 
-    let body = html! {
-        (live_section("rollout", overview(&viewer, &view, freshness.now(&api))))
-        (live_section("waves", html! {
-            @for wave in &view.waves { (wave_section(wave, view.summary.status)) }
-        }))
-    };
+    let body = show_body(&viewer, &view, freshness.now(&api));
 
     let title = format!("Rollout {}", view.summary.id);
     let page = Page {
@@ -194,7 +189,19 @@ fn rollout_path(id: JobId) -> Path {
     workflow_path(WorkflowKind::Rollout, id)
 }
 
-fn rollouts_table(rollouts: &[RolloutSummary], now: LogicalTime) -> Markup {
+/// Renders the page of one rollout at the cluster time `now`.
+pub(super) fn show_body(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
+    let has_stopped = view.summary.stop.is_some();
+    html! {
+        (live_section("rollout", overview(viewer, view, now)))
+        (live_section("waves", html! {
+            @for wave in &view.waves { (wave_section(wave, has_stopped)) }
+        }))
+    }
+}
+
+/// Renders the list of `rollouts` at the cluster time `now`.
+pub(super) fn list_body(rollouts: &[RolloutSummary], now: LogicalTime) -> Markup {
     if rollouts.is_empty() {
         return html! {
             p class="empty" {
@@ -290,11 +297,11 @@ fn control_links(summary: &RolloutSummary) -> Markup {
     }
 }
 
-/// Renders one wave of a rollout that has the given `status`. Only a wave that has begun gets a
-/// table of its minions.
-fn wave_section(wave: &WaveView, status: RolloutStatus) -> Markup {
+/// Renders one wave of a rollout. Only a wave that has begun gets a table of its minions.
+/// `has_stopped` says that no further minion will start.
+fn wave_section(wave: &WaveView, has_stopped: bool) -> Markup {
     let state = match wave.status {
-        WaveStatus::Pending if status.has_ended() => badge(Tone::Plain, "not begun"),
+        WaveStatus::Pending if has_stopped => badge(Tone::Plain, "not begun"),
         WaveStatus::Pending => badge(Tone::Plain, wave.status),
         WaveStatus::Applying | WaveStatus::Soaking | WaveStatus::Checking => {
             badge(Tone::Busy, wave.status)
@@ -307,7 +314,7 @@ fn wave_section(wave: &WaveView, status: RolloutStatus) -> Markup {
     minions.sort_by_key(|entry| entry.rank());
     let count = plural(minions.len(), "minion");
     let rows = html! {
-        @for entry in minions.iter().take(ROWS_MAX) { (minion_row(entry)) }
+        @for entry in minions.iter().take(ROWS_MAX) { (minion_row(entry, has_stopped)) }
     };
 
     html! {
@@ -315,7 +322,7 @@ fn wave_section(wave: &WaveView, status: RolloutStatus) -> Markup {
         @if wave.status == WaveStatus::Pending {
             p class="names" { (count) ": " (wave.minions_text()) }
         } @else {
-            p class="hint" {
+            p class="hint" id=(step_anchor(&format!("check {}", wave.number))) {
                 @if let Some(started) = wave.started { "Began at " (timestamp(started)) ". " }
                 @if let Some(user) = &wave.approved_by { "Approved by " (user) ". " }
                 @if let Some(jid) = wave.check_jid { "Checked again in job " (job_link(jid)) "." }
@@ -332,7 +339,7 @@ fn wave_section(wave: &WaveView, status: RolloutStatus) -> Markup {
     }
 }
 
-fn minion_row(entry: &RolloutMinion) -> Markup {
+fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
     let tone = match entry.state {
         MinionState::Pending => Tone::Plain,
         MinionState::Applying | MinionState::RollingBack => Tone::Busy,
@@ -346,7 +353,11 @@ fn minion_row(entry: &RolloutMinion) -> Markup {
             th scope="row" { (minion_link(&entry.minion)) }
             td {
                 @if entry.failed && tone != Tone::Bad { (badge(Tone::Bad, "failed")) " " }
-                (badge(tone, entry.state))
+                @if has_stopped && entry.state == MinionState::Pending {
+                    (badge(tone, "not changed"))
+                } @else {
+                    (badge(tone, entry.state))
+                }
             }
             td { (entry.detail.as_deref().unwrap_or(NO_VALUE)) }
             td {

@@ -22,6 +22,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::automation::orchestration::OrchestrationView;
 use saltern_wire::automation::reaction::ReactionRecord;
+use saltern_wire::automation::rollout::RolloutView;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
 use saltern_wire::job::{Progress, ScheduledRun};
@@ -362,6 +363,29 @@ fn orchestration_view(text: &str) -> OrchestrationView {
     serde_json::from_value(view).expect("an orchestration")
 }
 
+/// Returns a rollout with `text` in every field that comes from outside.
+fn rollout_view(text: &str) -> RolloutView {
+    let jid = "20261123000630290107";
+    let minion = serde_json::json!({
+        "minion": "web-1", "state": "failed", "failed": true, "jid": jid, "detail": text,
+    });
+    let wave = serde_json::json!({
+        "number": 1, "status": "stopped", "started": 0, "approved_by": text, "minions": [minion],
+    });
+    let mut view = serde_json::json!({
+        "id": jid, "plan": jid, "target": text, "user": text, "started": 0, "since": 0,
+        "status": "stopping", "stop": { "time": 0, "reason": { "check": text } },
+        "waiting_for": { "resume": { "paused_by": text } }, "check_site": text, "approve": true,
+        "waves": [wave], "unplanned": [], "notices": [text],
+    });
+
+    let counts = ["wave", "wave_count", "minions", "changed", "failed", "skipped", "budget", "held"];
+    for field in counts.into_iter().chain(["healthy_for_ms", "soak_ms", "timeout_ms"]) {
+        view[field] = Value::from(1);
+    }
+    serde_json::from_value(view).expect("a rollout")
+}
+
 /// Returns the name and body of each page of the web UI, with `text` in every field that comes from
 /// outside. Tests use this to check that untrusted text is escaped.
 fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
@@ -398,6 +422,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let orchestration = orchestration_view(text);
     let orchestration_list =
         OrchestrationPage { orchestrations: vec![orchestration.summary.clone()], next: None };
+    let rollout = rollout_view(text);
 
     let defined = other_automations(text);
     let runs = Vec::from_iter(defined[0].last_run().cloned());
@@ -439,6 +464,8 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("event", reactor::event_body(&user, &event, &|| request_id, NOW)),
         ("orchestrations", orchestrations::list_body(&orchestration_list, false, NOW)),
         ("orchestration", orchestrations::show_body(&user, &orchestration, &BTreeSet::new(), NOW)),
+        ("rollouts", rollouts::list_body(std::slice::from_ref(&rollout.summary), NOW)),
+        ("rollout", rollouts::show_body(&user, &rollout, NOW)),
         ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),
         ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),
