@@ -23,9 +23,15 @@ const MINIONS_MIN: usize = BUDGET + 2;
 /// The broken content of the managed file.
 const BROKEN_CONFIG: &str = "port = 8080\nworkers = 64\n";
 
+/// The file that keeps a minion's health check from finishing. It makes sure that the leader dies
+/// in the middle of the second wave, however fast the machine is.
+const STARTING: &str = "starting";
+
 /// The script that the state's health check runs, in the place of a service's health endpoint. It
-/// succeeds if the file `room` allows as many workers as the managed file asks for.
+/// succeeds if the file `room` allows as many workers as the managed file asks for. It waits while
+/// the file [`STARTING`] exists.
 const HEALTH_SCRIPT: &str = r#"cd "$(dirname "$0")"
+while test -e starting; do sleep 0.1; done
 workers=$(sed -n 's/^workers = //p' etc/shop.conf)
 test "$workers" -le "$(cat room)" || { echo "out of memory with $workers workers"; exit 1; }
 "#;
@@ -72,6 +78,10 @@ pub async fn demonstrate(
         std::fs::write(root.join("shop-health"), HEALTH_SCRIPT)?;
         std::fs::write(root.join("room"), if number == 0 { "64" } else { "8" })?;
     }
+    let second_wave = &roots[1..];
+    for root in second_wave {
+        std::fs::write(root.join(STARTING), "")?;
+    }
     let reloads_before: Vec<usize> = roots.iter().map(|root| count_reloads(root)).collect();
 
     // Publish the change, and start to roll it out.
@@ -86,7 +96,7 @@ pub async fn demonstrate(
     let mut following = terminal.start(&line, narrator)?;
 
     // Kill the leader as soon as a minion of the second wave has the change.
-    while !roots[1..].iter().any(|root| read(root, CONFIG_FILE) == BROKEN_CONFIG)
+    while !second_wave.iter().any(|root| read(root, CONFIG_FILE) == BROKEN_CONFIG)
         && following.try_wait()?.is_none()
     {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -96,6 +106,9 @@ pub async fn demonstrate(
     if let Some(process) = master.process.take() {
         narrator.print_line(&format!("kill -9 {} ({}, the leader)", process.id(), master.name));
         process.kill();
+    }
+    for root in second_wave {
+        std::fs::remove_file(root.join(STARTING))?;
     }
 
     narrator.show_progress("waiting for the rollout to end");
