@@ -379,7 +379,8 @@ fn rollout_view(text: &str) -> RolloutView {
         "waves": [wave], "unplanned": [], "notices": [text],
     });
 
-    let counts = ["wave", "wave_count", "minions", "changed", "failed", "skipped", "budget", "held"];
+    let counts =
+        ["wave", "wave_count", "minions", "changed", "failed", "skipped", "budget", "held"];
     for field in counts.into_iter().chain(["healthy_for_ms", "soak_ms", "timeout_ms"]) {
         view[field] = Value::from(1);
     }

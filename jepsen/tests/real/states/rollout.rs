@@ -184,15 +184,18 @@ impl RolloutScenario {
         self.check("saltern freezes", 0, &["minion-2 is frozen", "disk swap"]).map(drop)
     }
 
-    /// The first minion becomes sick after its own wave has passed all checks.
+    /// The first minion becomes sick after its own wave has passed all checks. That stops the
+    /// rollout although the budget would allow another failure.
     fn a_late_failure_rolls_the_changed_minions_back(&self) -> anyhow::Result<()> {
         let plan = self.plan("two")?;
-        let id = self.start_rollout(&plan, "--waves 1,2,100% --approve --back-to previous")?;
+        let options = "--waves 1,2,100% --budget 2 --approve --back-to previous";
+        let id = self.start_rollout(&plan, options)?;
         self.wait_until_shown(&id, "Waiting for an operator to approve wave 2")?;
         self.run(&format!("touch minion-1/sick-two && saltern rollout approve {id} --wave 2"))?;
 
         let dismiss = format!("saltern rollout dismiss {id}");
-        let stop = "was rolled back, because its failure budget is used up: 2 of 4 minions changed";
+        let stop = "was rolled back, because a minion failed after it had passed its checks: 2 of \
+                    4 minions changed, 1 failed (budget 2)";
         self.check(&format!("saltern rollout follow {id}"), 1, &[stop, "sick-two", &dismiss])?;
         self.expect_applied("two", &[1, 2])?;
         self.expect_applied("one", &[1, 1, 2, 2, 3, 4])?;
@@ -237,7 +240,10 @@ impl RolloutScenario {
     }
 
     fn the_next_wave_waits_for_the_soak_time(&self) -> anyhow::Result<()> {
-        let id = self.start_rollout(&self.plan("five")?, "--soak 1h --back-to previous")?;
+        let plan = self.plan("five")?;
+        let options = format!("--soak 1h --back-to previous --request-id {:032}", 5);
+        let id = self.start_rollout(&plan, &options)?;
+        ensure!(self.start_rollout(&plan, &options)? == id, "the retry has another rollout");
         self.wait_until_shown(&id, "Waiting for the end of the soak time")?;
         self.expect_applied("five", &[1])?;
 
@@ -247,9 +253,10 @@ impl RolloutScenario {
         self.run("grep -x five minion-1/version")?;
         self.dismiss(&id)?;
 
-        // A short soak time ends by itself.
+        // A short soak time ends by itself. The warnings of the preview appear with --yes too.
         let plan = self.plan("six")?;
-        self.run(&format!("saltern rollout start {plan} --soak 1s --budget 50% --yes"))?;
+        let start = format!("saltern rollout start {plan} --soak 1s --budget 100% --yes");
+        self.check(&start, 0, &["the budget of 4 lets all 4 minions fail"])?;
         self.expect_applied("six", &[1, 2, 3, 4])
     }
 

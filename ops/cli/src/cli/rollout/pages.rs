@@ -189,8 +189,7 @@ fn frame_with_title(view: &RolloutView, title: String, now: LogicalTime) -> Fram
     }
     notes.extend(advice(summary));
 
-    let mut rows: Vec<Row> =
-        view.waves.iter().map(|wave| wave_row(wave, summary, now)).collect();
+    let mut rows: Vec<Row> = view.waves.iter().map(|wave| wave_row(wave, summary, now)).collect();
     if !view.unplanned.is_empty() {
         let detail = format!("did not return for the plan: {}", name_some(&view.unplanned));
         rows.push(Row::new(Mark::Skipped, "no wave", detail));
