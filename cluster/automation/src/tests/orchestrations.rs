@@ -52,18 +52,38 @@ impl Renderer for Files {
 
     async fn compile_orchestration(
         &self,
-        mut request: CompileRequest,
+        request: CompileRequest,
     ) -> Result<Rendered<Low>, Blocked> {
         if *self.is_unavailable.lock() {
             return Err(Blocked("the revision has not arrived".into()));
         }
-        if let Source::Sls(names) = &request.source {
-            let Some(high) = self.files.lock().get(&names[0]).cloned() else {
-                return Ok(Err(vec![format!("{}.sls:1: no such file", names[0])]));
-            };
-            request.source = Source::High(high);
+        Ok(self.read(request).and_then(|request| request.compile_without_files()))
+    }
+
+    async fn show_orchestration(
+        &self,
+        request: CompileRequest,
+    ) -> Result<Rendered<Value>, Blocked> {
+        Ok(self.read(request).and_then(|request| request.show_without_files()))
+    }
+}
+
+impl Files {
+    /// Replaces the SLS name in `request` with the file's states. As in a real file, they run in
+    /// the order of their declarations.
+    fn read(&self, mut request: CompileRequest) -> Rendered<CompileRequest> {
+        let Source::Sls(names) = &request.source else { return Ok(request) };
+        let Some(mut high) = self.files.lock().get(&names[0]).cloned() else {
+            return Err(vec![format!("{}.sls:1: no such file", names[0])]);
+        };
+
+        for (index, state) in high.as_object_mut().unwrap().values_mut().enumerate() {
+            for arguments in state.as_object_mut().unwrap().values_mut() {
+                arguments.as_array_mut().unwrap().push(json!({ "order": index + 1 }));
+            }
         }
-        Ok(request.compile_without_files())
+        request.source = Source::High(high);
+        Ok(request)
     }
 }
 
@@ -324,6 +344,54 @@ async fn a_wait_that_fails_says_if_events_were_deleted_unread() {
 
     let warning = "events were deleted before this state had read them";
     scene.assert_ended(jid, OrchestrationStatus::Failed, warning);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_does_not_see_events_that_its_starter_may_not_read() {
+    let wait = json!([{ "name": "up" }, { "id_list": ["x"] }, { "timeout": 10 }]);
+    let scene = Scene::new(json!({ "main": { "a": { "salt.wait_for_event": wait } } }));
+    let _leader = scene.lead();
+    let [of_admin, of_token] = [scene.start(), scene.start_as(scene.token("ci", 1))];
+    scene.world.send_as("bob", "up", json!({ "id": "x" }));
+    pass(15).await;
+
+    scene.assert_ended(of_admin, OrchestrationStatus::Succeeded, "");
+    scene.assert_ended(of_token, OrchestrationStatus::Failed, "Timeout value reached.");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_replays_the_dry_run_of_a_prereq_and_fires_a_listener() {
+    let scene = Scene::new(json!({ "main": {
+        "a": ping("web-1", &[json!({ "prereq": [{ "test": "b" }] })]),
+        "b": { "test.succeed_with_changes": [] },
+        "c": { "test.nop": [{ "listen": [{ "test": "b" }] }] },
+        "d": ping("web-1", &[]),
+    }}));
+    let jid = scene.start();
+    for step in ["a", "d"] {
+        let _leader = scene.lead();
+        pass(1).await;
+        scene.answer(step, true.into()).await;
+    }
+
+    scene.assert_ended(jid, OrchestrationStatus::Succeeded, "");
+    assert_eq!(scene.started(), ["a", "d"]);
+    assert_eq!(scene.statuses(jid), [StepStatus::Succeeded; 5]);
+    assert_eq!(scene.view(jid).steps[4].id, "listener_c");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_orchestration_counts_against_maxrunning_of_its_schedule() {
+    let schedule = json!({ "function": "state.orchestrate", "args": ["main"], "seconds": 10 });
+    let world = World::new(&json!({ "schedule": { "shop": schedule } }));
+    let scene = Scene::in_world(world, json!({ "main": { "a": ping("web-1", &[]) } }));
+    let _leader = scene.lead();
+    pass(35).await;
+    assert_eq!(scene.started(), ["a"]);
+
+    scene.answer("a", true.into()).await;
+    pass(10).await;
+    assert_eq!(scene.started(), ["a", "a"]);
 }
 
 #[tokio::test(start_paused = true)]
