@@ -3,7 +3,7 @@
 
 use super::components::{
     automation_link, automation_menu, automation_path, code, job_link, live_section, state_badges,
-    table, timestamp_with_age,
+    table, timestamp, timestamp_with_age,
 };
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
@@ -129,7 +129,10 @@ fn windows_body(automations: &[AutomationView], _: LogicalTime) -> Markup {
             tr {
                 th scope="row" { (automation_link(&window.name)) }
                 td { (window.times) }
-                td { (window.state_text()) }
+                td {
+                    (window.state_word())
+                    @if let Some(end) = window.next_change() { " until " (timestamp(end)) }
+                }
                 td class="wide" { (name_some(&window.used_by)) }
             }
         }

@@ -190,8 +190,7 @@ pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
         } else if view.status.waiting_for.is_some() {
             Tone::Busy
         } else if schedule.is_some_and(|schedule| schedule.next_run_ms.is_none())
-            || view.waits_for_window()
-            || view.as_window().is_some_and(|window| !window.open)
+            || view.is_window_closed()
         {
             Tone::Plain
         } else {

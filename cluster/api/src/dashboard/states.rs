@@ -15,7 +15,7 @@ use saltern_delivery::watch::changes::parse_state_results;
 use saltern_wire::api::changes::{Drift, JobChanges, Leftover, StateStatus, StateSummary};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::text::plural;
-use saltern_wire::{JobId, LogicalTime, MinionId, Value};
+use saltern_wire::{JobId, LEFT_OUT, LogicalTime, MinionId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -83,7 +83,11 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
 
         (render_first(ENTRIES_MAX, job.errors.iter(), |(error, minions)| html! {
             article class="change" {
-                h3 { (badge(Tone::Bad, "no state ran")) }
+                @if error.starts_with(LEFT_OUT) {
+                    h3 { (badge(Tone::Warn, "left out")) }
+                } @else {
+                    h3 { (badge(Tone::Bad, "no state ran")) }
+                }
                 (minion_links(job.jid, minions))
                 pre { (error) }
             }

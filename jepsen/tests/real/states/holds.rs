@@ -75,7 +75,7 @@ impl HoldScenario {
         }
 
         self.shell.retry("saltern window list | grep \"night .* for 1m  *closed until 2\"")?;
-        self.check("saltern schedule show apply", 0, &["night, closed until 2"])?;
+        self.check("saltern schedule show apply", 0, &["outside its window", "closed until 2"])?;
 
         let fleet = &self.test_cluster.cluster.fleet;
         let metrics = format!(

@@ -144,13 +144,13 @@ impl AutomationView {
     /// Returns whether the automation is active, but has left an event or an occurrence unhandled
     /// for too long.
     pub fn is_behind(&self) -> bool {
-        self.automation.paused.is_none() && self.lag_ms() >= BEHIND_MS && !self.waits_for_window()
+        let waits_for_window = is_rule(&self.automation.definition.kind) && self.is_window_closed();
+        self.automation.paused.is_none() && self.lag_ms() >= BEHIND_MS && !waits_for_window
     }
 
-    /// Returns whether the automation is a rule whose maintenance window is closed.
-    pub fn waits_for_window(&self) -> bool {
-        is_rule(&self.automation.definition.kind)
-            && self.status.window.as_ref().is_some_and(|window| !window.open)
+    /// Returns whether the automation has, or is, a maintenance window that is closed.
+    pub fn is_window_closed(&self) -> bool {
+        self.status.window.as_ref().is_some_and(|window| !window.open)
     }
 
     /// Describes the automation's state in a few words, such as `active` or `paused by alice`.
@@ -170,7 +170,7 @@ impl AutomationView {
             "ended"
         } else if progress.is_some_and(|progress| progress.is_ahead) {
             "ahead of the clock"
-        } else if self.waits_for_window() {
+        } else if self.is_window_closed() {
             "outside its window"
         } else if self.status.waiting_for.is_some() {
             "waiting"

@@ -236,12 +236,18 @@ impl WindowView {
         }
     }
 
+    /// Returns the time at which the window next opens or closes, if that is known.
+    pub fn next_change(&self) -> Option<LogicalTime> {
+        let time = if self.open { self.closes } else { self.next_opening };
+        time.filter(|_| !self.paused)
+    }
+
     /// Describes the state with its end, such as `closed until 2027-03-01T01:00:00Z`.
     pub fn state_text(&self) -> String {
         let word = self.state_word();
-        match if self.open { self.closes } else { self.next_opening } {
-            Some(end) if !self.paused => format!("{word} until {}", seconds_text(end)),
-            Some(_) | None => word.to_owned(),
+        match self.next_change() {
+            Some(end) => format!("{word} until {}", seconds_text(end)),
+            None => word.to_owned(),
         }
     }
 
