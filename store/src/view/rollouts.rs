@@ -3,7 +3,7 @@
 use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::automation::{rollout, window};
+use crate::machine::automation::{rollout, shares, window};
 use crate::table;
 use crate::table::overlay::Read;
 use crate::tables::Tables;
@@ -15,6 +15,7 @@ use saltern_wire::automation::rollout::{
     HEALTH_TAG, MinionState, Rollout, RolloutMinion, RolloutSpec, RolloutStatus, RolloutSummary,
     RolloutView, RolloutWait, UNCHECKED_KEY, WaveStatus, WaveView,
 };
+use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::freeze::{NAMED_MAX, name_some};
 use saltern_wire::{JobId, Ordinal, Value, cast};
 
@@ -227,6 +228,10 @@ fn waiting_for(index: &Index, rollout: &Rollout) -> RolloutWait {
         RolloutWait::Approval { wave: cast::saturating::<u32>(rollout.wave + 1) }
     } else if rollout.stage == Stage::CheckingUrl {
         RolloutWait::Url
+    } else if matches!(rollout.stage, Stage::Due(_))
+        && shares::free_job_slots(index, &WorkflowKind::Rollout.id(rollout.spec.id)) == 0
+    {
+        RolloutWait::OpenJobs
     } else {
         RolloutWait::Leader
     }

@@ -259,6 +259,7 @@ fn a_rollout_waits_until_its_token_may_open_a_job() {
     scene.replica.run_as(actor, start(scene.id, &[2])).unwrap();
 
     let (_, open) = scene.wave_job(&[2]);
-    assert_refused(scene.step(open), "waits for other open jobs to finish");
-    assert_eq!(scene.view().summary.status, RolloutStatus::Running);
+    assert_refused(scene.step(open), "has used up its share of open jobs");
+    let waiting_for = scene.view().summary.waiting_for.unwrap().to_string();
+    assert_eq!(waiting_for, "other jobs to finish, because too many are open");
 }

@@ -171,6 +171,8 @@ pub enum StopReason {
 pub enum RolloutWait {
     /// The leader is about to take the next step.
     Leader,
+    /// The rollout may not open its next job before other jobs have finished.
+    OpenJobs,
     /// An operator has to resume the rollout.
     Resume {
         /// The operator who paused it.
@@ -415,6 +417,7 @@ impl fmt::Display for RolloutWait {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Leader => write!(out, "the leader to take the next step"),
+            Self::OpenJobs => write!(out, "other jobs to finish, because too many are open"),
             Self::Resume { paused_by } => {
                 write!(out, "an operator to resume it (paused by {paused_by})")
             }

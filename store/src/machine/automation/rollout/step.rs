@@ -80,12 +80,6 @@ fn open_job(
     let batch = rollout.spec.batch_policy(purpose);
     let action = Action::OpenJob { job: signed.clone(), batch };
     workflow::check_resources(tx, open, &[&action])?;
-    let token = open.starter.token();
-    if tx.index.open_jobs_by_token.check(token.as_ref(), tx.index.settings.open_jobs_max).is_err() {
-        let message =
-            format!("{open} waits for other open jobs to finish; see `saltern job active`");
-        return Err(CommandError::Limit(message).into());
-    }
 
     // The job offers no slot yet, because the stored record does not name it.
     let step_name = purpose.step_name(rollout.wave);
