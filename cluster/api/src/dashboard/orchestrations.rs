@@ -63,8 +63,8 @@ pub(super) fn list_body(page: &OrchestrationPage, only_open: bool, now: LogicalT
     let rows = html! {
         @for summary in &page.orchestrations {
             tr {
-                th scope="row" { a href=(path(summary.jid)) { (summary.jid) } }
-                td { (code(summary.name_text())) }
+                th scope="row" class="nowrap" { a href=(path(summary.jid)) { (summary.jid) } }
+                td class="tag" { (code(summary.name_text())) }
                 td class="wide" {
                     @if let Some(cause) = &summary.cause {
                         (subject_link(cause))
@@ -147,6 +147,7 @@ pub(super) fn show_body(
     now: LogicalTime,
 ) -> Markup {
     let summary = &view.summary;
+    let labels = view.step_labels();
     let overview = html! {
         // If the files have errors, the reason only repeats the first one.
         @if let Some(reason) = summary.reason.as_ref().filter(|_| view.errors.is_empty()) {
@@ -163,12 +164,21 @@ pub(super) fn show_body(
             @if let Some(ended) = summary.ended { (fact("Ended", timestamp(ended))) }
             (fact("Duration", human(summary.elapsed(now))))
         }
+        // The current steps may be far down in the table.
+        @for (step, label) in view.steps.iter().zip(&labels) {
+            @let is_current = summary.current_steps.contains(&step.id);
+            @if let Some(waits_for) = step.waits_for.as_ref().filter(|_| is_current) {
+                @let row = path(summary.jid).fragment(step_anchor(&step.id));
+                p class="names" {
+                    "Step " a href=(row) { (label) } " waits for " (waits_for.to_string()) "."
+                }
+            }
+        }
         @if !summary.status.has_ended() && viewer.has_role(Role::Operator) {
             (action_links(summary))
         }
     };
 
-    let labels = view.step_labels();
     let columns = ["Step", "~Function", "State", "Details", "~Duration", "Job"];
     let steps = html! {
         @if !view.errors.is_empty() {
@@ -209,7 +219,7 @@ fn step_row(
     html! {
         tr id=(step_anchor(&step.id)) {
             th scope="row" { (label) " " span class="ago" { (step.source) } }
-            td class="wide" { (code(&step.function)) }
+            td class="wide nowrap" { (code(&step.function)) }
             td { (badge(tone, step.status.as_str())) }
             td { (step.detail_text()) }
             td class="wide" { @if let Some(elapsed) = step.elapsed(now) { (human(elapsed)) } }

@@ -171,7 +171,7 @@ impl Scenario {
 
         // The links lead from the list to the steps, to a step's job and back, and to a kill.
         for (link, text) in [
-            (format!("main a[href$='/{jid}']"), "waits for 1 of 1 minion: minion-1"),
+            (format!("main a[href$='/{jid}']"), "Step gate waits for 1 of 1 minion: minion-1"),
             ("#step-gate a".to_owned(), "Caused by"),
             ("main a[href$='#step-gate']".to_owned(), "3 steps"),
             ("main a[href$='operation=kill']".to_owned(), "Kill this orchestration?"),

@@ -231,11 +231,11 @@ async fn follow(jid: JobId, session: &mut Session) -> Result<u8, CliError> {
 
     // People have just seen the steps in the progress display.
     let has_succeeded = view.summary.status == OrchestrationStatus::Succeeded;
-    if session.screen.format() == Format::Nested {
+    if session.screen.format() != Format::Nested {
+        session.screen.show(&ViewPage { now: view.summary.updated, view })?;
+    } else if view.summary.finished_steps > 0 {
         let hint = format!("For the full results, run: saltern orchestration result {jid}");
         session.screen.note(&hint)?;
-    } else {
-        session.screen.show(&ViewPage { now: view.summary.updated, view })?;
     }
     Ok(u8::from(!has_succeeded))
 }
@@ -246,8 +246,8 @@ async fn show_progress(
     session: &mut Session,
 ) -> Result<Ending<OrchestrationView>, CliError> {
     let hint = format!(
-        "This command has stopped following orchestration {jid}, which does not end it. To follow \
-         it again, run: saltern orchestration follow {jid}"
+        "This command no longer follows the orchestration, which does not end it.\nTo follow it \
+         again, run: saltern orchestration follow {jid}"
     );
     progress::follow(&path(jid), &hint, is_quiet, session).await
 }
@@ -344,7 +344,8 @@ fn step_row(step: &OrchestrationStep, label: String, now: LogicalTime) -> Row {
         (StepStatus::Running, _) => Mark::Running,
         (StepStatus::Pending, _) => Mark::Pending,
         (StepStatus::Succeeded, _) => Mark::Succeeded,
-        (StepStatus::Failed | StepStatus::Interrupted, _) => Mark::Failed,
+        (StepStatus::Failed, _) => Mark::Failed,
+        (StepStatus::Interrupted, _) => Mark::Stopped,
         (StepStatus::Skipped, _) => Mark::Skipped,
     };
 
@@ -353,7 +354,7 @@ fn step_row(step: &OrchestrationStep, label: String, now: LogicalTime) -> Row {
     if step.status == StepStatus::Interrupted && detail.is_empty() {
         detail = step.status.as_str().to_owned();
     }
-    if let (Mark::Running | Mark::Failed, [jid]) = (mark, step.jids.as_slice())
+    if let (Mark::Running | Mark::Failed | Mark::Stopped, [jid]) = (mark, step.jids.as_slice())
         && !detail.contains(&jid.to_string())
     {
         detail = format!("{detail} [{jid}]").trim_start().to_owned();
@@ -377,10 +378,8 @@ fn status_notes(summary: &OrchestrationSummary) -> Vec<String> {
             summary.steps_text()
         ));
     } else if let Some(user) = &summary.paused_by {
-        notes.push(format!(
-            "Paused by {user}. To continue, run: saltern orchestration resume {}",
-            summary.jid
-        ));
+        notes.push(format!("Paused by {user}."));
+        notes.push(format!("To continue, run: saltern orchestration resume {}", summary.jid));
     }
     notes
 }

@@ -8,7 +8,7 @@ use super::{Screen, style};
 use anstyle::Style;
 use indicatif::{ProgressBar, ProgressStyle};
 use saltern_wire::time::human;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -25,6 +25,15 @@ const NAME_WIDTH_MAX: usize = 40;
 /// The width of the longest label of a [`Mark`].
 const LABEL_WIDTH: usize = 7;
 
+/// The maximum number of current rows whose details are wrapped if they do not fit.
+const WRAPPED_ROWS_MAX: usize = 3;
+
+/// The maximum number of lines for the wrapped detail of one row.
+const WRAPPED_LINES_MAX: usize = 3;
+
+/// The indentation of a wrapped detail, which is a little more than that of its row's name.
+const WRAPPED_INDENT: usize = LABEL_WIDTH + 6;
+
 /// The status of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
@@ -38,6 +47,8 @@ pub enum Mark {
     Succeeded,
     /// The work has failed.
     Failed,
+    /// The work was ended before it had a result.
+    Stopped,
     /// The work was left out.
     Skipped,
 }
@@ -50,6 +61,7 @@ impl Mark {
             Self::Waiting => "waiting",
             Self::Succeeded => "ok",
             Self::Failed => "failed",
+            Self::Stopped => "stopped",
             Self::Skipped => "skipped",
         }
     }
@@ -58,7 +70,7 @@ impl Mark {
         match self {
             Self::Pending | Self::Skipped => Style::new().dimmed(),
             Self::Running => style::KEY,
-            Self::Waiting => style::WARN,
+            Self::Waiting | Self::Stopped => style::WARN,
             Self::Succeeded => style::TEXT,
             Self::Failed => style::BAD,
         }
@@ -115,36 +127,56 @@ impl Frame {
     }
 
     /// Renders the frame for a terminal of `width` columns and `height` lines. If the rows do not
-    /// fit, those around the current work are shown, and the others are counted.
+    /// fit, those around the current work are shown, and the others are counted. Long details are
+    /// cut, except that those of the current work continue below their rows.
     fn lines(&self, width: usize, height: usize) -> Vec<String> {
         let rows = self.flatten();
-        let room = height.saturating_sub(LINES_RESERVED + self.notes.len()).max(1);
-
-        // A parent is running for as long as its children are, so look for a row without children.
-        let is_current = |(_, row): &(Vec<&str>, &Row)| {
-            matches!(row.mark, Mark::Running | Mark::Waiting) && row.children.is_empty()
-        };
-        let first_pending = rows.iter().position(|(_, row)| row.mark == Mark::Pending);
-        let current = rows.iter().position(is_current).or(first_pending).unwrap_or(rows.len());
-        let start = current.saturating_sub(room / 3).min(rows.len().saturating_sub(room));
-        let end = start.saturating_add(room).min(rows.len());
-
         let indented = |(parents, row): &(Vec<&str>, &Row)| {
             format!("{}{}", "  ".repeat(parents.len()), row.name)
         };
         let widths = rows.iter().map(|row| indented(row).chars().count());
         let name_width = widths.max().unwrap_or(0).min(NAME_WIDTH_MAX);
+        let text_width = width.saturating_sub(LABEL_WIDTH + 4);
+        let row_text = |entry: &(Vec<&str>, &Row)| {
+            let text = format!("{:name_width$}  {}", indented(entry), entry.1.detail_with_time());
+            text.trim_end().to_owned()
+        };
+
+        // A parent is running for as long as its children are, so look for a row without children.
+        let is_current = |(_, row): &(Vec<&str>, &Row)| {
+            matches!(row.mark, Mark::Running | Mark::Waiting) && row.children.is_empty()
+        };
+        let mut wrapped: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+        let current_rows = rows.iter().enumerate().filter(|&(_, entry)| is_current(entry));
+        for (position, entry) in current_rows.take(WRAPPED_ROWS_MAX) {
+            if row_text(entry).chars().count() > text_width {
+                let detail = entry.1.detail_with_time();
+                wrapped.insert(position, wrap(&detail, width.saturating_sub(WRAPPED_INDENT)));
+            }
+        }
+
+        let note_height = |note: &String| note.chars().count().div_ceil(width.max(1));
+        let used = self.notes.iter().map(note_height).chain(wrapped.values().map(Vec::len));
+        let room = height.saturating_sub(LINES_RESERVED + used.sum::<usize>()).max(1);
+        let first_pending = rows.iter().position(|(_, row)| row.mark == Mark::Pending);
+        let current = rows.iter().position(is_current).or(first_pending).unwrap_or(rows.len());
+        let start = current.saturating_sub(room / 3).min(rows.len().saturating_sub(room));
+        let end = start.saturating_add(room).min(rows.len());
 
         let mut lines = vec![style::paint(style::HEAD, &fit(&self.title, width))];
         if start > 0 {
             lines.push(format!("  … {start} more above"));
         }
-        for entry in &rows[start..end] {
+        for (position, entry) in rows.iter().enumerate().take(end).skip(start) {
             let (_, row) = entry;
             let label = format!("{:LABEL_WIDTH$}", row.mark.label());
-            let text = format!("{:name_width$}  {}", indented(entry), row.detail_with_time());
-            let text = fit(text.trim_end(), width.saturating_sub(LABEL_WIDTH + 4));
+            let below = wrapped.get(&position);
+            let text = if below.is_some() { indented(entry) } else { row_text(entry) };
+            let text = fit(&text, text_width);
             lines.push(format!("  {}  {text}", style::paint(row.mark.style(), &label)));
+            for line in below.into_iter().flatten() {
+                lines.push(format!("{}{line}", " ".repeat(WRAPPED_INDENT)));
+            }
         }
         if end < rows.len() {
             lines.push(format!("  … {} more below", rows.len() - end));
@@ -176,6 +208,23 @@ fn fit(text: &str, width: usize) -> String {
         return text;
     }
     text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// Sanitizes `text`, and breaks it at spaces into a few lines of at most `width` characters. The
+/// last line is shortened if necessary.
+fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        let is_last = lines.len() == WRAPPED_LINES_MAX;
+        match lines.last_mut() {
+            Some(line) if is_last || line.chars().count() + word.chars().count() < width => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines.iter().map(|line| fit(line, width)).collect()
 }
 
 /// The record of the previous frame, from which plain output finds what has changed.
@@ -294,18 +343,20 @@ mod tests {
     #[test]
     fn a_small_terminal_shows_the_rows_around_the_current_one() {
         let row = |number: u32| match number {
-            ..50 => Row::new(Mark::Succeeded, format!("s{number}"), ""),
+            ..50 => Row::new(Mark::Succeeded, format!("s{number}"), "States ran successfully."),
             50 => Row::new(Mark::Running, "s50", "waits for web-1 and web-2"),
             _ => Row::new(Mark::Pending, format!("s{number}"), ""),
         };
 
-        let lines = frame((0..100).map(row).collect()).lines(30, 7);
+        let lines = frame((0..100).map(row).collect()).lines(30, 9);
 
         let expected = "\
 Rollout 1
   … 49 more above
-  ok       s49
-  running  s50  waits for web…
+  ok       s49  States ran su…
+  running  s50
+             waits for web-1
+             and web-2
   pending  s51
   … 48 more below";
         assert_eq!(style::strip_colors(&lines.join("\n")), expected);

@@ -42,8 +42,13 @@ impl OrchestrationSummary {
         if self.test { format!("{name} (dry run)") } else { name.clone() }
     }
 
-    /// Counts the finished steps, as in `3 of 5, 1 failed`.
+    /// Counts the finished steps, as in `3 of 5, 1 failed`. Returns `none` unless the files have
+    /// been compiled into steps.
     pub fn steps_text(&self) -> String {
+        if self.total_steps == 0 {
+            return "none".to_owned();
+        }
+
         let finished = format!("{} of {}", self.finished_steps, self.total_steps);
         match self.failed_steps {
             0 => finished,

@@ -15,7 +15,8 @@ const REPORTED_FOR: Duration = Duration::from_secs(12 * 3600);
 const WARNINGS_MAX: usize = 5;
 
 /// Returns a warning for each SLS whose latest orchestration has recently failed or been stopped.
-/// `newest` is sorted newest first. Dry runs and children do not count.
+/// `newest` is sorted newest first. Dry runs and children do not count, and neither does an
+/// orchestration without steps that an operator has started.
 pub fn judge(newest: &[OrchestrationSummary], now: LogicalTime) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     let mut findings = Vec::new();
@@ -24,7 +25,10 @@ pub fn judge(newest: &[OrchestrationSummary], now: LogicalTime) -> Vec<Finding> 
         let has_failed =
             matches!(summary.status, OrchestrationStatus::Failed | OrchestrationStatus::Stopped);
         let age = now.since(summary.ended.unwrap_or(now));
-        if !is_latest || !has_failed || age > REPORTED_FOR {
+
+        // An operator who mistypes a name sees the error at once, and never starts that name again.
+        let is_mistake = summary.total_steps == 0 && summary.cause.is_none();
+        if !is_latest || !has_failed || is_mistake || age > REPORTED_FOR {
             continue;
         }
 
@@ -60,7 +64,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_reported_until_the_same_sls_runs_again_or_half_a_day_passes() {
-        let newest = [ended("a", "succeeded"), ended("a", "failed"), ended("b", "stopped")];
+        let typo = OrchestrationSummary { total_steps: 0, ..ended("c", "failed") };
+        let newest = [ended("a", "succeeded"), ended("a", "failed"), ended("b", "stopped"), typo];
         let now = LogicalTime::ZERO.plus(REPORTED_FOR);
 
         let texts: Vec<String> = judge(&newest, now).into_iter().map(|found| found.text).collect();
