@@ -8,7 +8,7 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 13] = [
+const LABELS: [(&str, &str); 14] = [
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),
@@ -24,6 +24,7 @@ const LABELS: [(&str, &str); 13] = [
     ("returner", "The name of a returner. A cluster has at most 32."),
     ("rule", "The name of a reactor rule, or `presence`. A cluster has at most 1,000."),
     ("schedule", "The name of a schedule of the cluster. A cluster has at most 1,000."),
+    ("status", "The status of an orchestration or a rollout, such as `running` or `paused`."),
     ("tree", "`files`, `pillar` or `reactor`."),
     ("version", "The version of Saltern."),
 ];
