@@ -133,6 +133,9 @@ async fn draft(
     let mut notices = report.notices.clone();
     if let Some(name) = spec.request.back_to.clone() {
         let (environment, revision) = select_revision(tables, &spec, &name)?;
+        if name == PREVIOUS {
+            refuse_stopped_revision(tables, &spec, &environment, &revision)?;
+        }
         notices.extend(pillar_notice(tables, &spec, &revision));
         let FileRevision { commit, subject, .. } = revision;
         spec.back_to = Some(RollbackTarget { environment, commit, subject });
@@ -230,6 +233,30 @@ fn select_revision(
 
     let found = found.clone();
     Ok((environment, found))
+}
+
+/// Fails if the last rollout of `revision` to any minion of `spec` has stopped. When a fix follows
+/// a broken change, the previous revision is that change, and a rollback would bring it back.
+fn refuse_stopped_revision(
+    tables: &Tables,
+    spec: &RolloutSpec,
+    environment: &Environment,
+    revision: &FileRevision,
+) -> Result<(), ApiError> {
+    let newest_first = tables.rollouts(&ReadScope::default())?;
+    let mut records = newest_first.iter().filter_map(|summary| tables.rollout_record(summary.id));
+    let last = records.find(|earlier| {
+        earlier.spec.revisions.files.get(environment) == Some(&revision.commit)
+            && !earlier.spec.minions.is_disjoint(&spec.minions)
+    });
+
+    let Some(stopped) = last.filter(|earlier| earlier.stop.is_some()) else { return Ok(()) };
+    Err(invalid(format!(
+        "the previous revision is {}, whose rollout {} did not succeed, so it may be broken; give \
+         --back-to a revision from `saltern files log` that is known to work",
+        revision.commit.short(),
+        stopped.spec.id
+    )))
 }
 
 /// Returns a notice if the plan's pillar is newer than `target`, the revision to go back to. The

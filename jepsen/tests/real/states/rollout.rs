@@ -113,7 +113,7 @@ impl RolloutScenario {
         let pinger = as_token("pinger", "--role operator --function test.ping --target '*'")?;
         self.shell.retry(&format!("cd $LAB; {pinger} show {id}"))?;
         let refusal = "this token is not allowed to start or control rollouts; ask an admin for";
-        self.check(&format!("{pinger} approve {id}"), 77, &[refusal])?;
+        self.check(&format!("{pinger} approve {id} --wave 2"), 77, &[refusal])?;
 
         // A token for one of the minions can neither see the rollout nor end it.
         let narrow = as_token("narrow", "--role operator --function 'state.*' --target minion-1")?;
@@ -240,6 +240,12 @@ impl RolloutScenario {
     }
 
     fn the_next_wave_waits_for_the_soak_time(&self) -> anyhow::Result<()> {
+        // The rollout of the revision before this one has stopped, so it is no place to go back to.
+        let start = format!("saltern rollout start {} --back-to previous", self.plan("five")?);
+        let refusal = "did not succeed, so it may be broken; give --back-to a revision from";
+        self.check(&format!("{start} --yes"), 64, &["the previous revision is", refusal])?;
+
+        self.publish("one")?;
         let plan = self.plan("five")?;
         let options = format!("--soak 1h --back-to previous --request-id {:032}", 5);
         let id = self.start_rollout(&plan, &options)?;
@@ -262,6 +268,12 @@ impl RolloutScenario {
 
     /// Publishes the state tree of `version`, and returns the id of a plan for all minions.
     fn plan(&self, version: &str) -> anyhow::Result<String> {
+        self.publish(version)?;
+        self.run("saltern plan '*' -t 120 2>&1 | grep -oP 'saltern rollout start \\K.*'")
+    }
+
+    /// Publishes the state tree of `version`.
+    fn publish(&self, version: &str) -> anyhow::Result<()> {
         let lab = self.test_cluster.dir.path();
         std::fs::create_dir_all(lab.join("salt"))?;
         for (name, text) in
@@ -271,8 +283,7 @@ impl RolloutScenario {
             std::fs::write(lab.join("salt").join(name), text)?;
         }
 
-        self.shell.retry(&format!("saltern files push $LAB/salt -m {version}"))?;
-        self.run("saltern plan '*' -t 120 2>&1 | grep -oP 'saltern rollout start \\K.*'")
+        self.shell.retry(&format!("saltern files push $LAB/salt -m {version}")).map(drop)
     }
 
     /// Starts a rollout of `plan` with these command-line `options`, and returns its id.
