@@ -213,12 +213,14 @@ pub(super) fn list_body(rollouts: &[RolloutSummary], now: LogicalTime) -> Markup
     let rows = html! {
         @for rollout in rollouts {
             tr {
-                th scope="row" { a href=(rollout_path(rollout.id)) { (rollout.id) } }
+                th scope="row" class="nowrap" {
+                    a href=(rollout_path(rollout.id)) { (rollout.id) }
+                }
                 td { (status_badge(rollout)) }
                 td { (code(truncate(&rollout.target, TARGET_CHARS_MAX))) }
-                td class="wide" { (rollout.wave) " of " (rollout.wave_count) }
+                td class="wide nowrap" { (rollout.wave) " of " (rollout.wave_count) }
                 td { (progress_bar(rollout)) }
-                td { (rollout.failed) " (budget " (rollout.budget) ")" }
+                td class="nowrap" { (rollout.failed) " (budget " (rollout.budget) ")" }
                 td class="wide" { (rollout.user) }
                 td class="wide" { (timestamp_with_age(rollout.started, now)) }
             }
@@ -232,6 +234,8 @@ pub(super) fn list_body(rollouts: &[RolloutSummary], now: LogicalTime) -> Markup
 /// Renders the status of a rollout, its options, and the links to the commands that suit it.
 fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
     let summary = &view.summary;
+    let duration_or =
+        |millis: u64, zero: &str| if millis == 0 { zero.to_owned() } else { human_millis(millis) };
     html! {
         @if summary.stop.is_some() {
             p class="alert bad" { "This rollout " (summary.status_text()) "." }
@@ -255,8 +259,8 @@ fn overview(viewer: &Viewer, view: &RolloutView, now: LogicalTime) -> Markup {
             @if let Some(ended) = summary.ended { (fact("Ended", timestamp(ended))) }
         }
         dl class="facts small" {
-            (fact("Healthy for", human_millis(view.healthy_for_ms)))
-            (fact("Soak time", human_millis(view.soak_ms)))
+            (fact("Healthy for", duration_or(view.healthy_for_ms, "one check")))
+            (fact("Soak time", duration_or(view.soak_ms, "none")))
             (fact("Timeout", human_millis(view.timeout_ms)))
             (fact("Approval", if view.approve { "before each later wave" } else { "none" }))
             @if let Some(site) = &view.check_site { (fact("URL check", code(site))) }

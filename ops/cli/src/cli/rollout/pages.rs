@@ -22,7 +22,10 @@ const ROWS_MAX: usize = 12;
 pub(super) fn headline(summary: &RolloutSummary) -> String {
     let status = summary.status_text();
     let counts = summary.counts_text();
-    sanitize(&format!("Rollout {} {status}: {counts}.", summary.id))
+
+    // A status that quotes an error has a colon of its own.
+    let separator = if status.contains(':') { '.' } else { ':' };
+    sanitize(&format!("Rollout {} {status}{separator} {counts}.", summary.id))
 }
 
 /// Returns the lines that tell an operator how to continue. They are empty if the rollout needs no
