@@ -56,8 +56,8 @@ pub struct CompileRequest {
     pub exclude: Value,
     /// Whether the orchestration is a dry run, which templates see as `opts.test`.
     pub test: bool,
-    /// The permissions of whoever started the orchestration. The runners that templates call see
-    /// what it may read.
+    /// The permissions of the operator or rule that started the orchestration. They limit what the
+    /// runners that templates call can read.
     pub grant: Grant,
     /// Whether `pillar` may contain free text from an event, which must not become YAML syntax.
     pub guards_pillar: bool,
@@ -311,7 +311,7 @@ impl MasterAccess for OrchestrationHost {
         match request {
             WorkerRequest::Foreign { .. } => self.0.handle_as_pillar(request),
 
-            // Otherwise whoever may push states could have any pillar value decrypted.
+            // Otherwise an operator who may push states could have any pillar value decrypted.
             WorkerRequest::Gpg(_) | WorkerRequest::Sops(_) => {
                 Err("an orchestration cannot decrypt values, because its jobs are stored and \
                      shown; put the value into the pillar of the minions that need it"

@@ -7,7 +7,7 @@ use regex::Regex;
 use saltern_wire::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
 
 /// The source code that builds events.
-const EMITTERS: [&str; 11] = [
+const EMITTERS: [&str; 12] = [
     include_str!("../../../cluster/delivery/src/watch/events.rs"),
     include_str!("../../../cluster/delivery/src/watch/presence.rs"),
     include_str!("../../../cluster/consensus/src/admission/rejections.rs"),
@@ -16,6 +16,7 @@ const EMITTERS: [&str; 11] = [
     include_str!("../../../minion/states/src/run/events.rs"),
     include_str!("../../../pubsub/wire/src/minion_event.rs"),
     include_str!("../../../pubsub/wire/src/webhook.rs"),
+    include_str!("../../../store/src/machine/automation/rollout/mod.rs"),
     include_str!("../../../store/src/machine/automation/runner.rs"),
     include_str!("../../../store/src/machine/event.rs"),
     include_str!("../../../store/src/view/events.rs"),

@@ -162,7 +162,7 @@ pub struct Cause {
     pub step: Option<Box<WorkflowStep>>,
 }
 
-/// One step of an orchestration or a rollout, as a part of a [`Cause`].
+/// The step of an orchestration, or the wave of a rollout, that has caused a job or an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkflowStep {
     /// The ID of the orchestration's state, or the name of the rollout's wave.

@@ -109,7 +109,7 @@ impl AutomationId {
     }
 }
 
-/// The kind of a workflow, which is an automation that somebody starts and that ends.
+/// The kind of a workflow, which is an automation that is started once and then ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkflowKind {

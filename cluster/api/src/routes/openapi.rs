@@ -175,6 +175,8 @@ fn describe_path_parameter(path: &str) -> &'static str {
         Some("events") => "The id of the event, such as `4711.0`.",
         Some("jobs") => "The id of the job.",
         Some("minions") => "The id of the minion.",
+        Some("orchestrations") => "The id of the orchestration, which is a jid.",
+        Some("rollouts") => "The id of the rollout, which is a jid.",
         Some("tokens") => "The id or the name of the token.",
         Some("webhooks") => "The name of the webhook.",
         Some(_) | None => "",

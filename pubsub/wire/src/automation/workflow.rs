@@ -1,5 +1,5 @@
-//! Workflows: the automations that somebody starts, and that end. A workflow is an orchestration or
-//! a rollout.
+//! Workflows, which are orchestrations and rollouts. Unlike other automations, a workflow is
+//! started by an operator, a rule or a schedule, and it ends.
 //!
 //! A workflow has a row for as long as it is open, and takes fenced steps like any automation. It
 //! has no permissions of its own. Each step acts under those that its starter has at that moment.

@@ -239,7 +239,8 @@ pub(crate) fn current_grant(
 }
 
 /// Checks that `actor`, who has the permissions `granted`, may pause, resume and kill `workflow`.
-/// The steps are not known in advance, so anybody but the starter must be allowed to run any job.
+/// The steps are not known in advance, so a caller other than the starter must be allowed to run
+/// any job.
 pub(crate) fn may_control(
     granted: &Grant,
     actor: &Actor,

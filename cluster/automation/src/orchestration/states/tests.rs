@@ -1,3 +1,5 @@
+//! Tests of the work that each state of an orchestration asks for, and of its result.
+
 use super::results::Absence;
 use super::*;
 use saltern_pillar::orchestrations::{CompileRequest, Source};

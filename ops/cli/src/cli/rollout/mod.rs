@@ -63,7 +63,7 @@ pub enum RolloutCommand {
     Approve {
         /// The id of the rollout
         id: JobId,
-        /// The number of the wave. If somebody else has approved it meanwhile, the command fails
+        /// The number of the wave. If another operator has approved it meanwhile, the command fails
         /// instead of approving the following one
         #[arg(long, value_name = "N")]
         wave: u32,
