@@ -628,7 +628,7 @@ async fn operators_pause_resume_kill_and_dismiss_a_rollout() {
 #[tokio::test(start_paused = true)]
 async fn a_rollout_needs_the_permissions_for_all_its_work_and_ends_with_its_token() {
     let fleet = Fleet::new().await;
-    let functions = ["state.apply_plan", "state.check"];
+    let functions = ["state.apply_plan", "state.check", "cmd.run"];
     let actor = fleet.token(json!({ "functions": functions, "targets": ["web-*"] }));
 
     let refusal = fleet.refusal(actor.clone(), json!({ "back_to": "previous" })).await;
@@ -645,6 +645,15 @@ async fn a_rollout_needs_the_permissions_for_all_its_work_and_ends_with_its_toke
     fleet.apply(Command::Access(AccessCommand::Revoke { id: TOKEN })).unwrap();
     assert_has(&run.reason().to_string(), "has expired or was revoked");
     assert!(run.offered().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_whose_pillar_can_run_commands_is_refused_before_it_holds_a_minion() {
+    let fleet = Fleet::new().await;
+    let functions = ["state.apply_plan", "state.check"];
+    let actor = fleet.token(json!({ "functions": functions, "targets": ["web-*"] }));
+
+    assert_has(&fleet.refusal(actor, json!({})).await, "is not allowed to run cmd.run");
 }
 
 #[tokio::test(start_paused = true)]

@@ -30,7 +30,9 @@ impl Engine {
         let has_succeeded = returned.retcode == 0;
         let Some(states) = returned.value.as_object_mut().filter(|_| has_succeeded) else { return };
 
-        let period = seconds.as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        // On a command line, the value of an internal keyword is text.
+        let seconds = seconds.as_f64().or_else(|| seconds.as_str()?.parse().ok());
+        let period = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let period = period.unwrap_or_default();
         let start_time = self.run_context.templates.now().strftime("%H:%M:%S.%6f").to_string();
         let started = self.host.context.clock.monotonic();

@@ -142,8 +142,12 @@ fn may_run(
     spec: &RolloutSpec,
     purpose: JobPurpose,
 ) -> Result<(), CommandError> {
-    let minions = spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
-    let allowed = granted.may_run(&actor.name, &spec.call(purpose), minions);
+    let minions = || spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
+    let call = spec.call(purpose);
+    let mut calls = call.nested();
+    calls.insert(0, call);
+
+    let allowed = calls.iter().try_for_each(|call| granted.may_run(&actor.name, call, minions()));
     allowed.map_err(|denied| CommandError::Denied(denied.to_string()))
 }
 
