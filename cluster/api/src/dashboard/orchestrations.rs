@@ -59,12 +59,14 @@ pub async fn list(
 
 /// Renders one page of the list of orchestrations, below the links that filter it.
 pub(super) fn list_body(page: &OrchestrationPage, only_open: bool, now: LogicalTime) -> Markup {
-    let columns = ["Id", "Name", "~Started by", "~Started", "State", "Steps", "Current step"];
+    let columns = ["Orchestration", "~Started by", "~Started", "State", "Steps", "Current step"];
     let rows = html! {
         @for summary in &page.orchestrations {
             tr {
-                th scope="row" class="nowrap" { a href=(path(summary.jid)) { (summary.jid) } }
-                td class="tag" { (code(summary.name_text())) }
+                th scope="row" {
+                    a class="nowrap" href=(path(summary.jid)) { (summary.jid) }
+                    div { (code(summary.name_text())) }
+                }
                 td class="wide" {
                     @if let Some(cause) = &summary.cause {
                         (subject_link(cause))
@@ -222,7 +224,9 @@ fn step_row(
             td class="wide nowrap" { (code(&step.function)) }
             td { (badge(tone, step.status.as_str())) }
             td { (step.detail_text()) }
-            td class="wide" { @if let Some(elapsed) = step.elapsed(now) { (human(elapsed)) } }
+            td class="wide nowrap" {
+                @if let Some(elapsed) = step.elapsed(now) { (human(elapsed)) }
+            }
             td {
                 @for &jid in &step.jids {
                     @if children.contains(&jid) {
