@@ -182,6 +182,13 @@ pub fn judge(
     let injection_start = phase_start(Phase::Injection);
     let tally_start = phase_start(Phase::Tally);
     let start_ms = injection_start.unwrap_or(0);
+
+    // A scenario may start a workload some time before its first fault.
+    let fault_starts = notes.iter().filter_map(|note| {
+        let Note::Fault { from_ms, .. } = note else { return None };
+        Some(*from_ms)
+    });
+    let fault_ms = fault_starts.min().unwrap_or(start_ms);
     let end_ms = tally_start.unwrap_or_else(|| notes.iter().map(end_time_ms).max().unwrap_or(0));
 
     // Look for lost and duplicated operations.
@@ -196,7 +203,7 @@ pub fn judge(
     // Measure the outages and collect other violations.
     let (write_gap_ms, write_gaps_ms) = write_gaps(notes, start_ms, end_ms);
     let (reconnect_times, minions_missing, minions_back_ms) =
-        minion_gaps(notes, start_ms, end_ms, faulted_masters);
+        minion_gaps(notes, fault_ms, end_ms, faulted_masters);
     let (revoked_ms, mut violations) = check_revocations(notes);
     violations.extend(other_violations(notes));
     if injection_start.is_some() && counts.writes == 0 {
@@ -204,7 +211,7 @@ pub fn judge(
         unknown.push("none of the drill's test writes was acknowledged".into());
     }
 
-    let recovery = Recovery { minions_back_ms, ..recovery(notes, start_ms) };
+    let recovery = Recovery { minions_back_ms, ..recovery(notes, fault_ms) };
     let mut findings = Findings {
         verdict: Verdict::Unknown,
         objectives: Vec::new(),
