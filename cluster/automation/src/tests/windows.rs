@@ -192,7 +192,7 @@ async fn a_batch_that_a_python_file_returns_after_the_window_has_closed_waits() 
     let rule = json!({ "files": "python.sls", "window": "night" });
     let world = World::new(&with_night(shop("shop/*", rule)));
     let calls = json!({ "a": { "local.test.ping": [{ "tgt": "web-*" }, { "batch": 1 }] } });
-    let _driver = super::python::lead(&world, &calls);
+    let _driver = python::lead(&world, &calls);
     world.pass_until(19).await;
 
     // The file takes two seconds.

@@ -35,7 +35,7 @@ async fn a_late_step_of_an_orchestration_is_rendered_with_the_grains_of_its_star
     let master = &fixture.cluster.master;
     let mut revisions = master.consensus.tables().revisions();
     revisions.chosen = Some(master.consensus.now());
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
 
     fixture.push_app("corrected: true").await;
     fixture.report_grains(json!({"os": "Invented"})).await;
