@@ -111,7 +111,7 @@ impl Automations {
         actor: Actor,
         request: RequestId,
     ) -> Result<JobId, ApiError> {
-        crate::orchestration::control::start(&self.context, call, actor, request).await
+        crate::workflows::start(&self.context, call, actor, request).await
     }
 
     /// Runs `state.orchestrate_show_sls` on this master, for a caller with the permissions `grant`.
@@ -124,7 +124,7 @@ impl Automations {
         call: &saltern_wire::automation::runner::RunnerCall,
         grant: &saltern_wire::access::Grant,
     ) -> Result<Result<saltern_wire::Value, String>, ApiError> {
-        Ok(crate::orchestration::control::show(&self.context, call, grant, None).await?)
+        Ok(crate::workflows::show(&self.context, call, grant, None).await?)
     }
 
     /// Kills the orchestration or rollout `jid` on behalf of `actor`. The running jobs of an
@@ -140,7 +140,7 @@ impl Automations {
         request: RequestId,
         timeout: std::time::Duration,
     ) -> Result<saltern_wire::api::KillResult, ApiError> {
-        crate::orchestration::control::kill(&self.context, jid, actor, request, timeout).await
+        crate::workflows::kill(&self.context, jid, actor, request, timeout).await
     }
 
     /// Checks the job or the runner call of each schedule in `definitions`, so that a mistake shows

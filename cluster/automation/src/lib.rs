@@ -35,6 +35,7 @@ mod status;
 mod tests;
 mod trial;
 mod windows;
+mod workflows;
 
 pub use automations::Automations;
 pub use context::{Blocked, Context, Renderer, Sealing};

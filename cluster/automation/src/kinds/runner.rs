@@ -14,9 +14,9 @@
 
 use super::{Blocked, Kind, Next, WAITING_FOR_SLOTS, step_from};
 use crate::context::Context;
-use crate::orchestration::control;
 use crate::reaction;
 use crate::runners::{OutsideCall, Slot};
+use crate::workflows;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_store::command::{AutomationCommand, Command};
@@ -192,7 +192,7 @@ impl Kind for RunnerKind {
             (None, Err(invalid)) => Err(invalid.message),
             (None, Ok(None)) if shows_orchestration(started) => {
                 let grant = &row.definition.grant;
-                control::show(context, &started.call, grant, started.cause.as_ref()).await?
+                workflows::show(context, &started.call, grant, started.cause.as_ref()).await?
             }
             (None, Ok(None)) => {
                 match context.runners.call_repeatable(&started.call, &row.definition.grant).await {

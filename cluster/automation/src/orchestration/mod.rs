@@ -11,14 +11,12 @@
 //!   execution   the run with its parallel states, and the journal; no I/O
 //!   calls       starts one call, and finds out whether it has ended
 //!   states      Salt's `salt.*` states, as pure functions
-//!   control     an operator's start, kill and preview, on any master
 //! ```
 //!
 //! **Invariant.** The leader's session runs ahead of the tables while a change is on its way. Each
 //! change has a random stamp, and a session is used again only if the tables show its stamp.
 
 mod calls;
-pub(crate) mod control;
 mod execution;
 mod load;
 mod session;

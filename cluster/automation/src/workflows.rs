@@ -1,4 +1,4 @@
-//! Starts, kills and previews orchestrations for operators, on any master.
+//! Starts and previews orchestrations, and kills workflows, for operators on any master.
 
 use crate::context::{Blocked, Context};
 use crate::runners::{OrchestrateCall, plan_call};
