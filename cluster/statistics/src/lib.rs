@@ -1,0 +1,1 @@
+//! Keeps the statistics of all hosts on a master.

@@ -1,0 +1,1 @@
+//! Draws time series, as SVG for the web UI and as text for the terminal.
