@@ -31,6 +31,7 @@ pub mod orchestration;
 pub mod reactor;
 mod region;
 pub mod runner;
+pub mod statistics;
 mod token;
 pub mod wording;
 
