@@ -23,6 +23,7 @@ mod error;
 pub mod event;
 pub mod files;
 mod history;
+pub mod host;
 mod join;
 mod kill;
 pub mod member;
