@@ -66,6 +66,7 @@ impl RelayQueue {
                 | Call::MineReport(_)
                 | Call::Events(_)
                 | Call::ScheduledRun { .. }
+                | Call::Statistics(_)
         ) {
             relayed.answer(Err(
                 "a function tried to send a report that only the minion process is allowed to \

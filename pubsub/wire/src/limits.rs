@@ -194,3 +194,48 @@ pub const EVENT_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum length of an event's tag, in bytes. Every tag is matched against every rule.
 pub const EVENT_TAG_BYTES_MAX: usize = 255;
+
+/// The maximum number of series in the statistics of one host. Every master stores every value.
+pub const SERIES_MAX: usize = 500;
+
+/// The maximum length of a metric name or a label name in a host's statistics, in bytes.
+pub const SERIES_NAME_BYTES_MAX: usize = 200;
+
+/// The maximum number of labels on one series. VictoriaMetrics drops labels beyond 30, and the
+/// masters add two.
+pub const SERIES_LABELS_MAX: usize = 24;
+
+/// The maximum size of one series with its name and all of its labels, in bytes.
+pub const SERIES_BYTES_MAX: usize = 1024;
+
+/// The maximum size of the names and labels of all series of one host, in bytes. It allows an
+/// average of 260 bytes for each of [`SERIES_MAX`] series.
+pub const SCHEMA_BYTES_MAX: usize = 128 * 1024;
+
+/// The minimum time between two changes of a host's list of series, in milliseconds. Masters store
+/// each list for as long as its rows, so a host with ever new names would fill their disks.
+pub const SCHEMA_CHANGE_INTERVAL_MS_MIN: u64 = 10 * 60 * 1000;
+
+/// The minimum time between two samples of a host's statistics, in milliseconds.
+pub const STATISTICS_INTERVAL_MS_MIN: u64 = 10 * 1000;
+
+/// The maximum time between two samples of a host's statistics, in milliseconds. Masters keep one
+/// row for each half hour in the long term.
+pub const STATISTICS_INTERVAL_MS_MAX: u64 = 30 * 60 * 1000;
+
+/// The maximum number of rows in one report of statistics. It is an hour at the default interval.
+pub const STATISTICS_ROWS_PER_REPORT_MAX: usize = 60;
+
+/// The maximum number of schemas in one report of statistics. With its rows and problems, a report
+/// then stays below [`SESSION_MESSAGE_BYTES_MAX`].
+pub const STATISTICS_SCHEMAS_PER_REPORT_MAX: usize = 2;
+
+/// The maximum number of failed sources of statistics that a minion reports.
+pub const COLLECTOR_PROBLEMS_MAX: usize = 16;
+
+/// The maximum length of the source, and also of the message, of a failed source of statistics, in
+/// bytes. Masters hold the problems of every host in memory.
+pub const COLLECTOR_PROBLEM_BYTES_MAX: usize = 400;
+
+/// The maximum length of a selector of series, in bytes.
+pub const SERIES_SELECTOR_BYTES_MAX: usize = 1024;

@@ -250,6 +250,9 @@ pub enum Call {
         /// The description of the run.
         report: Box<crate::run_report::RunReport>,
     },
+    /// Delivers rows of the host's statistics. The response is [`CallResponse::Statistics`]. The
+    /// master needs no majority for it. A minion has only one such call in flight.
+    Statistics(Box<crate::statistics::StatisticsReport>),
 }
 
 /// A master's successful response to a minion's [`Call`].
@@ -279,6 +282,8 @@ pub enum CallResponse {
     EventNumber(u64),
     /// The job of a reported run, or the reason why the report needs another number.
     Run(crate::run_report::RunVerdict),
+    /// Whether the master has taken the rows of statistics.
+    Statistics(crate::statistics::StatisticsVerdict),
 }
 
 /// The reason why a master did not carry out a minion's [`Call`]. Nothing was written, except

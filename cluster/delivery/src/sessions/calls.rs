@@ -68,6 +68,11 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::Events(events) => events.iter().map(|sent| sent.event.bytes()).sum(),
         Call::CheckEventTag(tag) => tag.len(),
         Call::ScheduledRun { .. } => saltern_wire::run_report::REPORT_BYTES_MAX,
+        Call::Statistics(report) => {
+            let values: usize = report.rows.iter().map(|row| row.values.len()).sum();
+            values * size_of::<f64>()
+                + report.schemas.len() * saltern_wire::limits::SCHEMA_BYTES_MAX
+        }
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
         Call::Peer(_) => JOB_BYTES_MAX,
@@ -165,6 +170,7 @@ pub(crate) async fn execute_call(
         Call::ScheduledRun { number, report } => {
             super::scheduled_runs::report(shared, caller, number, *report).await
         }
+        Call::Statistics(_) => Err(CallError::Invalid("this master keeps no statistics".into())),
         Call::Files(call) => Ok((
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),

@@ -860,6 +860,7 @@ async fn execute_call_in_order(
         | Call::Events(_)
         | Call::CheckEventTag(_)
         | Call::ScheduledRun { .. }
+        | Call::Statistics(_)
         | Call::Files(_)
         | Call::Peer(_)
         | Call::MineGet { .. } => None,

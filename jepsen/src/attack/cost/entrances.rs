@@ -94,6 +94,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::Events(_)
         | Call::CheckEventTag(_)
         | Call::ScheduledRun { .. }
+        | Call::Statistics(_)
         | Call::Startup(..) => None,
     }
 }

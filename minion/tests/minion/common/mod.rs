@@ -754,6 +754,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             };
             return state.run_error.clone().map_or(Ok(CallResponse::Run(verdict)), Err);
         }
+        Call::Statistics(_) => return Err(CallError::Invalid("no statistics".into())),
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));
