@@ -2,8 +2,8 @@
 //! entry links to its own page, which the module `reactor` renders for every kind of automation.
 
 use super::components::{
-    automation_link, automation_menu, automation_path, code, job_link, live_section, state_badges,
-    table, timestamp, timestamp_with_age,
+    automation_link, automation_path, code, job_link, live_section, state_badges, table, timestamp,
+    timestamp_with_age,
 };
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
@@ -33,7 +33,7 @@ pub async fn schedules(
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    respond(api, &viewer, operator, fresh, "Schedules", schedules_body).await
+    respond(api, &viewer, operator, fresh, "Schedules", Tab::Schedules, schedules_body).await
 }
 
 /// Serves `GET /ui/windows`. Fails if the user may not read all minions.
@@ -43,7 +43,7 @@ pub async fn windows(
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    respond(api, &viewer, operator, fresh, "Windows", windows_body).await
+    respond(api, &viewer, operator, fresh, "Windows", Tab::Windows, windows_body).await
 }
 
 /// Serves `GET /ui/returners`. Fails if the user may not read all minions.
@@ -53,7 +53,7 @@ pub async fn returners(
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    respond(api, &viewer, operator, fresh, "Returners", returners_body).await
+    respond(api, &viewer, operator, fresh, "Returners", Tab::Returners, returners_body).await
 }
 
 /// Serves `GET /ui/peers`. Fails if the user may not read all minions.
@@ -63,7 +63,7 @@ pub async fn peers(
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    respond(api, &viewer, operator, fresh, "Peers", peers_body).await
+    respond(api, &viewer, operator, fresh, "Peers", Tab::Peers, peers_body).await
 }
 
 /// Responds with the page `title`, on which `body` lists some of the automations.
@@ -73,22 +73,14 @@ pub(super) async fn respond(
     operator: Extension<Operator>,
     fresh: Fresh,
     title: &str,
+    tab: Tab,
     body: Body,
 ) -> Result<Response, HttpError> {
     let answer = automation::list(State(Arc::clone(&api)), operator, fresh).await?;
     let (freshness, list) = Freshness::split(answer);
-    let body = html! {
-        (automation_menu(title))
-        (live_section("automations", body(&list.automations, freshness.now(&api))))
-    };
+    let body = live_section("automations", body(&list.automations, freshness.now(&api)));
 
-    let page = Page {
-        title,
-        tab: Tab::Automation,
-        freshness: Some(freshness),
-        stream: Some(all_events()),
-        body,
-    };
+    let page = Page { title, tab, freshness: Some(freshness), stream: Some(all_events()), body };
     Ok(page.respond(&api, viewer))
 }
 

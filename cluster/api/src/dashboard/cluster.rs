@@ -39,7 +39,7 @@ pub async fn show(
 
     let page = Page {
         title: "Cluster",
-        tab: Tab::Cluster,
+        tab: Tab::Home,
         freshness: Some(freshness),
         stream: Some(all_events()),
         body: body(&status, &forecasts, pending_keys),

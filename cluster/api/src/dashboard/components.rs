@@ -161,26 +161,6 @@ pub fn automation_link(id: &AutomationId) -> Markup {
     html! { a href=(automation_path(id)) { (id) } }
 }
 
-/// Renders the links to the lists of automations, and marks the one with the title `current`.
-pub fn automation_menu(current: &str) -> Markup {
-    let lists = [
-        ("/ui/reactor", "Reactor"),
-        ("/ui/orchestrations", "Orchestrations"),
-        ("/ui/schedules", "Schedules"),
-        ("/ui/windows", "Windows"),
-        ("/ui/returners", "Returners"),
-        ("/ui/peers", "Peers"),
-    ];
-
-    html! {
-        ul class="choice" aria-label="Kinds of automation" {
-            @for (path, title) in lists {
-                li { a href=(path) aria-current=[(title == current).then_some("true")] { (title) } }
-            }
-        }
-    }
-}
-
 /// Renders the state of an automation, and whether it is failing or behind.
 pub fn state_badges(view: &AutomationView, now: LogicalTime) -> Markup {
     let schedule = view.status.schedule.as_ref();

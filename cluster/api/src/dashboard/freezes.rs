@@ -74,7 +74,7 @@ pub async fn show(
 
     let page = Page {
         title: "Freezes",
-        tab: Tab::Minions,
+        tab: Tab::Freezes,
         freshness: Some(freshness),
         stream: Some(all_events()),
         body,

@@ -6,65 +6,20 @@
 //! expired, a warning that the data may be stale comes before the content.
 
 use super::asset;
-use super::components::{form_key_field, timestamp};
+use super::components::timestamp;
 use super::html::{Document, Path};
+use super::navigation::navigation_bar;
 use super::session::Viewer;
 use crate::routes::Api;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::Role;
 use saltern_wire::api::Answer;
 use saltern_wire::io::Address;
 use saltern_wire::time::human_millis;
 
-/// The entries of the navigation bar: tab, path and label.
-const NAVIGATION: [(Tab, &str, &str); 12] = [
-    (Tab::Cluster, "/ui/", "Cluster"),
-    (Tab::Minions, "/ui/minions", "Minions"),
-    (Tab::Keys, "/ui/keys", "Keys"),
-    (Tab::Jobs, "/ui/jobs", "Jobs"),
-    (Tab::Run, "/ui/run", "Run"),
-    (Tab::Rollouts, "/ui/rollouts", "Rollouts"),
-    (Tab::Drift, "/ui/drift", "Drift"),
-    (Tab::Files, "/ui/files", "Files"),
-    (Tab::Mine, "/ui/mine", "Mine"),
-    (Tab::Events, "/ui/events", "Events"),
-    (Tab::Automation, "/ui/reactor", "Automation"),
-    (Tab::Drills, "/ui/drills", "Drills"),
-];
-
-/// The entry of the navigation bar that a page belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tab {
-    /// Masters, quorum and leader.
-    Cluster,
-    /// Minions and the masters that they are connected to.
-    Minions,
-    /// Minion keys.
-    Keys,
-    /// Jobs and their returns.
-    Jobs,
-    /// The form that starts a job.
-    Run,
-    /// Plans that are applied in waves.
-    Rollouts,
-    /// Changes on hosts since their states were applied.
-    Drift,
-    /// Environments and their revisions.
-    Files,
-    /// Mine data.
-    Mine,
-    /// The event stream.
-    Events,
-    /// The reactor's rules, the cluster's schedules, returners and the permissions of peers.
-    Automation,
-    /// Reports of fault-injection drills.
-    Drills,
-    /// No entry. The sign-in page and error pages use this.
-    None,
-}
+pub use super::navigation::Tab;
 
 /// The source and age of the data on a page.
 #[derive(Debug, Clone)]
@@ -201,31 +156,6 @@ impl Page<'_> {
                     p id="live" role="status" {}
                 }
             }
-        }
-    }
-}
-
-/// Renders the logo, the links to the pages that `viewer` may open, and the sign-out button.
-fn navigation_bar(viewer: &Viewer, current: Tab) -> Markup {
-    html! {
-        p class="brand" { a href="/ui/" { "Saltern" } }
-        nav aria-label="Pages" {
-            ul {
-                @for (tab, path, label) in NAVIGATION {
-                    @if tab != Tab::Run || viewer.has_role(Role::Operator) {
-                        @let aria_current = (tab == current).then_some("page");
-                        li { a href=(path) aria-current=[aria_current] { (label) } }
-                    }
-                }
-            }
-        }
-        form method="post" action="/ui/logout" class="leave" {
-            (form_key_field(viewer))
-            span {
-                span class="wide" { "Signed in as " }
-                b { (viewer.name) } " (" (viewer.role) ")"
-            }
-            button class="quiet" { "Sign out" }
         }
     }
 }

@@ -89,7 +89,7 @@ pub async fn list(
 
     let page = Page {
         title: "Minions",
-        tab: Tab::Minions,
+        tab: Tab::Hosts,
         freshness: Some(freshness),
         stream: Some(all_events()),
         body: list_body(&minions, &parameters, now)?,
@@ -271,7 +271,7 @@ pub async fn show(
 
     let page = Page {
         title: minion.id.as_str(),
-        tab: Tab::Minions,
+        tab: Tab::Hosts,
         freshness: Some(freshness),
         stream: Some(all_events()),
         body: show_body(&viewer, &minion, &history, &activity, &mine, now),

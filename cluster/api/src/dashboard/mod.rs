@@ -34,6 +34,7 @@ mod login;
 mod mine;
 mod minion_activity;
 mod minions;
+mod navigation;
 mod orchestrations;
 mod reactor;
 mod rollouts;
@@ -291,7 +292,7 @@ fn error_body(error: &ApiError) -> Markup {
         @if let Some(retry_hint) = retry_hint {
             p { (retry_hint) }
         }
-        p class="actions" { a class="button quiet" href="/ui/" { "Back to the cluster overview" } }
+        p class="actions" { a class="button quiet" href="/ui/" { "Back to the home page" } }
     }
 }
 

@@ -2,8 +2,8 @@
 //! before it is paused, resumed or killed.
 
 use super::components::{
-    Tone, automation_menu, badge, cause_links, code, fact, form_key_field, hidden_field, job_link,
-    live_section, step_anchor, subject_link, table, timestamp, timestamp_with_age, workflow_path,
+    Tone, badge, cause_links, code, fact, form_key_field, hidden_field, job_link, live_section,
+    step_anchor, subject_link, table, timestamp, timestamp_with_age, workflow_path,
 };
 use super::html::Path;
 use super::jobs::{Action, ConfirmParameters};
@@ -49,7 +49,7 @@ pub async fn list(
 
     let page = Page {
         title: "Orchestrations",
-        tab: Tab::Automation,
+        tab: Tab::Orchestrations,
         freshness: Some(freshness),
         stream: Some(all_events()),
         body,
@@ -98,7 +98,6 @@ pub(super) fn list_body(page: &OrchestrationPage, only_open: bool, now: LogicalT
     };
 
     html! {
-        (automation_menu("Orchestrations"))
         ul class="choice" aria-label="Orchestration filter" {
             @for (label, is_open) in [("All", false), ("Open", true)] {
                 @let link = Path::new("/ui/orchestrations").query("active", is_open);
@@ -133,7 +132,7 @@ pub async fn show(
     let body = show_body(&viewer, &view, &children, freshness.now(&api));
     let page = Page {
         title: &title,
-        tab: Tab::Automation,
+        tab: Tab::Orchestrations,
         freshness: Some(freshness),
         stream: (!view.summary.status.has_ended()).then(all_events),
         body,
@@ -343,7 +342,7 @@ pub async fn confirm(
 
     let title = format!("{verb} this orchestration?");
     let freshness = Some(freshness);
-    let page = Page { title: &title, tab: Tab::Automation, freshness, stream: None, body };
+    let page = Page { title: &title, tab: Tab::Orchestrations, freshness, stream: None, body };
     Ok(page.respond(&api, &viewer))
 }
 

@@ -42,17 +42,27 @@ pub async fn list(
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    automations::respond(api, &viewer, operator, fresh, "Reactor", list_body).await
+    automations::respond(api, &viewer, operator, fresh, "Reactor", Tab::Reactor, list_body).await
+}
+
+/// Returns the entry of the navigation whose list includes the automation `view`.
+fn list_tab(view: &AutomationView) -> Tab {
+    if view.schedule().is_some() {
+        Tab::Schedules
+    } else if view.returner().is_some() {
+        Tab::Returners
+    } else if view.peers().is_some() {
+        Tab::Peers
+    } else if view.as_window().is_some() {
+        Tab::Windows
+    } else {
+        Tab::Reactor
+    }
 }
 
 /// Renders the table of the rules, and of the other automations that have no list of their own.
 pub(super) fn list_body(automations: &[AutomationView], now: LogicalTime) -> Markup {
-    let has_no_list = |view: &&AutomationView| {
-        view.schedule().is_none()
-            && view.returner().is_none()
-            && view.peers().is_none()
-            && view.as_window().is_none()
-    };
+    let has_no_list = |view: &&AutomationView| list_tab(view) == Tab::Reactor;
     let views: Vec<&AutomationView> = automations.iter().filter(has_no_list).collect();
     if views.is_empty() {
         return automations::none_defined("There are no rules.");
@@ -108,7 +118,7 @@ pub async fn show(
     let title = format!("{}{rest} {}", initial.to_uppercase(), view.id());
     let page = Page {
         title: &title,
-        tab: Tab::Automation,
+        tab: list_tab(&view),
         freshness: Some(freshness),
         stream: Some(all_events()),
         body,

@@ -707,7 +707,7 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
 
     // So does starting one.
     let empty_page =
-        Page { title: "x", tab: Tab::None, freshness: None, stream: None, body: Markup::default() };
+        Page { title: "x", tab: Tab::Jobs, freshness: None, stream: None, body: Markup::default() };
     let navigation = |role| empty_page.render(Some(&user(role)), &[]).into_string();
     assert!(navigation(Role::Operator).contains("/ui/run"));
     assert!(!navigation(Role::Viewer).contains("/ui/run"));
