@@ -19,6 +19,7 @@
 
 mod asset;
 mod automations;
+mod chart;
 mod cluster;
 mod components;
 mod drills;

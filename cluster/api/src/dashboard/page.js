@@ -27,6 +27,73 @@
 
   const streamUrl = document.body.dataset.stream;
   document.documentElement.classList.add("scripts");
+
+  // ---- Graphs ----
+
+  // Shows the values at `index` in the legend of `figure`, or the newest ones if `index` is null.
+  const showValues = (figure, index) => {
+    const count = Number(figure.dataset.count);
+    const cursor = figure.querySelector(".cursor");
+    const readout = figure.querySelector(".readout");
+    const isActive = index !== null;
+    figure.classList.toggle("reading", isActive);
+    figure.dataset.index = isActive ? index : "";
+
+    for (const value of figure.querySelectorAll("[data-values]")) {
+      const text = isActive ? value.dataset.values.split("|")[index] : value.dataset.newest;
+      value.textContent = text || "–";
+    }
+    if (!isActive) {
+      readout.textContent = "";
+      return;
+    }
+
+    const share = count > 1 ? index / (count - 1) : 1;
+    cursor.setAttribute("x1", 100 * share + "%");
+    cursor.setAttribute("x2", 100 * share + "%");
+
+    const time = new Date(Number(figure.dataset.start) + index * Number(figure.dataset.step));
+    const reach = Math.max(0.015, 0.5 / count);
+    const marks = Array.from(figure.querySelectorAll(".mark"))
+      .filter((mark) => Math.abs(parseFloat(mark.getAttribute("x1")) / 100 - share) <= reach)
+      .map((mark) => mark.textContent);
+    const timeText = time.toISOString().slice(5, 19).replace("T", " ") + " UTC";
+    readout.textContent = [timeText, ...marks.slice(-2)].join(" · ");
+  };
+
+  // The listeners are on the document, because a refresh replaces the graphs.
+  const onPlot = (type, handle) =>
+    document.addEventListener(type, (event) => {
+      const plot = event.target.closest?.(".plot");
+      if (plot) handle(plot.closest("figure"), plot, event);
+    });
+
+  const followPointer = (figure, plot, event) => {
+    const box = plot.getBoundingClientRect();
+    const share = Math.min(1, Math.max(0, (event.clientX - box.left) / box.width));
+    showValues(figure, Math.round(share * (Number(figure.dataset.count) - 1)));
+  };
+  onPlot("pointerdown", followPointer);
+  onPlot("pointermove", followPointer);
+
+  // A finger leaves the graph as soon as it is lifted, so its values stay until the focus moves.
+  onPlot("pointerout", (figure, plot, event) => {
+    if (event.pointerType !== "touch" && !plot.contains(event.relatedTarget)) {
+      showValues(figure, null);
+    }
+  });
+  onPlot("focusout", (figure) => showValues(figure, null));
+
+  onPlot("keydown", (figure, plot, event) => {
+    const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+    if (!step) return;
+    event.preventDefault();
+
+    const last = Number(figure.dataset.count) - 1;
+    const index = figure.dataset.index ? Number(figure.dataset.index) + step : last;
+    showValues(figure, Math.min(last, Math.max(0, index)));
+  });
+
   if (!streamUrl) return;
 
   // The body of the events table. It is null on all other pages.
@@ -73,14 +140,14 @@
   let lastRefreshMs = 0;
   let refreshTimer = null;
 
-  // Returns whether the user is typing in `section` or has ticked a checkbox there.
+  // Returns whether the user is typing in `section`, has ticked a checkbox or is reading a graph.
   const isBeingEdited = (section) => {
     const focused = document.activeElement;
     const isTyping =
       focused &&
       section.contains(focused) &&
       focused.matches("input:not([type=checkbox]), select, textarea");
-    return isTyping || section.querySelector("input[type=checkbox]:checked") !== null;
+    return isTyping || section.querySelector("input[type=checkbox]:checked, .reading") !== null;
   };
 
   // Replaces `section` with `replacement`, and keeps the scroll positions and the keyboard focus.
