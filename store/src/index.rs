@@ -29,6 +29,7 @@ use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::MasterList;
 use saltern_wire::settings::Settings;
+use saltern_wire::state_run::StateCall;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,6 +74,9 @@ pub(crate) struct OpenJob {
     /// The name of the deployment scope, within which a newer deployment supersedes this job. It is
     /// `None` if the job is not a deployment.
     pub(crate) scope: Option<String>,
+    /// The way in which the job runs states, or `None` if its returns do not affect the health of
+    /// its minions.
+    pub(crate) state_call: Option<StateCall>,
 }
 
 /// The additional state of an open batch job. A minion needs one of the job's slots to run it.
@@ -406,6 +410,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         batch: row.batch_policy.map(|policy| Box::new(BatchProgress::new(policy, &row))),
         expected: row.expected,
         scope: row.scope,
+        state_call: StateCall::of(&spec.invocation()),
     };
 
     // Sort the minions into the job's sets by their stored progress.

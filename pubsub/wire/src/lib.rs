@@ -105,6 +105,7 @@ pub mod session;
 pub mod settings;
 pub mod stale;
 mod state_result;
+pub mod state_run;
 pub mod statistics;
 mod submission;
 pub mod target;

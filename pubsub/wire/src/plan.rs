@@ -105,6 +105,11 @@ pub enum StartupStates {
 }
 
 impl ChangeCause {
+    /// Returns the cause that one `entry` of a state return names. Only a plan's entries name one.
+    pub fn of(entry: &Value) -> Option<Self> {
+        Self::deserialize(entry.get(CAUSE_KEY)?).ok()
+    }
+
     /// Returns whether the host was changed outside of Saltern since the state was last applied,
     /// or still lacks a reaction to what was applied.
     pub fn is_drift(self) -> bool {
@@ -168,18 +173,21 @@ pub const DEPLOYMENT_PARAMETERS: [&str; 5] = ["mods", "exclude", "saltenv", "pil
 /// Returns a canonical string of the [`DEPLOYMENT_PARAMETERS`] of a `state.deploy` call, or `None`
 /// for any other function. A deployment supersedes an earlier one with the same string.
 pub fn deployment_scope(call: &Invocation) -> Option<String> {
-    // Normalizes an argument to a sorted set, whether it is a list or a comma-separated string.
-    let names = |name: &str, position: usize| -> BTreeSet<String> {
-        let given = call.keywords.get(name).or(call.arguments.get(position)).unwrap_or_default();
-        let items = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);
-        let split = |item: &Value| match item.as_str() {
-            Some(text) => text.split(',').map(|name| name.trim().to_owned()).collect(),
-            None => vec![item.to_string()],
-        };
-        items.iter().filter(|item| !item.is_null()).flat_map(split).collect()
+    let names = |name: &str, position: usize| {
+        name_set(call.keywords.get(name).or(call.arguments.get(position)).unwrap_or_default())
     };
 
     let parts =
         DEPLOYMENT_PARAMETERS.into_iter().zip(0..).map(|(name, position)| names(name, position));
     (call.function == DEPLOY).then(|| serde_json::json!(parts.collect::<Vec<_>>()).to_string())
+}
+
+/// Normalizes an argument to a sorted set, whether it is a list or a comma-separated string.
+pub(crate) fn name_set(given: &Value) -> BTreeSet<String> {
+    let items = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);
+    let split = |item: &Value| match item.as_str() {
+        Some(text) => text.split(',').map(|name| name.trim().to_owned()).collect(),
+        None => vec![item.to_string()],
+    };
+    items.iter().filter(|item| !item.is_null()).flat_map(split).collect()
 }

@@ -31,6 +31,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::plan::deployment_scope;
+use saltern_wire::state_run::StateCall;
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -148,6 +149,7 @@ pub(super) fn open(
         deferred_at: None,
         batch,
         scope: row.scope,
+        state_call: StateCall::of(&decoded_job.invocation()),
     };
 
     // The transaction caches lookups of jobs that are not open, so remove any entry for this jid.
@@ -320,6 +322,10 @@ pub(super) fn put_result(
     ordinal: Ordinal,
     progress: Progress,
 ) -> Result<(), StoreError> {
+    if progress != Progress::Returned {
+        count_failure(tx, jid)?;
+    }
+
     put_progress(tx, jid, ordinal, progress);
     workflow::wake_owner(tx, jid);
     if let Some(open) = tx.index.open.get_mut(&jid) {
@@ -360,6 +366,17 @@ pub(super) fn replace_result(
         job::put_end(&mut tx.overlay, jid, &end);
     }
     Ok(())
+}
+
+/// Adds a failed return to the cluster's totals, and also its job if this is the job's first
+/// failure. Call it before the failure is recorded in the job.
+fn count_failure(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
+    let is_first = match tx.index.open.get(&jid) {
+        Some(open) => open.failed.is_empty(),
+        None => job::get_end(&tx.overlay, jid)?.is_some_and(|end| end.failed.is_empty()),
+    };
+    meta::add_to_number(&mut tx.overlay, meta::FAILED_JOBS, u64::from(is_first))?;
+    meta::add_to_number(&mut tx.overlay, meta::FAILED_RETURNS, 1)
 }
 
 /// Updates a job's set of `failed` minions for a return with the result `progress`.

@@ -100,6 +100,10 @@ fn store_facts(
         row.history.insert(previous.history()).record(tx.time, &previous.facts, &row.facts);
     }
 
+    let no_grains = Map::new();
+    let old_grains = previous.as_ref().map_or(&no_grains, |previous| &previous.facts);
+    super::grain_changes::record(tx, ordinal, old_grains, &row.facts)?;
+
     facts::put(&mut tx.overlay, ordinal, &row);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
 

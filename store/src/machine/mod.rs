@@ -33,6 +33,8 @@ mod event;
 pub(crate) mod files;
 mod force_new_cluster;
 mod freeze;
+mod grain_changes;
+mod health;
 mod hold;
 mod job;
 pub(crate) mod key;

@@ -15,7 +15,7 @@
 //! entry, and dropping it would leave the job open.
 
 use super::job::{self, Involvement};
-use super::{ApplyError, Transaction, orphan};
+use super::{ApplyError, Transaction, health, orphan};
 use crate::command::{Effect, Reply};
 use crate::error::StoreError;
 use crate::kv::Table;
@@ -247,6 +247,7 @@ fn record_complete_return(
         recorded: tx.time,
     };
     returns::put(&mut tx.overlay, jid, ordinal, &row);
+    health::record_return(tx, jid, ordinal, &outcome)?;
     if had_refused {
         job::replace_result(tx, jid, ordinal, progress_of(&outcome))?;
     } else {

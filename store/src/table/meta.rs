@@ -43,6 +43,12 @@ pub(crate) const NEXT_MASTER: &str = "next_master";
 pub(crate) const ORPHANS_BYTES: &str = "orphans_bytes";
 /// The name of the row with the highest jid so far, which has 16 bytes.
 pub(crate) const NEWEST_JOB: &str = "newest_job";
+/// The name of the row with the number of jobs that have failed on some minion, a `u64`.
+pub(crate) const FAILED_JOBS: &str = "failed_jobs";
+/// The name of the row with the number of returns that were failures, a `u64`.
+pub(crate) const FAILED_RETURNS: &str = "failed_returns";
+/// The name of the row with the number of states that have failed in real runs, a `u64`.
+pub(crate) const FAILED_STATES: &str = "failed_states";
 const SETTINGS: &str = "settings";
 const CA: &str = "ca";
 const MASTER_LIST: &str = "directory";
@@ -112,9 +118,8 @@ impl Encoded for PlanRow {
 pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
     let name = std::str::from_utf8(name).map_err(|_| super::bad_key(Table::Meta))?;
     match name {
-        APPLIED | TIME | NEXT_ORDINAL | NEXT_MASTER | ORPHANS_BYTES | LEVEL => {
-            parse_number(name, row).map(drop)
-        }
+        APPLIED | TIME | NEXT_ORDINAL | NEXT_MASTER | ORPHANS_BYTES | LEVEL | FAILED_JOBS
+        | FAILED_RETURNS | FAILED_STATES => parse_number(name, row).map(drop),
         // These two are opaque here. The consensus layer encodes and decodes them.
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
@@ -175,6 +180,21 @@ pub(crate) fn number(read: &impl Read, name: &str) -> Result<Option<u64>, StoreE
 
 pub(crate) fn put_number(overlay: &mut Overlay, name: &str, value: u64) {
     put_bytes(overlay, name, &value.to_be_bytes());
+}
+
+/// Adds `amount` to the number in the row `name`. An absent row counts as 0.
+///
+/// Fails if the row cannot be read or decoded.
+pub(crate) fn add_to_number(
+    overlay: &mut Overlay,
+    name: &str,
+    amount: u64,
+) -> Result<(), StoreError> {
+    if amount > 0 {
+        let total = number(&*overlay, name)?.unwrap_or(0).saturating_add(amount);
+        put_number(overlay, name, total);
+    }
+    Ok(())
 }
 
 /// Returns the highest jid so far, or `None` if no job was ever opened.

@@ -13,7 +13,8 @@
 //! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 206 hold, 140 events, 141
-//! deleted events, 142 webhook, 150 to 154 automations with their memory and history.
+//! deleted events, 142 webhook, 150 to 154 automations with their memory and history, 240
+//! to 242 the health of minions.
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -26,6 +27,7 @@ pub(crate) mod event;
 pub(crate) mod facts;
 pub(crate) mod freeze;
 pub(crate) mod grain_history;
+pub(crate) mod health;
 pub(crate) mod hold;
 pub(crate) mod job;
 pub(crate) mod key;

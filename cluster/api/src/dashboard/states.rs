@@ -136,13 +136,11 @@ pub(super) fn state_results(value: &Value) -> Option<Markup> {
 
 /// Renders a summary of the latest drift checks, and a section for each check that found drift.
 fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
-    let drifted: Vec<&Drift> = checks.iter().filter(|check| !check.states.is_empty()).collect();
+    let drifted: Vec<&Drift> = checks.iter().filter(|check| check.has_drift()).collect();
     let with_leftovers: Vec<&Drift> =
         checks.iter().filter(|check| !check.leftovers.is_empty()).collect();
-    let with_findings: Vec<&Drift> = checks
-        .iter()
-        .filter(|check| !check.states.is_empty() || !check.leftovers.is_empty())
-        .collect();
+    let with_findings: Vec<&Drift> =
+        checks.iter().filter(|check| check.has_drift() || !check.leftovers.is_empty()).collect();
     let oldest_check = checks.iter().map(|check| check.checked).min();
     let stale: BTreeSet<String> =
         checks.iter().flat_map(|check| &check.stale).map(ToString::to_string).collect();
@@ -180,6 +178,13 @@ fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
                 " from " (timestamp_with_age(drift.checked, now))
             }
             (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
+            @if drift.unlisted > 0 {
+                p {
+                    (badge(Tone::Warn, "drift")) " " (plural(drift.unlisted, "state"))
+                    " not listed, because the plan has expired or is very long. Check again to \
+                     see the changes."
+                }
+            }
             (render_first(NESTED_ITEMS_MAX, drift.leftovers.iter(), |leftover| {
                 leftover_entry(leftover, None)
             }))

@@ -206,6 +206,7 @@ fn job_summary(text: &str) -> JobSummary {
         user: text.to_owned(),
         opened: NOW,
         state: JobState::Open,
+        outcome: saltern_wire::api::JobOutcome::Failed,
         targeted: 2,
         returned: 1,
         failed: 1,
@@ -716,7 +717,8 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
 #[test]
 fn a_job_with_failures_is_not_shown_as_done() {
     let list = |state, failed| {
-        let job = JobSummary { state, returned: 2, failed, ..job_summary("x") };
+        let mut job = JobSummary { state, returned: 2, failed, ..job_summary("x") };
+        job.update_outcome();
         let page = JobPage { jobs: vec![job], next: None, omits_scheduled: false };
         jobs::list_body(&viewer("alice"), &page, &Default::default(), NOW).into_string()
     };

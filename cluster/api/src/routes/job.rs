@@ -14,12 +14,14 @@ use futures::StreamExt;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::Client;
 use saltern_delivery::submit::submitted;
+use saltern_delivery::watch::view::summary;
 use saltern_delivery::watch::{Returns, ViewError, job_view};
 use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
 use saltern_wire::api::{
-    ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, SubmitJobRequest, SubmittedJob,
+    ApiErrorCode, JobEvent, JobOutcome, JobPage, JobSummary, JobView, SubmitJobRequest,
+    SubmittedJob,
 };
 use saltern_wire::cast;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
@@ -72,6 +74,9 @@ pub struct JobListQuery {
     /// have failed on a matching minion.
     #[serde(default)]
     pub(crate) failed: bool,
+    /// Only jobs with this outcome. With `minion`, a failed job must have failed on a matching
+    /// minion.
+    pub(crate) outcome: Option<JobOutcome>,
     /// Only jobs that target a minion whose id matches this glob.
     pub(crate) minion: Option<String>,
     /// Only jobs whose function matches this glob.
@@ -222,6 +227,7 @@ fn job_page(
     let mut scanned = 0;
     let mut progress_rows = 0;
     let mut omits_scheduled = false;
+    let only_failed = query.failed || query.outcome == Some(JobOutcome::Failed);
     let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
 
     // Scan backwards in chunks. `before` is the cursor: the jid of the last job examined.
@@ -242,7 +248,7 @@ fn job_page(
             }
 
             // Skip jobs that do not pass all filters.
-            let relevant = if query.failed { &job.failed } else { &job.job.targets };
+            let relevant = if only_failed { &job.failed } else { &job.job.targets };
             if minions.map_or(relevant.is_empty(), |minions| minions.is_disjoint(relevant))
                 || !function_filter
                     .as_mut()
@@ -265,9 +271,12 @@ fn job_page(
                 progress_rows += restrict_counts(tables, &mut job, counted)?;
             }
 
-            let job = summary(job);
-            bytes += estimated_bytes(&job);
-            jobs.push(job);
+            // The outcome depends on the counts, so it is known only now.
+            let (job, _) = summary(&job);
+            if query.outcome.is_none_or(|wanted| wanted == job.outcome) {
+                bytes += estimated_bytes(&job);
+                jobs.push(job);
+            }
             if bytes >= PAGE_BYTES_MAX || progress_rows >= PROGRESS_ROWS_MAX {
                 return Ok(JobPage { jobs, next: before, omits_scheduled });
             }
@@ -361,6 +370,7 @@ pub(crate) async fn view(
                 let failed = tables.failed_minions(&jid)?.intersection_len(&counted);
                 view.summary.failed = cast::saturating::<u32>(failed).min(view.summary.returned);
             }
+            view.summary.update_outcome();
             Ok(view)
         }
         Err(ViewError::Store(error)) => Err(error.into()),
@@ -428,25 +438,4 @@ pub(super) fn not_a_job(tables: &Tables, jid: JobId) -> HttpError {
     let message =
         format!("{noun} {jid} is not a job on minions; use `saltern {noun}` instead, with this id");
     HttpError::new(ApiErrorCode::NotFound, message)
-}
-
-/// Converts a stored job into its entry in the job list.
-fn summary(stored: Held) -> JobSummary {
-    JobSummary {
-        jid: stored.jid,
-        function: stored.job.function,
-        arguments: stored.job.arguments,
-        keywords: stored.job.keywords,
-        target: stored.job.target,
-        user: stored.job.user,
-        opened: stored.opened,
-        state: if stored.done.is_some() { JobState::Done } else { JobState::Open },
-        targeted: stored.targeted,
-        returned: stored.returned,
-        failed: cast::saturating::<u32>(stored.failed.len()),
-        batch: stored.batch,
-        cause: stored.job.cause,
-        scheduled: stored.job.scheduled,
-        returners: stored.job.returners,
-    }
 }

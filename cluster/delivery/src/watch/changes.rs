@@ -9,24 +9,26 @@ use super::view::{ViewError, missing};
 use crate::presence::Presence;
 use crate::target::explain_unmatched;
 use roaring::RoaringBitmap;
+use saltern_store::view::PlanFinding;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::ReadScope;
 use saltern_wire::api::MissingMinion;
 use saltern_wire::api::changes::{
     Drift, GroupedChange, GroupedLeftover, JobChanges, Leftover, StateStatus, StateSummary,
 };
-use saltern_wire::catalog;
+use saltern_wire::cast;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
-use saltern_wire::function::Invocation;
-use saltern_wire::job::{Job, ReturnRecord};
+use saltern_wire::job::ReturnRecord;
 use saltern_wire::plan::{
-    APPLIED_BY_KEY, CAUSE_KEY, LEFTOVERS_KEY, PLAN, PlanId, REFUSED_KEY, RUN_WARNINGS_KEY,
+    APPLIED_BY_KEY, ChangeCause, LEFTOVERS_KEY, PLAN, PlanId, RUN_WARNINGS_KEY,
 };
 use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::stale::{STALE_KEY, Staleness};
+use saltern_wire::state_run::{fingerprint, outline};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum total size of the distinct state results in one response, in bytes.
@@ -41,11 +43,6 @@ const STATES_MAX: usize = 50_000;
 
 /// The maximum number of distinct warnings of minions that a summary shows.
 const WARNINGS_MAX: usize = 20;
-
-/// The number of jobs that are read at a time when searching for plans (dry runs of states).
-const JOBS_PER_PAGE: usize = 64;
-/// The maximum number of pages of jobs that are searched for plans (dry runs of states).
-const PAGES_MAX: usize = 64;
 
 /// An accumulator that groups equal state results from many minions into one summary.
 struct ChangesBuilder {
@@ -169,69 +166,68 @@ pub fn changes(
 /// Returns the drift of the minions in `scope`, which is the states that a plan (a dry run) found
 /// to need changes. The result is sorted by minion id.
 ///
-/// For each minion and each distinct set of plan arguments (such as the SLS list), the drift comes
-/// from the newest such plan. Only the newest few thousand jobs are searched.
+/// The state machine decides which plans count and which of their states are still drifted. This
+/// function adds the details from the plans' returns.
 ///
 /// Fails with `Large` if the result is too large, and with `Store` if the tables cannot be read.
 pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError> {
-    let in_scope = tables.accepted().into_iter().filter(|(_, id)| scope.contains(id));
-    let in_scope: RoaringBitmap = in_scope.map(|(ordinal, _)| ordinal.0).collect();
+    let mut minions = tables.accepted();
+    minions.retain(|(_, minion)| scope.contains(minion));
+    minions.sort_by(|(_, one), (_, other)| one.cmp(other));
 
-    // For each set of plan arguments, the minions whose newest plan has not been found yet.
-    let mut unplanned_by_call = BTreeMap::new();
+    // Many minions share a plan, so each job is read only once.
+    let mut revisions_by_job = BTreeMap::new();
     let mut drifts = Vec::new();
-
-    // Walk the state jobs from newest to oldest. `later_jobs` holds those already passed, which may
-    // have fixed the drift that an older plan shows.
-    let mut later_jobs = Vec::new();
-    let mut before = None;
     let mut bytes = 0;
-    for _ in 0..PAGES_MAX {
-        let only_open = false;
-        let page = tables.jobs(before, JOBS_PER_PAGE, only_open)?;
-        let Some(last) = page.last() else { break };
-        before = Some(last.jid);
-
-        for job in page
-            .iter()
-            .map(|stored| &stored.job)
-            .filter(|job| catalog::is_in_state_module(&job.function))
-        {
-            // A difference from an earlier revision is not drift.
-            if job.function == PLAN && !job.keywords.contains_key(AT_KEYWORD) {
-                let call_hash =
-                    blake3::hash(json!([job.arguments, job.keywords]).to_string().as_bytes());
-                let unplanned = unplanned_by_call
-                    .entry(*call_hash.as_bytes())
-                    .or_insert_with(|| in_scope.clone());
-
-                // Visit the plan's targets for which no newer plan with these arguments has a
-                // result.
-                for number in &*unplanned & &job.targets {
-                    let Some(drift) = drift_of(tables, job, Ordinal(number), &later_jobs)? else {
-                        continue;
-                    };
-
-                    bytes += json!(drift).to_string().len();
-                    check_size(job.jid, bytes)?;
-                    unplanned.remove(number);
-                    drifts.push(drift);
+    for (ordinal, minion) in minions {
+        for (age, plan) in tables.health_of(ordinal)?.plans.iter().rev().enumerate() {
+            let revisions = match revisions_by_job.entry(plan.jid) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => {
+                    unknown.insert(tables.job(&plan.jid)?.and_then(|stored| stored.job.revisions))
                 }
-            }
+            };
+            let record = tables.return_of(&plan.jid, ordinal)?;
+            let is_newest_stored = age == 0 && record.is_some();
+            let value = record.map(|record| record.outcome.value).unwrap_or_default();
+            let drift = describe_drift(&minion, plan, value, revisions.as_ref());
 
-            // A mock run reports every state as unchanged without checking it.
-            if !is_mock_run(&job.invocation()) {
-                later_jobs.push(job.jid);
+            // An entry without findings shows when the minion was last checked.
+            if is_newest_stored || plan.drifted.count() > 0 || !drift.leftovers.is_empty() {
+                bytes += json!(drift).to_string().len();
+                check_size(plan.jid, bytes)?;
+                drifts.push(drift);
             }
         }
     }
-
-    // Sort by minion, and drop empty entries except for each minion's newest.
-    drifts.sort_by(|one, other| one.minion.cmp(&other.minion));
-    drifts.dedup_by(|older, newer| {
-        older.minion == newer.minion && older.states.is_empty() && older.leftovers.is_empty()
-    });
     Ok(drifts)
+}
+
+/// Describes the findings of `plan` on `minion`. `value` is the minion's return, or null if the job
+/// has expired.
+fn describe_drift(
+    minion: &MinionId,
+    plan: &PlanFinding,
+    mut value: Value,
+    revisions: Option<&Revisions>,
+) -> Drift {
+    let leftovers = parse_leftovers(&value);
+    let stale = revisions.map(|pinned| used_stale(pinned, &value)).unwrap_or_default();
+
+    if let Some(entries) = value.as_object_mut() {
+        entries.retain(|tag, _| plan.drifted.fingerprints.contains(&fingerprint(tag)));
+    }
+    let states = parse_state_results(&value).unwrap_or_default();
+
+    Drift {
+        minion: minion.clone(),
+        jid: plan.jid,
+        checked: plan.checked,
+        unlisted: plan.drifted.count().saturating_sub(cast::saturating::<u32>(states.len())),
+        states,
+        leftovers,
+        stale,
+    }
 }
 
 /// The minions on which the plans of one schedule have found drift. Each return is read only once,
@@ -264,15 +260,16 @@ impl DriftTally {
 
         let unread = &stored.answered - &self.read;
         for number in unread.iter().take(Self::RETURNS_MAX) {
-            let drift = drift_of(tables, &stored.job, Ordinal(number), &[])?;
+            let record = tables.return_of(&jid, Ordinal(number))?;
             self.read.insert(number);
 
             // A plan that has failed says nothing about drift.
-            let Some(drift) = drift else { continue };
-            if drift.states.is_empty() {
-                self.drifted.remove(number);
-            } else {
+            let states = record.as_ref().and_then(|record| outline(&record.outcome.value));
+            let Some(states) = states else { continue };
+            if states.iter().any(|state| state.is_drift) {
                 self.drifted.insert(number);
+            } else {
+                self.drifted.remove(number);
             }
         }
         Ok(())
@@ -282,62 +279,6 @@ impl DriftTally {
     pub fn count(&self) -> Option<u64> {
         self.jid.map(|_| self.drifted.len())
     }
-}
-
-/// Returns whether `call` passes a value other than `False` or `None` for the parameter `mock`.
-fn is_mock_run(call: &Invocation) -> bool {
-    let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
-    let position = parameters.iter().position(|parameter| parameter.name == "mock");
-    let mock = call.keywords.get("mock").or_else(|| call.arguments.get(position?));
-    mock.is_some_and(|mock| !mock.is_null() && *mock != false)
-}
-
-/// Returns the drift (the states that need changes) that the dry run `job` found on one minion, or
-/// `None` if the minion returned no state results for it.
-///
-/// A state is left out if one of `later_jobs` has fixed it or reports its drift again.
-fn drift_of(
-    tables: &Tables,
-    job: &Job,
-    ordinal: Ordinal,
-    later_jobs: &[JobId],
-) -> Result<Option<Drift>, StoreError> {
-    let jid = job.jid;
-    let Some(record) = tables.return_of(&jid, ordinal)? else { return Ok(None) };
-    let Some(mut states) = parse_state_results(&record.outcome.value) else { return Ok(None) };
-    states.retain(StateSummary::is_drift);
-
-    for later_jid in later_jobs {
-        if states.is_empty() {
-            break;
-        }
-
-        // A later result replaces the old one if it shows drift again, or shows that the state is
-        // now in order.
-        let later = tables
-            .return_of(later_jid, ordinal)?
-            .and_then(|record| parse_state_results(&record.outcome.value));
-        let newer = later.iter().flatten().filter(|summary| {
-            summary.is_drift()
-                || matches!(summary.status, StateStatus::Changed | StateStatus::Unchanged)
-        });
-        let outdated: BTreeSet<_> =
-            newer.map(|summary| (&summary.id, &summary.function, &summary.name)).collect();
-        states
-            .retain(|summary| !outdated.contains(&(&summary.id, &summary.function, &summary.name)));
-    }
-
-    let leftovers = parse_leftovers(&record.outcome.value);
-    let stale = job.revisions.as_ref().map(|pinned| used_stale(pinned, &record.outcome.value));
-    let stale = stale.unwrap_or_default();
-    Ok(Some(Drift {
-        minion: record.minion,
-        jid,
-        checked: record.recorded,
-        states,
-        leftovers,
-        stale,
-    }))
 }
 
 /// Returns the stale environments of a job's `revisions` that the state results `value` report as
@@ -501,18 +442,8 @@ fn parse_state_result(tag: &str, entry: &Value) -> Option<StateSummary> {
     let [id, name, source, comment] =
         ["__id__", "name", "__source__", "comment"].map(|key| value_to_text(&entry[key]));
     let mut changes = entry.get("changes")?.clone();
-    let cause = serde_json::from_value(entry[CAUSE_KEY].clone()).ok();
-
-    // As in Salt, a `result` of null means that a dry run found something to change.
-    let status = match entry.get("result")?.as_bool() {
-        Some(false) if entry[REFUSED_KEY] == true => StateStatus::Refused,
-        Some(false) => StateStatus::Failed,
-        None => StateStatus::WouldChange,
-        Some(true) if cause.is_some() => StateStatus::WouldChange,
-        Some(true) if changes != json!({}) => StateStatus::Changed,
-        Some(true) if entry["__may_run__"] == true => StateStatus::MayRun,
-        Some(true) => StateStatus::Unchanged,
-    };
+    let cause = ChangeCause::of(entry);
+    let status = StateStatus::of(entry)?;
 
     // Drop the details of a command that would keep equal results of different minions from
     // merging.
@@ -539,25 +470,5 @@ fn value_to_text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mock_run_is_recognised_by_its_argument() {
-        for (line, expected) in [
-            ("web mock=True", true),
-            ("web None None False None None None None False True", true),
-            ("web mock=False", false),
-            ("web test=True", false),
-        ] {
-            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            let call = Invocation::from_words("state.apply", &words).expect("a call");
-
-            assert_eq!(is_mock_run(&call), expected, "{line}");
-        }
     }
 }

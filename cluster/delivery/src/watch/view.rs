@@ -6,8 +6,8 @@ use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{
-    ApiError, ApiErrorCode, JobState, JobSummary, JobView, MissingMinion, Presence as Presentness,
-    ReturnView,
+    ApiError, ApiErrorCode, JobOutcome, JobState, JobSummary, JobView, MissingMinion,
+    Presence as Presentness, ReturnView,
 };
 use saltern_wire::cast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
@@ -188,7 +188,7 @@ pub fn no_such_job(jid: JobId) -> ApiError {
 /// job was submitted.
 pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
     let JobSummaryRecord { jid, job, opened, targeted, returned, failed, done, batch } = record;
-    let summary = JobSummary {
+    let mut summary = JobSummary {
         jid: *jid,
         function: job.function.clone(),
         arguments: job.arguments.clone(),
@@ -197,6 +197,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         user: job.user.clone(),
         opened: *opened,
         state: if done.is_some() { JobState::Done } else { JobState::Open },
+        outcome: JobOutcome::default(),
         targeted: *targeted,
         returned: *returned,
         failed: cast::saturating::<u32>(failed.len()),
@@ -205,6 +206,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         scheduled: job.scheduled.clone(),
         returners: job.returners.clone(),
     };
+    summary.update_outcome();
     (summary, job.master)
 }
 

@@ -16,6 +16,7 @@ use saltern_modules::FunctionOutput;
 use saltern_wire::freeze::Freeze;
 use saltern_wire::hold::Hold;
 use saltern_wire::session::{Call, CallResponse};
+use saltern_wire::state_run::REFUSED_PREFIX;
 use saltern_wire::{LEFT_OUT, LogicalTime, Value};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -186,8 +187,8 @@ impl RunContext {
         let freezes: Vec<String> = freezes.iter().map(ToString::to_string).collect();
         (!freezes.is_empty()).then(|| {
             format!(
-                "Refused: {consequence}, because this minion is {}; when that work is done, run \
-                 `saltern unfreeze {}` and apply the states again",
+                "{REFUSED_PREFIX}{consequence}, because this minion is {}; when that work is \
+                 done, run `saltern unfreeze {}` and apply the states again",
                 freezes.join(" and "),
                 self.templates.context.id
             )

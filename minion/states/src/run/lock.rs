@@ -9,6 +9,7 @@ use super::reboot::PendingReboot;
 use saltern_modules::dir::{self, RUN_LOCK_FILE};
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
+use saltern_wire::state_run::BUSY_PREFIX;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -108,7 +109,7 @@ impl RunLock {
         let lock = Self {
             file,
             description: format!(
-                "The function \"state.{verb}\" is running as PID {}{job}",
+                "{BUSY_PREFIX}{verb}\" is running as PID {}{job}",
                 std::process::id()
             ),
         };

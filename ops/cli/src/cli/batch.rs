@@ -46,11 +46,11 @@ pub(crate) fn progress_line(batch: &BatchView) -> String {
     )
 }
 
-/// Returns the label for the state of `job` in a job list: `open`, `done`, or `paused` for a paused
-/// batched job.
+/// Returns the label for the state of `job` in a job list: `open`, `done`, `failed`,
+/// `incomplete`, or `paused` for a paused batched job.
 pub(super) fn state_label(job: &JobSummary) -> &'static str {
     let paused = job.batch.is_some_and(|batch| batch.status.paused);
-    if job.state == JobState::Open && paused { "paused" } else { state_word(job.state) }
+    if job.state == JobState::Open && paused { "paused" } else { state_word(job) }
 }
 
 /// The progress of a batched job that was just paused or resumed, for printing.

@@ -8,7 +8,7 @@ use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{
-    JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion, ReturnView,
+    JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion, ReturnView,
 };
 use saltern_wire::cast;
 use saltern_wire::failure;
@@ -198,7 +198,7 @@ fn summary_fields(job: &JobSummary) -> Map {
         "Function": job.function,
         "Returned": format!("{} of {}", job.returned, job.targeted),
         "StartTime": job.opened.to_salt_start_time(),
-        "State": state_word(job.state),
+        "State": state_word(job),
         "Target": job.target.to_salt_value(),
         "Target-type": job.target.kind.as_str(),
         "User": job.user,
@@ -223,10 +223,12 @@ fn summary_fields(job: &JobSummary) -> Map {
     fields
 }
 
-pub(super) fn state_word(state: JobState) -> &'static str {
-    match state {
-        JobState::Open => "open",
-        JobState::Done => "done",
+/// Returns the word for the state of `job`. A job that has ended is `done` only if it succeeded.
+pub(super) fn state_word(job: &JobSummary) -> &'static str {
+    match (job.state, job.outcome) {
+        (JobState::Open, _) => "open",
+        (JobState::Done, JobOutcome::Running | JobOutcome::Succeeded) => "done",
+        (JobState::Done, JobOutcome::Failed | JobOutcome::Incomplete) => job.outcome.as_str(),
     }
 }
 
@@ -508,6 +510,7 @@ mod tests {
             user: "root".into(),
             opened: saltern_wire::LogicalTime::from_unix_micros(1_795_392_328_429_535),
             state: JobState::Open,
+            outcome: JobOutcome::Failed,
             targeted: 2,
             returned: 1,
             failed: 1,

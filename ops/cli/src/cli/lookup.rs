@@ -6,9 +6,10 @@
 
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use saltern_client::query;
 use saltern_pubsub::clock::SystemClock;
-use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, MissingMinion};
+use saltern_wire::api::{JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
@@ -28,6 +29,15 @@ pub struct JobFilter {
     /// on a matching minion
     #[arg(long)]
     pub failed: bool,
+    /// List only jobs with this outcome. A job is incomplete if it has ended without a failure, but
+    /// some minions have not returned
+    #[arg(
+        long,
+        value_name = "OUTCOME",
+        conflicts_with = "failed",
+        value_parser = one_of(&JobOutcome::ALL, JobOutcome::as_str)
+    )]
+    pub outcome: Option<JobOutcome>,
     /// List only jobs that target a minion whose id matches this glob
     #[arg(long, value_name = "GLOB")]
     pub minion: Option<String>,
@@ -50,6 +60,17 @@ pub struct JobFilter {
     pub until: Option<LogicalTime>,
 }
 
+/// Returns the parser of an option that takes one of `values`, each spelled as `name` returns it.
+pub fn one_of<T: Copy + Send + Sync + 'static>(
+    values: &'static [T],
+    name: fn(T) -> &'static str,
+) -> impl TypedValueParser<Value = T> {
+    let names = PossibleValuesParser::new(values.iter().map(|value| name(*value)));
+    names.try_map(move |text: String| {
+        values.iter().copied().find(|value| name(*value) == text).ok_or("unknown value")
+    })
+}
+
 /// Parses a point in time from the command line, as [`LogicalTime::parse`] describes.
 pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
     let now = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros());
@@ -69,7 +90,8 @@ pub async fn fetch_jobs(
     session: &mut Session,
 ) -> Result<JobPage, CliError> {
     // A fleet's scheduled runs would bury all other jobs, unless a filter narrows the list.
-    let is_narrow = filter.failed || filter.minion.is_some() || filter.user.is_some();
+    let only_failed = filter.failed || filter.outcome == Some(JobOutcome::Failed);
+    let is_narrow = only_failed || filter.minion.is_some() || filter.user.is_some();
     let scheduled = (filter.scheduled || !is_narrow).then_some(filter.scheduled);
 
     let mut listed = JobPage { jobs: Vec::new(), next: filter.before, omits_scheduled: false };
@@ -78,6 +100,7 @@ pub async fn fetch_jobs(
             ("limit", Some((count - listed.jobs.len()).min(PAGE_MAX).to_string())),
             ("before", listed.next.map(|jid| jid.to_string())),
             ("failed", filter.failed.then(|| "true".to_owned())),
+            ("outcome", filter.outcome.map(|outcome| outcome.as_str().to_owned())),
             ("minion", filter.minion.clone()),
             ("function", filter.function.clone()),
             ("user", filter.user.clone()),

@@ -3,7 +3,7 @@
 
 use super::MissingMinion;
 use crate::fetch::Revisions;
-use crate::plan::{ChangeCause, PlanId};
+use crate::plan::{ChangeCause, PlanId, REFUSED_KEY};
 use crate::stale::Staleness;
 use crate::{JobId, LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
@@ -57,6 +57,10 @@ pub struct Drift {
     pub checked: LogicalTime,
     /// The states that had drifted and that no later run has fixed.
     pub states: Vec<StateSummary>,
+    /// The number of further drifted states that are not listed, because the plan is no longer in
+    /// the job cache or has found very many. A new plan shows them.
+    #[serde(default)]
+    pub unlisted: u32,
     /// The leftovers that the plan found, if it was made with `leftovers=True`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<Leftover>,
@@ -150,6 +154,13 @@ pub enum StateStatus {
     Failed,
 }
 
+impl Drift {
+    /// Returns whether any state is still drifted, whether or not it is listed.
+    pub fn has_drift(&self) -> bool {
+        !self.states.is_empty() || self.unlisted > 0
+    }
+}
+
 impl ResourceKind {
     /// Returns the word for this kind of resource.
     pub fn as_str(self) -> &'static str {
@@ -162,6 +173,23 @@ impl ResourceKind {
 }
 
 impl StateStatus {
+    /// Returns the status of one `entry` of a state return, or `None` if the entry is malformed.
+    pub fn of(entry: &Value) -> Option<Self> {
+        let changes = entry.get("changes")?;
+        let has_changes = changes.as_object().is_none_or(|changes| !changes.is_empty());
+
+        // As in Salt, a `result` of null means that a dry run found something to change.
+        Some(match entry.get("result")?.as_bool() {
+            Some(false) if entry[REFUSED_KEY] == true => Self::Refused,
+            Some(false) => Self::Failed,
+            None => Self::WouldChange,
+            Some(true) if ChangeCause::of(entry).is_some() => Self::WouldChange,
+            Some(true) if has_changes => Self::Changed,
+            Some(true) if entry["__may_run__"] == true => Self::MayRun,
+            Some(true) => Self::Unchanged,
+        })
+    }
+
     /// Returns a short description of the status for operators.
     pub fn as_str(self) -> &'static str {
         match self {

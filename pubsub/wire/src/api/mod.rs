@@ -208,6 +208,36 @@ pub enum JobState {
     Done,
 }
 
+/// The result of a job as a whole.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobOutcome {
+    /// The job is still waiting for a minion, and has not failed anywhere so far.
+    #[default]
+    Running,
+    /// The job has succeeded on every minion.
+    Succeeded,
+    /// The job has failed on at least one minion. It may still be waiting for others.
+    Failed,
+    /// The job has ended without a failure, but at least one minion has not returned.
+    Incomplete,
+}
+
+impl JobOutcome {
+    /// All outcomes.
+    pub const ALL: [Self; 4] = [Self::Running, Self::Succeeded, Self::Failed, Self::Incomplete];
+
+    /// Returns the name of the outcome, as the API spells it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Incomplete => "incomplete",
+        }
+    }
+}
+
 /// A summary of one job, as shown in a list of jobs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobSummary {
@@ -229,6 +259,9 @@ pub struct JobSummary {
     pub opened: LogicalTime,
     /// Whether the job is still waiting for any minion.
     pub state: JobState,
+    /// The result of the job as a whole, on the minions that the caller may read.
+    #[serde(default)]
+    pub outcome: JobOutcome,
     /// The number of targeted minions.
     pub targeted: u32,
     /// The number of minions that have returned, successfully or not.
@@ -250,6 +283,18 @@ pub struct JobSummary {
     /// The names of the returners that were chosen for this job, for example with `--return`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returners: Vec<String>,
+}
+
+impl JobSummary {
+    /// Derives `outcome` from the state and the counts. Call it after changing any of them.
+    pub fn update_outcome(&mut self) {
+        self.outcome = match self.state {
+            JobState::Open | JobState::Done if self.failed > 0 => JobOutcome::Failed,
+            JobState::Open => JobOutcome::Running,
+            JobState::Done if self.returned < self.targeted => JobOutcome::Incomplete,
+            JobState::Done => JobOutcome::Succeeded,
+        };
+    }
 }
 
 /// One minion's return for a job.

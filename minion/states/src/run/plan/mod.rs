@@ -44,7 +44,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The start of every message that tells the operator why a state or a run was refused.
-const REFUSED: &str = "Refused: ";
+const REFUSED: &str = saltern_wire::state_run::REFUSED_PREFIX;
 
 /// The tag of the result that carries the leftovers and warnings of a plan without states.
 const EMPTY_PLAN_TAG: &str = "state_|-plan_|-No states_|-plan";

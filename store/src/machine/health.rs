@@ -1,0 +1,218 @@
+//! Derives the health of a minion from the returns of its state runs and plans (ADR 89).
+//!
+//! A failed run counts until one of these happens:
+//!
+//! - The same selection of states runs again. The new result replaces the old one.
+//! - A highstate succeeds.
+//! - Every state that failed has succeeded in some later run.
+//! - Any run succeeds, if the failure is that of an ad hoc run, or of named states that did not
+//!   compile. A mistyped SLS name could otherwise never be fixed.
+//!
+//! A state that a plan reports as drifted counts until a later run or dry run finds it in order,
+//! until the same selection is applied successfully, or until a newer plan takes its place.
+//!
+//! A dry run neither causes nor fixes a failure. A run that the minion did not attempt changes
+//! nothing.
+
+use super::Transaction;
+use crate::error::StoreError;
+use crate::table::health::{self, Failure, HealthRow, PlanFinding, StateSet};
+use crate::table::{job, meta};
+use saltern_wire::api::changes::StateStatus;
+use saltern_wire::api::host::StateRun;
+use saltern_wire::job::{Outcome, OutcomeKind};
+use saltern_wire::state_run::{
+    RunMode, Selection, StateCall, StateOutline, fingerprint, outline, was_not_attempted,
+};
+use saltern_wire::{JobId, LogicalTime, Ordinal, cast, failure};
+use std::collections::BTreeSet;
+
+/// The maximum number of unfixed failures per minion, and also that of plans. A minion rarely has
+/// more selections of states, and a list of hosts reads them all.
+const SELECTIONS_MAX: usize = 8;
+
+/// The maximum number of states that are tracked individually for one failure or plan.
+const TRACKED_STATES_MAX: usize = 128;
+
+/// The number of characters that are kept of a failed run's first error.
+const ERROR_CHARS_MAX: usize = 200;
+
+/// Updates the health of the minion `ordinal` with its `outcome` for the job `jid`. Does nothing if
+/// the job runs no states.
+///
+/// Fails only on a storage error.
+pub(super) fn record_return(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    outcome: &Outcome,
+) -> Result<(), StoreError> {
+    let Some(call) = state_call_of(tx, jid)? else { return Ok(()) };
+
+    // The rows of a deleted minion must not come back with a late return.
+    if !tx.index.accepted.contains(ordinal.0) || was_not_attempted(outcome) {
+        return Ok(());
+    }
+
+    // Without state results, only the failure of a real run says something about the host.
+    let success = outcome.success && outcome.kind == OutcomeKind::Finished;
+    let states = match outline(&outcome.value) {
+        Some(states) => states,
+        None if call.mode == RunMode::Apply && !success => Vec::new(),
+        None => return Ok(()),
+    };
+
+    let mut row = health::get(&tx.overlay, ordinal)?;
+    row.forget_expired(tx.time);
+    remove_outdated_drift(&mut row, &states);
+
+    match call.mode {
+        RunMode::Plan { has_leftovers } => {
+            let drifted = state_set(states.iter().filter(|state| state.is_drift));
+            let selection = call.selection;
+            add_plan(
+                &mut row,
+                PlanFinding { jid, checked: tx.time, drifted, selection, has_leftovers },
+            );
+        }
+        RunMode::Apply => {
+            let run = summarize(jid, tx.time, call, success, outcome, &states);
+            meta::add_to_number(&mut tx.overlay, meta::FAILED_STATES, u64::from(run.failed))?;
+            add_run(&mut row, call.selection, &run, &states);
+            health::put_run(&mut tx.overlay, ordinal, &mut row, run);
+        }
+        RunMode::DryRun => {}
+    }
+
+    health::put(&mut tx.overlay, ordinal, &row);
+    Ok(())
+}
+
+/// Returns the classification of the job `jid`, or `None` if the job runs no states.
+fn state_call_of(tx: &Transaction<'_>, jid: JobId) -> Result<Option<StateCall>, StoreError> {
+    if let Some(open) = tx.index.open.get(&jid) {
+        return Ok(open.state_call);
+    }
+
+    // The signature is not verified again, because the job comes from the log.
+    let Some(row) = job::get(&tx.overlay, jid)? else { return Ok(None) };
+    let job = row
+        .job
+        .decode_unverified()
+        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
+    Ok(StateCall::of(&job.invocation()))
+}
+
+fn summarize(
+    jid: JobId,
+    time: LogicalTime,
+    call: StateCall,
+    success: bool,
+    outcome: &Outcome,
+    states: &[StateOutline<'_>],
+) -> StateRun {
+    let changed = states.iter().filter(|state| state.status == StateStatus::Changed).count();
+    let failed = states.iter().filter(|state| state.status.is_failure()).count();
+    let success = success && failed == 0;
+    let reason = if success { None } else { failure::reasons(&outcome.value).into_iter().next() };
+
+    StateRun {
+        jid,
+        time,
+        function: call.function.to_owned(),
+        success,
+        states: cast::saturating::<u32>(states.len()),
+        changed: cast::saturating::<u32>(changed),
+        failed: cast::saturating::<u32>(failed),
+        error: reason.map(|reason| reason.chars().take(ERROR_CHARS_MAX).collect()),
+    }
+}
+
+fn state_set<'a, 'b: 'a>(mut states: impl Iterator<Item = &'a StateOutline<'b>>) -> StateSet {
+    let tracked = states.by_ref().take(TRACKED_STATES_MAX);
+    let fingerprints = tracked.map(|state| fingerprint(state.tag)).collect();
+    StateSet { fingerprints, untracked: cast::saturating::<u32>(states.count()) }
+}
+
+/// Removes from the earlier plans the states that `states` shows to be in order, or reports as
+/// drifted again.
+fn remove_outdated_drift(row: &mut HealthRow, states: &[StateOutline<'_>]) {
+    // Most hosts have no drift, and then no tag needs to be hashed.
+    if row.plans.iter().all(|plan| plan.drifted.count() == 0) {
+        return;
+    }
+
+    let newer = states.iter().filter(|state| state.is_drift || state.is_in_order());
+    let outdated: BTreeSet<u64> = newer.map(|state| fingerprint(state.tag)).collect();
+    for plan in &mut row.plans {
+        plan.drifted.fingerprints.retain(|state| !outdated.contains(state));
+    }
+}
+
+/// Forgets the drift that plans have found in `selection`.
+fn clear_drift(row: &mut HealthRow, selection: Selection) {
+    for plan in row.plans.iter_mut().filter(|plan| plan.selection == selection) {
+        plan.drifted = StateSet::default();
+    }
+}
+
+/// Adds a plan in place of the earlier one of its selection. An earlier plan that looked for
+/// leftovers stays listed for their sake, unless the new plan looks for them too.
+fn add_plan(row: &mut HealthRow, new: PlanFinding) {
+    clear_drift(row, new.selection);
+    row.plans.retain(|plan| {
+        plan.selection != new.selection || (plan.has_leftovers && !new.has_leftovers)
+    });
+
+    if row.plans.len() >= SELECTIONS_MAX {
+        let without_drift = row.plans.iter().position(|plan| plan.drifted.count() == 0);
+        row.plans.remove(without_drift.unwrap_or(0));
+    }
+    row.plans.push(new);
+}
+
+/// Removes the failures and the drift that a real `run` has fixed, and adds its own failure.
+fn add_run(row: &mut HealthRow, selection: Selection, run: &StateRun, states: &[StateOutline<'_>]) {
+    // A minion in test mode, or a state with `test: true`, only predicts its changes. Such a
+    // success says nothing about the states that were not applied.
+    let has_predictions = states.iter().any(|state| state.status == StateStatus::WouldChange);
+    let is_inconclusive = run.success && has_predictions;
+    if run.success && !is_inconclusive {
+        clear_drift(row, selection);
+    }
+
+    if !row.failures.is_empty() {
+        let in_order = states.iter().filter(|state| state.is_in_order());
+        let in_order: BTreeSet<u64> = in_order.map(|state| fingerprint(state.tag)).collect();
+        row.failures.retain_mut(|failure| {
+            failure.states.fingerprints.retain(|state| !in_order.contains(state));
+            if failure.run.failed > 0 && failure.states.count() == 0 {
+                return false;
+            }
+            (is_inconclusive && failure.run.failed > 0)
+                || !is_superseded(failure, selection, run.success)
+        });
+    }
+
+    if !run.success {
+        if row.failures.len() >= SELECTIONS_MAX {
+            let is_minor = |failure: &Failure| failure.selection != Selection::Highstate;
+            let oldest_minor = row.failures.iter().position(is_minor);
+            row.failures.remove(oldest_minor.unwrap_or(0));
+        }
+        let states = state_set(states.iter().filter(|state| state.status.is_failure()));
+        row.failures.push(Failure { selection, run: run.clone(), states });
+    }
+}
+
+/// Returns whether `failure` no longer counts after a run of `selection`.
+fn is_superseded(failure: &Failure, selection: Selection, success: bool) -> bool {
+    let is_fixed_by_any_success = match failure.selection {
+        Selection::Highstate => false,
+        Selection::Named(_) => failure.run.failed == 0,
+        Selection::AdHoc => true,
+    };
+
+    failure.selection == selection
+        || (success && (selection == Selection::Highstate || is_fixed_by_any_success))
+}
