@@ -24,6 +24,7 @@ pub mod jobs;
 pub mod ports;
 pub mod process;
 pub mod swarm;
+pub mod web_session;
 
 use crate::relay::{Distances, Jitter, Relay, RelayEndpoint, RelayError};
 use binaries::Binaries;
