@@ -23,7 +23,7 @@ const FULL_FLEET: usize = 6_000;
 /// machine.
 const SMALL_FLEET: usize = 25;
 
-const LIMITS: [Limit; 20] = [
+const LIMITS: [Limit; 25] = [
     Limit("kib_per_minion", LimitKind::AtMost, 64.0, FULL_FLEET),
     Limit("ping_fleet_s_p99", LimitKind::AtMost, 2.0, FULL_FLEET),
     Limit("ping_elections", LimitKind::AtMost, 0.0, FULL_FLEET),
@@ -38,6 +38,11 @@ const LIMITS: [Limit; 20] = [
     Limit("gap_drain_attempts_per_minion", LimitKind::AtMost, 1.0, THIRD_OF_FLEET),
     Limit("drain_s", LimitKind::AtMost, 60.0, THIRD_OF_FLEET),
     Limit("restart_all_s", LimitKind::AtMost, 20.0, FULL_FLEET),
+    Limit("statistics_master_cpu_percent", LimitKind::AtMost, 5.0, FULL_FLEET),
+    Limit("statistics_master_mib", LimitKind::AtMost, 128.0, FULL_FLEET),
+    Limit("page_home_ms_max", LimitKind::AtMost, 300.0, FULL_FLEET),
+    Limit("page_hosts_ms_max", LimitKind::AtMost, 300.0, FULL_FLEET),
+    Limit("page_host_ms_p50", LimitKind::AtMost, 50.0, FULL_FLEET),
     Limit("cli_ping_1_ms", LimitKind::AtMost, 50.0, SMALL_FLEET),
     Limit("cli_ping_10_ms", LimitKind::AtMost, 100.0, SMALL_FLEET),
     Limit("cli_ping_25_ms", LimitKind::AtMost, 150.0, SMALL_FLEET),

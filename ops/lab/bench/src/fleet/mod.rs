@@ -8,6 +8,7 @@
 //!   black_hole ── cuts a master off without closing its connections
 //!   small      ── a few real minion processes, driven through the command line
 //!   salt       ── the same small workload on stock Salt, with --peers
+//!   statistics ── the cost of host statistics, and the speed of the web UI
 //!   goals      ── the performance goals that are printed next to the measurements
 //! ```
 //!
@@ -24,6 +25,7 @@ mod gaps;
 mod goals;
 mod salt;
 mod small;
+mod statistics;
 pub(crate) mod testbed;
 mod work;
 
@@ -58,10 +60,12 @@ pub enum Part {
     Restart,
     /// A few real minion processes: start-up time, memory and command-line latency
     Small,
+    /// The cost of statistics on masters and hosts, and the time that pages take
+    Statistics,
 }
 
 /// All measurements of the fleet benchmark, in the order in which they are taken.
-const ALL_PARTS: [Part; 11] = [
+const ALL_PARTS: [Part; 12] = [
     Part::Memory,
     Part::Attach,
     Part::Ping,
@@ -73,6 +77,7 @@ const ALL_PARTS: [Part; 11] = [
     Part::Drain,
     Part::Restart,
     Part::Small,
+    Part::Statistics,
 ];
 
 /// The command-line arguments of `ops/bench fleet`.
@@ -152,7 +157,8 @@ impl Arguments {
 /// time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
-    if ALL_PARTS.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
+    let has_own_cluster = |part: &Part| matches!(part, Part::Small | Part::Statistics);
+    if ALL_PARTS.iter().any(|part| !has_own_cluster(part) && arguments.wants(*part)) {
         let mut testbed = Testbed::lay(arguments, &dir.path().join("fleet")).await?;
         measure_with_swarm(arguments, &mut testbed).await?;
         testbed.swarm.quit().await?;
@@ -163,6 +169,10 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         if arguments.peers {
             salt::compare(arguments, &dir.path().join("salt"), &ours)?;
         }
+    }
+
+    if arguments.wants(Part::Statistics) {
+        statistics::measure(arguments, &dir.path().join("statistics")).await?;
     }
     Ok(())
 }

@@ -148,7 +148,7 @@ async fn ping_with_frozen_master(
 
 /// Returns the resident memory of a process in KiB, or `None` if it has exited. Shared pages count
 /// in full, as they would for a minion that is alone on its host.
-fn resident_kib(process: u32) -> Option<u64> {
+pub fn resident_kib(process: u32) -> Option<u64> {
     procfs::process::Process::new(process.cast_signed()).ok()?.status().ok()?.vmrss
 }
 

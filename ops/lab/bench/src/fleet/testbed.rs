@@ -56,6 +56,8 @@ pub struct Testbed {
     /// The master to which each minion is attached, by minion id, according to the minions' events
     /// read so far.
     current_masters: BTreeMap<String, Option<String>>,
+    /// The settings with which the swarm was started.
+    swarm_plan: SwarmPlan,
 }
 
 /// An event in which a minion attached to a master or lost its master.
@@ -107,8 +109,7 @@ impl Testbed {
                 .map(|master| format!("{}:{port}", master.address))
                 .collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
-            // Without a region, minions choose by round trips, which a busy machine distorts.
-            extra: format!("region: {DEFAULT_REGION}\n{}", arguments.minion_extra),
+            extra: minion_config(&arguments.minion_extra),
             per_second: NEW_MINIONS_PER_SECOND,
         };
 
@@ -136,7 +137,25 @@ impl Testbed {
         }
 
         let current_masters = BTreeMap::new();
-        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters })
+        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters, swarm_plan })
+    }
+
+    /// Starts the minions again with `extra` as the extra lines of their configuration, and waits
+    /// until all are attached. They keep their keys.
+    ///
+    /// Fails if the swarm cannot be started or the minions do not attach in time.
+    pub async fn reconfigure_minions(mut self, extra: &str) -> anyhow::Result<Self> {
+        self.swarm.quit().await?;
+        self.swarm_plan.extra = minion_config(extra);
+        self.swarm = Swarm::start(&self.swarm_plan)?;
+
+        self.wait_for_all("the reconfigured minions").await?;
+        Ok(self)
+    }
+
+    /// Returns the id of a minion, or `None` if none has attached yet.
+    pub fn any_minion(&self) -> Option<&str> {
+        self.current_masters.keys().next().map(String::as_str)
     }
 
     /// Returns an API client for all masters that are running.
@@ -269,6 +288,12 @@ impl Testbed {
     pub fn masters_kib(&self) -> u64 {
         memory_kib(&self.cluster)
     }
+}
+
+/// Returns the configuration of the simulated minions, which ends with the lines in `extra`.
+fn minion_config(extra: &str) -> String {
+    // Without a region, minions choose by round trips, which a busy machine distorts.
+    format!("region: {DEFAULT_REGION}\n{extra}")
 }
 
 fn memory_kib(cluster: &Cluster) -> u64 {
