@@ -30,6 +30,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-repository", "store/repository", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-host", "minion/host", 2),
+    ("saltern-reference", "ops/reference", 1),
     ("saltern-modules", "minion/modules", 3),
     ("saltern-collectors", "minion/collectors", 3),
     ("saltern-charts", "ops/charts", 2),

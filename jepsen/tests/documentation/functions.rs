@@ -7,8 +7,8 @@
 use crate::page::{assert_up_to_date, docs_dir};
 use clap::CommandFactory;
 use saltern_cli::cli::Cli;
-use saltern_modules::documentation::{Kind, split_page};
 use saltern_modules::{Args, all_states, find_state};
+use saltern_reference::{Kind, split_page};
 use saltern_sls::data::{load, to_json};
 use saltern_wire::catalog::{self, Entry, Flag, Parameter, ParameterKind};
 use saltern_wire::function::Invocation;
@@ -309,7 +309,7 @@ fn every_function_documents_its_arguments_and_result_and_has_a_valid_example() {
             let section = kind.sections().find(|section| section.name == function.name);
             let result = match section {
                 Some(section) => check_section(kind, function, section.text),
-                None => Err("minion/modules/src/documentation.rs embeds no page for it".into()),
+                None => Err("ops/reference/src/lib.rs embeds no page for it".into()),
             };
             if let Err(error) = result {
                 complaints.push(format!("{}: {}: {error}", directory(kind), function.name));

@@ -8,7 +8,7 @@
 //! A [`StateFunction`] checks the host through a [`Host`], and applies changes through a
 //! [`HostMut`]. All state functions are listed in [`STATES`].
 //!
-//! Both kinds are documented in `ops/docs/reference`, and [`documentation`] embeds those pages.
+//! Both kinds are documented in `ops/docs/reference`, and `saltern_reference` embeds those pages.
 //!
 //! **Invariant.** An unknown function or an invalid argument produces a failed return with a
 //! message. It is never an error of the minion itself.
@@ -31,7 +31,6 @@ mod debconf;
 mod disk;
 mod dnsutil;
 mod docker;
-pub mod documentation;
 mod environ;
 mod event;
 mod file;

@@ -4,7 +4,7 @@
 //! A function that both have is described as the built-in one, because that is the one that runs.
 
 use super::{Args, Function, FunctionError, FunctionResult, Host, Invocation, all_states};
-use crate::documentation::Kind;
+use saltern_reference::Kind;
 use saltern_wire::catalog::{Parameter, ParameterKind};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value, catalog};

@@ -1,5 +1,5 @@
-//! The reference pages of the built-in functions, embedded so that `sys.doc` and `sys.state_doc`
-//! print the same text as the documentation site.
+//! The reference pages of the built-in functions, embedded so that `sys.doc`, `sys.state_doc` and
+//! the web UI show the same text as the documentation site.
 //!
 //! Each Salt module has one page in `ops/docs/reference`. A page begins with an introduction,
 //! followed by one section for each function under the heading `## module.function`.
@@ -9,7 +9,7 @@
 macro_rules! pages {
     ($dir:literal: $($module:ident)*) => {
         &[$(include_str!(concat!(
-            "../../../ops/docs/reference/", $dir, "/", stringify!($module), ".md"
+            "../../docs/reference/", $dir, "/", stringify!($module), ".md"
         ))),*]
     };
 }
