@@ -8,8 +8,12 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 14] = [
+const LABELS: [(&str, &str); 15] = [
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
+    (
+        "condition",
+        "A host's condition: `healthy`, `failed`, `drifted`, `offline`, `frozen` or `low_disk`.",
+    ),
     ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
     ("event", "What happened to a connection, or to a minion that waits to connect."),
     ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),

@@ -6,6 +6,7 @@ use super::components::{
     timestamp_with_age,
 };
 use super::html::Path;
+use super::job_filter::ListParameters;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
 use super::text::truncate;
@@ -22,13 +23,13 @@ use saltern_wire::access::Role;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::wording::millis_text;
 use saltern_wire::api::{
-    ApiErrorCode, HistoryStepKind, JobHistory, JobPage, JobState, JobSummary, JobView,
+    ApiErrorCode, HistoryStepKind, JobHistory, JobOutcome, JobPage, JobState, JobSummary, JobView,
     MissingMinion, ReturnView,
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
-use saltern_wire::time::human_millis;
+use saltern_wire::time::{human, human_millis};
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -42,23 +43,7 @@ const ROWS_MAX: usize = 200;
 /// The most characters of a job's command line or target that the list shows.
 const CELL_CHARS_MAX: usize = 80;
 
-/// The query parameters of the list of jobs.
-#[derive(Debug, Default, Deserialize)]
-pub struct ListParameters {
-    /// Whether to list only open jobs.
-    #[serde(default)]
-    active: bool,
-    /// Whether to list only jobs that failed on at least one minion.
-    #[serde(default)]
-    failed: bool,
-    /// Whether to list only the runs of minions' own schedules.
-    #[serde(default)]
-    scheduled: bool,
-    /// The last job of the previous page. Only older jobs are listed.
-    before: Option<JobId>,
-}
-
-/// Serves `GET /ui/jobs`. Fails if the API cannot list the jobs.
+/// Serves `GET /ui/jobs`. Fails if a filter is invalid, or if the API cannot list the jobs.
 pub async fn list(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -66,17 +51,7 @@ pub async fn list(
     Query(parameters): Query<ListParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    // Scheduled runs would bury all other jobs, unless the list has only open or failed ones.
-    let includes_both = (parameters.active || parameters.failed) && !parameters.scheduled;
-    let query = job::JobListQuery {
-        scheduled: (!includes_both).then_some(parameters.scheduled),
-        limit: Some(JOBS_PER_PAGE),
-        before: parameters.before,
-        active: parameters.active,
-        failed: parameters.failed,
-        ..job::JobListQuery::default()
-    };
-
+    let query = parameters.to_query(JOBS_PER_PAGE, api.consensus.now())?;
     let response = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
     let (freshness, jobs) = Freshness::split(response);
     let now = freshness.now(&api);
@@ -99,19 +74,10 @@ pub(super) fn list_body(
     parameters: &ListParameters,
     now: LogicalTime,
 ) -> Markup {
-    let only_open = parameters.active;
-    let only_failed = parameters.failed;
-    let only_scheduled = parameters.scheduled;
-    let is_unfiltered = !only_open && !only_failed && !only_scheduled;
-    let older_jobs = page.next.map(|jid| {
-        let path = Path::new("/ui/jobs").query("before", jid);
-        let path = if only_open { path.query("active", "true") } else { path };
-        let path = if only_scheduled { path.query("scheduled", "true") } else { path };
-        if only_failed { path.query("failed", "true") } else { path }
-    });
+    let older_jobs = page.next.map(|jid| parameters.next_page(jid));
 
     // A leading `~` hides the column on narrow screens.
-    let columns = ["Job", "Function", "Target", "~User", "Submitted", "State", "Returned"];
+    let columns = ["~Job", "Outcome", "Function", "~Target", "~User", "~Submitted", "~Returned"];
     let list = html! {
         @if page.jobs.is_empty() && page.next.is_some() {
             p class="empty" { "No jobs found so far. Older jobs have not been searched yet." }
@@ -131,42 +97,38 @@ pub(super) fn list_body(
         @if viewer.has_role(Role::Operator) {
             p class="actions" { a class="button" href="/ui/run" { "Run a job" } }
         }
-        ul class="choice" aria-label="Job filter" {
-            li {
-                a href="/ui/jobs" aria-current=[is_unfiltered.then_some("true")] { "Submitted" }
-            }
-            li {
-                a href="/ui/jobs?scheduled=true" aria-current=[only_scheduled.then_some("true")] {
-                    "Run by minions' schedules"
-                }
-            }
-            li {
-                a href="/ui/jobs?active=true" aria-current=[only_open.then_some("true")] { "Open" }
-            }
-            li {
-                a href="/ui/jobs?failed=true" aria-current=[only_failed.then_some("true")] {
-                    "Failed"
-                }
-            }
-        }
+        (parameters.controls())
         (live_section("jobs", list))
     }
 }
 
+/// Renders one job. On a narrow screen, the function's cell stands in for the hidden columns.
 fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
+    let line = command_line(job);
+    let arguments = line.strip_prefix(job.function.as_str()).unwrap_or_default();
+    let target = truncate(&job.target.expression, CELL_CHARS_MAX);
+
     html! {
         tr {
-            th scope="row" { (job_link(job.jid)) }
-            td { code { (truncate(&command_line(job), CELL_CHARS_MAX)) } }
-            td { code { (truncate(&job.target.expression, CELL_CHARS_MAX)) } }
+            th scope="row" class="wide nowrap" { (job_link(job.jid)) }
+            td { (job_badge(job)) }
+            td {
+                code {
+                    a class="nowrap" href=(job_path(job.jid)) { (job.function) }
+                    (truncate(arguments, CELL_CHARS_MAX))
+                }
+                p class="job-origin hint" {
+                    "on " code { (target) } ", " (human(now.since(job.opened))) " ago"
+                }
+            }
+            td class="wide" { code { (target) } }
             td class="wide" {
                 (job.user)
                 @if let Some(cause) = &job.cause { " (" (subject_link(cause)) ")" }
                 @if let Some(run) = &job.scheduled { " (" (run.name) ")" }
             }
-            td { (timestamp_with_age(job.opened, now)) }
-            td { (job_badge(job)) }
-            td { (progress_bar(job)) }
+            td class="wide" { (timestamp_with_age(job.opened, now)) }
+            td class="wide" { (progress_bar(job)) }
         }
     }
 }
@@ -192,16 +154,18 @@ fn command_line(job: &JobSummary) -> String {
 /// Renders the state of a job as a whole, with the number of minions on which it failed.
 pub(super) fn job_badge(job: &JobSummary) -> Markup {
     let is_paused = job.batch.is_some_and(|batch| batch.status.paused);
-    let failures = (job.failed > 0).then(|| badge(Tone::Bad, format!("{} failed", job.failed)));
+    let progress = if is_paused { badge(Tone::Warn, "paused") } else { badge(Tone::Busy, "open") };
 
-    match job.state {
-        JobState::Open => html! {
-            @if is_paused { (badge(Tone::Warn, "paused")) } @else { (badge(Tone::Busy, "open")) }
-            @if let Some(failures) = failures { " " (failures) }
+    match job.outcome {
+        JobOutcome::Running => progress,
+        JobOutcome::Succeeded => badge(Tone::Good, "done"),
+        JobOutcome::Incomplete => {
+            badge(Tone::Warn, format!("{} missing", job.targeted.saturating_sub(job.returned)))
+        }
+        JobOutcome::Failed => html! {
+            @if job.state == JobState::Open { (progress) " " }
+            (badge(Tone::Bad, format!("{} failed", job.failed)))
         },
-        JobState::Done if job.failed > 0 => failures.unwrap_or_default(),
-        JobState::Done if job.returned < job.targeted => badge(Tone::Warn, "done, returns missing"),
-        JobState::Done => badge(Tone::Good, "done"),
     }
 }
 

@@ -27,6 +27,7 @@ mod events;
 mod files;
 mod freezes;
 pub mod html;
+mod job_filter;
 mod jobs;
 mod json;
 mod keys;

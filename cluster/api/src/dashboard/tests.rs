@@ -178,6 +178,7 @@ fn minion_view(text: &str) -> MinionView {
         last_job: Some(job_id()),
         grains: Some(grains),
         coverage: PARTIAL_COVERAGE,
+        conditions: Vec::new(),
         cloned: None,
         freezes: Vec::new(),
         hold: None,

@@ -136,8 +136,9 @@ fn format_checks(checks: &[ReadinessCheck]) -> String {
 
 /// Handles `GET /metrics`: returns all metrics in the OpenMetrics text format.
 pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
-    let statuses = super::metrics::automation_statuses(&api).await;
-    match api.metrics.render(&api, &statuses) {
+    let (statuses, hosts) =
+        tokio::join!(super::metrics::automation_statuses(&api), super::metrics::count_hosts(&api));
+    match api.metrics.render(&api, &statuses, hosts) {
         Ok(text) => {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], text).into_response()

@@ -1,10 +1,12 @@
 //! Routes that show the accepted minions and the master that each is connected to.
 
+use super::host::HostReader;
 use super::{Api, ApiResult};
 use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
+use saltern_store::Tables;
 use saltern_wire::api::{ApiErrorCode, MinionList, MinionView};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::{MasterList, master_name};
@@ -35,6 +37,10 @@ pub async fn list(
 
         let readable = tables.accepted().into_iter().filter(|(_, id)| operator.can_read(id));
         let mut minions: Vec<MinionView> = readable.map(view).collect();
+        let reader = HostReader::new(api, tables);
+        for minion in &mut minions {
+            minion.conditions = reader.view(minion.ordinal, minion.id.clone())?.conditions;
+        }
         minions.sort_by(|one, other| one.id.cmp(&other.id));
 
         let coverage = api.presence.coverage();
@@ -57,32 +63,10 @@ pub async fn show(
     operator.require_read(&id)?;
 
     api.read(move |api, tables| {
-        // Only an accepted minion has an ordinal, the number that identifies it in the replicated
-        // state.
-        let Some(ordinal) = tables.ordinal_of(&id) else {
-            let message = match tables.key(&id).map(|key| key.state) {
-                None | Some(KeyState::Denied | KeyState::Accepted) => {
-                    format!(
-                        "minion {id} not found; run `saltern minion list` to see the accepted \
-                         minions"
-                    )
-                }
-                Some(KeyState::Pending) => {
-                    format!(
-                        "the key of minion {id} is not accepted yet; accept it with `saltern key \
-                         accept {id}`"
-                    )
-                }
-                Some(KeyState::Rejected) => format!(
-                    "the key of minion {id} is rejected; to accept it anyway, run `saltern key \
-                     accept --include-decided {id}`"
-                ),
-            };
-            return Err(HttpError::new(ApiErrorCode::NotFound, message));
-        };
-
+        let ordinal = require_accepted(tables, &id)?;
         let mut view = minion_view(api, api.master_list().as_ref(), ordinal, id.clone());
         let only_this_minion = std::iter::once(ordinal.0).collect();
+        view.conditions = HostReader::new(api, tables).view(ordinal, id.clone())?.conditions;
         view.coverage = Some(api.presence.coverage().into());
         view.last_job =
             tables.newest_jobs_of(&only_this_minion, JOBS_SCANNED_MAX)?.remove(&ordinal);
@@ -98,8 +82,38 @@ pub async fn show(
     .await
 }
 
+/// Returns the ordinal of the minion `id`, the number that identifies it in the replicated state.
+///
+/// Fails with `NotFound` if the minion's key is not accepted.
+pub(super) fn require_accepted(tables: &Tables, id: &MinionId) -> Result<Ordinal, HttpError> {
+    if let Some(ordinal) = tables.ordinal_of(id) {
+        return Ok(ordinal);
+    }
+
+    let message = match tables.key(id).map(|key| key.state) {
+        None | Some(KeyState::Denied | KeyState::Accepted) => {
+            format!(
+                "minion {id} not found; run `saltern minion list` to see the accepted \
+                 minions"
+            )
+        }
+        Some(KeyState::Pending) => {
+            format!(
+                "the key of minion {id} is not accepted yet; accept it with `saltern key \
+                 accept {id}`"
+            )
+        }
+        Some(KeyState::Rejected) => format!(
+            "the key of minion {id} is rejected; to accept it anyway, run `saltern key \
+             accept --include-decided {id}`"
+        ),
+    };
+    Err(HttpError::new(ApiErrorCode::NotFound, message))
+}
+
 /// Builds a minion's API representation from what is known about its connection. The caller fills
-/// in the last job, the grains and the coverage (how many masters currently report their minions).
+/// in the conditions, the last job, the grains and the coverage (how many masters currently report
+/// their minions).
 fn minion_view(
     api: &Api,
     master_list: Option<&MasterList>,
@@ -124,6 +138,7 @@ fn minion_view(
         since: whereabouts.since,
         version: whereabouts.version,
         round_trip_us: whereabouts.round_trip_us,
+        conditions: Vec::new(),
         last_job: None,
         grains: None,
         coverage: None,

@@ -42,6 +42,8 @@ mod git;
 pub mod health;
 pub mod history;
 mod hook;
+pub mod host;
+pub mod inventory;
 pub mod job;
 pub mod job_control;
 pub mod key;

@@ -174,7 +174,7 @@ fn describe_path_parameter(path: &str) -> &'static str {
         Some("enrolments") => "The id of the enrolment token or of the allowed grain value.",
         Some("events") => "The id of the event, such as `4711.0`.",
         Some("jobs") => "The id of the job.",
-        Some("minions") => "The id of the minion.",
+        Some("hosts" | "minions") => "The id of the minion.",
         Some("orchestrations") => "The id of the orchestration, which is a jid.",
         Some("rollouts") => "The id of the rollout, which is a jid.",
         Some("tokens") => "The id or the name of the token.",

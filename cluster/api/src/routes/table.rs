@@ -3,8 +3,8 @@
 use super::openapi::Route;
 use super::{
     audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
-    event_history, files, forecast, freeze, history, job, job_control, key, member, mine, minion,
-    moves, orchestration, output, pillar, rollout, snapshot, token, webhook,
+    event_history, files, forecast, freeze, history, host, inventory, job, job_control, key,
+    member, mine, minion, moves, orchestration, output, pillar, rollout, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -87,6 +87,27 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .role(Viewer),
         Route::get("/v1/minions/{id}", minion::show, "Get a minion with its grains").role(Viewer),
+        Route::get("/v1/hosts", host::list, "List hosts with their conditions, and count them")
+            .role(Viewer),
+        Route::get("/v1/hosts/{id}", host::show, "Get the health of a host").role(Viewer),
+        Route::get(
+            "/v1/hosts/{id}/state-runs",
+            host::state_runs,
+            "List a host's recent state runs",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/hosts/{id}/grain-changes",
+            host::grain_changes,
+            "List the recent changes to a host's grains",
+        )
+        .role(Viewer),
+        Route::get("/v1/inventory.csv", inventory::as_csv, "Download the list of hosts as CSV")
+            .role(Viewer)
+            .streams("text/csv"),
+        Route::get("/v1/inventory.json", inventory::as_json, "Download the list of hosts as JSON")
+            .role(Viewer)
+            .streams("application/json"),
         Route::post("/v1/runners", super::runner::call, "Call a runner or wheel function")
             .role(Viewer),
         Route::get("/v1/orchestrations", orchestration::list, "List orchestrations, newest first")

@@ -138,6 +138,9 @@ async fn send_target(
     // GET requests carry the target in the URL, where long ones do not fit.
     if target.expression.len() <= QUERY_BYTES_MAX {
         get(attack, "GET /v1/mine", description, expected, &query).await?;
+        for entrance in ["GET /v1/hosts", "GET /v1/inventory.csv", "GET /v1/inventory.json"] {
+            get(attack, entrance, description, expected, &query).await?;
+        }
         get(attack, "GET /ui/run", description, expected, &query).await?;
     }
 
@@ -194,6 +197,7 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     {
         for (entrance, parameter) in [
             ("GET /v1/jobs", "minion"),
+            ("GET /ui/jobs", "minion"),
             ("GET /v1/jobs", "function"),
             ("GET /v1/audit", "action"),
             ("GET /v1/event-history", "tag"),

@@ -7,17 +7,23 @@
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use saltern_client::query;
+use saltern_client::{ClientError, query};
 use saltern_pubsub::clock::SystemClock;
-use saltern_wire::api::{JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion};
+use saltern_wire::api::{
+    ApiError, ApiErrorCode, JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion,
+};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
 use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
+use std::time::Duration;
 
 /// The maximum number of jobs that a master returns in one page.
 const PAGE_MAX: usize = 1000;
+
+/// The longest wait for the next chunk of a file download.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options that select which jobs are listed.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -126,6 +132,27 @@ pub async fn fetch_jobs(
     }
 
     Ok(listed)
+}
+
+/// Streams the file at the API's `path` to standard output.
+///
+/// Fails if the request fails, and with `Busy` if the download breaks off or stalls.
+pub async fn print_download(path: &str, session: &mut Session) -> Result<(), CliError> {
+    let mut reply = session.client.download(path).await?;
+    loop {
+        match tokio::time::timeout(CHUNK_TIMEOUT, reply.chunk()).await {
+            Ok(Some(Ok(chunk))) => session.screen.write_bytes(&chunk)?,
+            Ok(None) => return Ok(()),
+            Ok(Some(Err(_))) | Err(_) => {
+                let failure = ApiError::new(
+                    ApiErrorCode::Busy,
+                    "the download of the file was interrupted, so the output is incomplete; try \
+                     again",
+                );
+                return Err(ClientError::Refused { failure }.into());
+            }
+        }
+    }
 }
 
 /// Fetches a job with all of its returns, page by page.

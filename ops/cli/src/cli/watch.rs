@@ -70,7 +70,13 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
                     | JobCommand::Show { .. }
                     | JobCommand::Why { .. }
             )
-            | ApiCommand::Minion(MinionCommand::List { .. } | MinionCommand::Show { .. })
+            | ApiCommand::Minion(
+                MinionCommand::List { .. }
+                    | MinionCommand::Inventory(_)
+                    | MinionCommand::Runs { .. }
+                    | MinionCommand::GrainChanges { .. }
+                    | MinionCommand::Show { .. }
+            )
             | ApiCommand::Cluster(
                 ClusterCommand::Status
                     | ClusterCommand::Forecast { .. }

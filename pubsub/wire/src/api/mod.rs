@@ -485,6 +485,9 @@ pub struct MinionView {
     pub ordinal: Ordinal,
     /// Whether the minion is connected to a master.
     pub presence: Presence,
+    /// The conditions of the minion's host, with the most serious first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<host::Condition>,
     /// The name of the master that the minion is connected to, or was last connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master: Option<String>,

@@ -14,6 +14,7 @@ mod drift;
 mod events;
 mod files;
 mod freezes;
+mod health;
 mod moves;
 mod orchestrations;
 mod output;
@@ -23,6 +24,7 @@ mod regions;
 mod rollouts;
 mod traffic;
 
+pub(super) use health::count_hosts;
 pub(super) use reactor::automation_statuses;
 
 use crate::routes::Api;
@@ -98,13 +100,15 @@ impl Metrics {
     }
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
-    /// `statuses` has the progress of the automations, which takes too long to read here.
+    /// `statuses` has the progress of the automations, and `hosts` the counts by condition. Both
+    /// take too long to read here.
     ///
     /// Fails only if a metric cannot be encoded.
     pub fn render(
         &self,
         api: &Api,
         statuses: &BTreeMap<AutomationId, AutomationStatus>,
+        hosts: Option<saltern_wire::api::host::HostCounts>,
     ) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
@@ -132,6 +136,7 @@ impl Metrics {
         files::register(&mut registry, api);
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);
+        health::register(&mut registry, api, hosts);
         rollouts::register(&mut registry, api);
         let rows = api.consensus.tables().automations();
         reactor::register(&mut registry, &rows, statuses, api.consensus.now());

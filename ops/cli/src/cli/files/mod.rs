@@ -10,20 +10,15 @@ use super::{CliError, Session};
 use crate::output::style::sanitize;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{Environments, FileDiffOutput, FileListOutput, FileLogOutput};
-use saltern_client::{ClientError, query};
+use saltern_client::query;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult, RemoveSources};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{FileRevision, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::rollback::hold_notice;
 use serde::de::DeserializeOwned;
-use std::time::Duration;
 
 /// The minimum number of entries in a full page of a listing. A shorter page is the last one.
 const FULL_PAGE_MIN: usize = 1_000;
-
-/// The longest wait for the next chunk of a file download.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The subcommands of `saltern files`, which work on file and pillar trees.
 #[derive(Debug, clap::Subcommand)]
@@ -359,24 +354,9 @@ pub(crate) async fn get_files_resource<T: DeserializeOwned>(
     session.unwrap_response(response)
 }
 
-/// Streams the file that the query string `parameters` selects to standard output. Fails with
-/// `Busy` if the download breaks off or stalls.
+/// Streams the file that the query string `parameters` selects to standard output.
 async fn print_file(parameters: &str, session: &mut Session) -> Result<(), CliError> {
-    let mut reply = session.client.download(&format!("/v1/files/content?{parameters}")).await?;
-    loop {
-        match tokio::time::timeout(CHUNK_TIMEOUT, reply.chunk()).await {
-            Ok(Some(Ok(chunk))) => session.screen.write_bytes(&chunk)?,
-            Ok(None) => return Ok(()),
-            Ok(Some(Err(_))) | Err(_) => {
-                let failure = ApiError::new(
-                    ApiErrorCode::Busy,
-                    "the download of the file was interrupted, so the output is incomplete; try \
-                     again",
-                );
-                return Err(ClientError::Refused { failure }.into());
-            }
-        }
-    }
+    super::lookup::print_download(&format!("/v1/files/content?{parameters}"), session).await
 }
 
 /// Prints the warnings and the result of pushing files to an environment or removing them from it.

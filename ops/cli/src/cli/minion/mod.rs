@@ -1,13 +1,16 @@
-//! `saltern minion list|show|label|move`: inspects and manages the accepted minions.
+//! `saltern minion`: inspects and manages the accepted minions.
 
+mod health;
 pub(super) mod label;
 pub(super) mod moving;
 
+use super::lookup::one_of;
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_client::segment;
+use saltern_wire::api::host::Condition;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::key::CLONED;
 use saltern_wire::time::latency;
@@ -22,6 +25,33 @@ pub enum MinionCommand {
         /// List only minions in this state
         #[arg(long, value_enum, value_name = "STATE")]
         state: Option<PresenceState>,
+        /// List only minions whose host has this condition
+        #[arg(
+            long,
+            value_name = "CONDITION",
+            value_parser = one_of(&Condition::ALL, Condition::as_str)
+        )]
+        condition: Option<Condition>,
+    },
+    /// List hosts with their conditions, operating system, address, labels and last state run
+    ///
+    /// The masters answer from what they have stored, so hosts that are offline are included.
+    #[command(after_help = "Examples:\n  saltern minion inventory --condition failed\n  saltern \
+                            minion inventory -G os:Debian --grains kernelrelease --csv")]
+    Inventory(health::InventoryArgs),
+    /// List a minion's state runs of the last 35 days, newest first
+    ///
+    /// Plans and other dry runs are not listed.
+    #[command(after_help = "Example:\n  saltern minion runs web-a")]
+    Runs {
+        /// The id of the minion
+        id: MinionId,
+    },
+    /// List the recent changes to a minion's grains, newest first
+    #[command(after_help = "Example:\n  saltern minion grain-changes web-a")]
+    GrainChanges {
+        /// The id of the minion
+        id: MinionId,
     },
     /// Show a minion's connection details and grains
     #[command(after_help = "Example:\n  saltern minion show web-a")]
@@ -104,13 +134,14 @@ impl PresenceState {
 /// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        MinionCommand::List { state } => {
+        MinionCommand::List { state, condition } => {
             let response = session.client.get("/v1/minions", "").await?;
             let list: MinionList = session.unwrap_response(response)?;
             let coverage = coverage_summary(&list);
             let mut shown = list;
             shown.minions.retain(|minion| {
                 state.is_none_or(|state| state == PresenceState::from_presence(minion.presence))
+                    && condition.is_none_or(|wanted| minion.conditions.contains(&wanted))
             });
             session.screen.show(&MinionListOutput { list: shown, coverage })?;
         }
@@ -120,6 +151,9 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
             let minion: MinionView = session.unwrap_response(response)?;
             session.screen.show(&MinionOutput(minion))?;
         }
+        MinionCommand::Inventory(args) => health::inventory(args, session).await?,
+        MinionCommand::Runs { id } => health::runs(&id, session).await?,
+        MinionCommand::GrainChanges { id } => health::grain_changes(&id, session).await?,
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
     }
@@ -175,7 +209,16 @@ fn describe_minion(minion: &MinionView) -> String {
     let freezes = minion.freezes.iter().map(ToString::to_string);
     let bans = freezes.chain(minion.hold.iter().map(ToString::to_string));
     let bans = bans.map(|ban| style::paint(WARN, &style::sanitize(&ban)));
-    bans.chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ")
+    let troubles = troubles(minion).map(|label| style::paint(BAD, label));
+    troubles.chain(bans).chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the labels of the conditions that a minion's presence and freezes do not already show.
+fn troubles(minion: &MinionView) -> impl Iterator<Item = &'static str> {
+    let is_trouble = |condition: &Condition| {
+        matches!(condition, Condition::Failed | Condition::LowDisk | Condition::Drifted)
+    };
+    minion.conditions.iter().copied().filter(is_trouble).map(Condition::label)
 }
 
 /// Formats a round trip of `micros` microseconds. The longer it is, the fewer decimals it gets.
@@ -239,9 +282,11 @@ impl Printable for MinionListOutput {
             let presence = minion.cloned.map_or(presence, |_| "cloned");
             let frozen = if minion.freezes.is_empty() { "" } else { ", frozen" };
             let held = if minion.hold.is_none() { "" } else { ", held" };
+            let mut status = vec![format!("{presence}{frozen}{held}")];
+            status.extend(troubles(minion).map(str::to_owned));
             table.row([
                 minion.id.to_string(),
-                format!("{presence}{frozen}{held}"),
+                status.join(", "),
                 minion.master.clone().unwrap_or_default(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(round_trip).unwrap_or_default(),
@@ -334,6 +379,7 @@ mod tests {
             last_job: None,
             grains: None,
             coverage: None,
+            conditions: Vec::new(),
             cloned: None,
             freezes: Vec::new(),
             hold: None,

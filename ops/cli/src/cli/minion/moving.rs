@@ -256,6 +256,7 @@ mod tests {
             last_job: None,
             grains: None,
             coverage: None,
+            conditions: Vec::new(),
             cloned: None,
             freezes: Vec::new(),
             hold: None,
