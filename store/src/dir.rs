@@ -31,6 +31,9 @@ pub const LOG: &str = "log";
 pub const STATE: &str = "state";
 /// The name of the subdirectory of the data directory that holds the snapshots.
 pub const SNAPSHOTS: &str = "snapshots";
+/// The name of the subdirectory of the data directory that holds the statistics of hosts. They are
+/// not part of the replicated state, and this module does not open them.
+pub const STATISTICS: &str = "statistics";
 
 /// The open log, tables and snapshots of a master's data directory.
 pub struct Stores<E: LogEntry> {

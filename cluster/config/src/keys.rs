@@ -160,6 +160,12 @@ saltern_config_loader::keys! {
             )]
             disk_reserve_mib: u64,
 
+            /// The disk space that the statistics of hosts may take on this master, in bytes. Above
+            /// it, the oldest statistics are deleted first. The default is 8 GiB, and the minimum
+            /// is 64 MiB.
+            #[key(Integer, default = "8589934592")]
+            statistics_bytes_max: u64,
+
             /// The directory in which this master saves scheduled backups. Under systemd, any
             /// directory other than `/var/backups/saltern` needs a `ReadWritePaths=` line.
             #[key(

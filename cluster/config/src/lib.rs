@@ -85,6 +85,8 @@ pub struct Config {
     /// The space to keep free on the disk of the data directory, in MiB. `None` reserves a share of
     /// the disk. See `saltern_consensus::space`.
     pub disk_reserve_mib: Option<u64>,
+    /// The size above which the oldest statistics of hosts are deleted, in bytes.
+    pub statistics_bytes_max: u64,
     /// The number of minions that this master must be able to serve. It refuses to start if the
     /// system's limits are too low for them. With `None`, it serves as many as it has file
     /// descriptors for.

@@ -39,6 +39,7 @@ use saltern_members::settings::Applier;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
+use saltern_statistics::{Statistics, StoreConfig};
 use saltern_store::command::{Effect, Proposal};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, StoreError, StoreHealth, Stores};
@@ -95,6 +96,9 @@ pub struct NodeConfig {
     pub level: u32,
     /// The settings for rendering pillar.
     pub pillar: PillarConfig,
+    /// The settings for storing the statistics of hosts. With `None`, as in the simulation, they
+    /// stay in this master's memory and no task looks after them.
+    pub statistics: Option<StoreConfig>,
 }
 
 /// The settings for monitoring the free space on the disk of the data directory.
@@ -142,6 +146,8 @@ pub struct Node {
     pub presence: Presence,
     /// The sessions of the minions attached to this master.
     pub sessions: Sessions,
+    /// The statistics of all hosts.
+    pub statistics: Statistics,
     /// The service through which jobs are submitted.
     pub jobs: Arc<Jobs>,
     /// The reactor and the other automations, which run whenever this master leads.
@@ -193,7 +199,8 @@ impl Node {
         let starting = start_group(&config, &dependencies, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) =
             in_runtime(dependencies.raft_runtime.as_ref(), starting).await?;
-        let Dependencies { io, repositories, sessions_runtime, connections_max, .. } = dependencies;
+        let Dependencies { io, engine, repositories, sessions_runtime, connections_max, .. } =
+            dependencies;
         let consensus = Consensus::new(
             credentials.master,
             Arc::clone(&credentials.shares),
@@ -271,6 +278,9 @@ impl Node {
             ));
         }
 
+        let statistics = start_statistics(&config, &consensus, engine, &tasks, &stop).await;
+        service.set_statistics(statistics.clone());
+
         // Start tracking attached minions and collecting their returns.
         presence.start(Arc::new(PresenceOverMesh(Arc::clone(&mesh))), &tasks, stop.clone());
         let inbox = inbox::Inbox::start(
@@ -313,6 +323,7 @@ impl Node {
             },
             presence: presence.clone(),
             inbox,
+            statistics: statistics.clone(),
             pillar: Some(pillar.clone()),
             file_server: Some(FileServer::new(
                 files.clone(),
@@ -379,6 +390,7 @@ impl Node {
             pillar,
             presence,
             sessions,
+            statistics,
             jobs,
             automations,
             runners,
@@ -589,6 +601,25 @@ async fn start_group(
     )
     .await?;
     Ok((group, service, mesh, health))
+}
+
+/// Opens the statistics of hosts, and starts their upkeep and their replication.
+async fn start_statistics(
+    config: &NodeConfig,
+    consensus: &Consensus,
+    engine: Arc<dyn Engine>,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> Statistics {
+    let Some(store_config) = config.statistics else {
+        return Statistics::in_memory(Arc::clone(consensus.clock()));
+    };
+
+    let statistics = Statistics::open(store_config, consensus, engine, &config.data_dir).await;
+    let replication = statistics.clone().run_replication(Arc::clone(consensus.mesh()));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(replication));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(statistics.clone().run_upkeep()));
+    statistics
 }
 
 /// Starts monitoring the free space on the data directory's disk, and returns the handle to read

@@ -16,6 +16,7 @@ use saltern_fileserver::Files;
 use saltern_members::bootstrap::grant;
 use saltern_members::membership::{change, secrets, wiped};
 use saltern_pillar::Pillars;
+use saltern_statistics::Statistics;
 use saltern_store::command::{Command, CommandError, FilesCommand, MasterCommand, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
@@ -36,6 +37,8 @@ pub struct MasterService {
     handlers: OnceLock<RequestHandlers>,
     /// The minion sessions of this master. They are set once it accepts minions.
     sessions: OnceLock<Sessions>,
+    /// The statistics of hosts. They are set once their database has been opened.
+    statistics: OnceLock<Statistics>,
     /// The cluster settings that this master's configuration sets.
     configured: ConfiguredSettings,
 }
@@ -58,6 +61,7 @@ impl MasterService {
             admitted: RwLock::default(),
             handlers: OnceLock::new(),
             sessions: OnceLock::new(),
+            statistics: OnceLock::new(),
             configured,
         }
     }
@@ -82,6 +86,12 @@ impl MasterService {
     pub fn set_sessions(&self, sessions: Sessions) {
         // A second call can be ignored, because each process has only one set of sessions.
         let _ = self.sessions.set(sessions);
+    }
+
+    /// Supplies the statistics of hosts, so that other masters can read them.
+    pub fn set_statistics(&self, statistics: Statistics) {
+        // A second call can be ignored, because each process has only one store of statistics.
+        let _ = self.statistics.set(statistics);
     }
 
     /// Replaces the set of admitted masters with those of a new master list. From now on, a peer is
@@ -264,6 +274,13 @@ impl MeshService for MasterService {
                 or_failed(files.handle_peer_request(from, request).await, Response::Files)
             }
             Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
+            Request::Statistics(request) => match self.statistics.get() {
+                Some(statistics) => or_failed(
+                    statistics.handle_peer_request(from, request).await,
+                    Response::Statistics,
+                ),
+                None => Response::Failed("this master is still starting; try again shortly".into()),
+            },
             // The peer lacks the current state secret.
             Request::StateSecret => or_failed(
                 secrets::secret_for_peer(consensus, credentials, from).await,

@@ -24,6 +24,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::StopSignals;
 use saltern_pubsub::zmq::{AvailableResources, ConnectionLimits, RequiredResources, ZmqTransport};
 use saltern_sources::{Followers, Sources};
+use saltern_statistics::StoreConfig;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{FlushBy, StoreError};
 use saltern_wire::LogicalTime;
@@ -484,6 +485,7 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
         disk_watch: Some(DiskWatch {
             reserve_bytes: config.disk_reserve_mib.map(|mib| mib.saturating_mul(1024 * 1024)),
         }),
+        statistics: Some(StoreConfig { bytes_max: config.statistics_bytes_max }),
         drill: Some(drill.clone()),
         level: saltern_wire::feature_level::LEVEL,
     }

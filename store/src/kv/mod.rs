@@ -7,8 +7,9 @@
 //!                                      └─ memory  for the simulation: models what a crash loses
 //! ```
 //!
-//! An *instance* is one database in its own directory. A master has two: the *log* instance holds
-//! the Raft log, and the *state* instance holds the replicated state.
+//! An *instance* is one database in its own directory. A master has three: the *log* instance holds
+//! the Raft log, the *state* instance holds the replicated state, and the *statistics* instance
+//! holds the statistics of hosts.
 //!
 //! # Invariants
 //!
@@ -17,6 +18,7 @@
 //! - A log instance is durable up to the last [`Kv::sync`].
 //! - A state instance is durable up to the last [`Kv::flush`]. It has no write-ahead log, because
 //!   the Raft log serves as one.
+//! - A statistics instance survives a crash of the process. A power cut may lose its last writes.
 //! - Keys include their shard (see [`crate::table`]), but an engine never interprets a key.
 
 pub mod disk;
@@ -99,6 +101,19 @@ pub enum Table {
     /// Name → an automation and its memory, event id and rule → the record of a reaction, and jid →
     /// the result of a runner call.
     Automations,
+    /// Hour, minion ordinal (its number), time → a row of a host's statistics. This table and the
+    /// following ones are part of the database of statistics, which is not replicated by Raft.
+    StatisticsFine,
+    /// Day, minion ordinal (its number), half hour → a row of statistics that is kept for longer.
+    StatisticsCoarse,
+    /// Minion ordinal (its number) → the host's newest row of statistics.
+    StatisticsHosts,
+    /// Schema id → a list of series, and the time until which it is needed.
+    StatisticsSchemas,
+    /// Position → a reference to a row of statistics, in the order of arrival.
+    StatisticsFeed,
+    /// Name → a cursor or another small record about the statistics.
+    StatisticsMeta,
 }
 
 impl Table {
@@ -132,6 +147,16 @@ impl Table {
         Self::Automations,
     ];
 
+    /// The tables of the database that holds the statistics of hosts.
+    pub const OF_STATISTICS: [Self; 6] = [
+        Self::StatisticsFine,
+        Self::StatisticsCoarse,
+        Self::StatisticsHosts,
+        Self::StatisticsSchemas,
+        Self::StatisticsFeed,
+        Self::StatisticsMeta,
+    ];
+
     /// Returns the name of the table's column family.
     pub fn name(self) -> &'static str {
         match self {
@@ -160,6 +185,12 @@ impl Table {
             Self::Events => "events",
             Self::Webhooks => "webhooks",
             Self::Automations => "automations",
+            Self::StatisticsFine => "statistics_fine",
+            Self::StatisticsCoarse => "statistics_coarse",
+            Self::StatisticsHosts => "statistics_hosts",
+            Self::StatisticsSchemas => "statistics_schemas",
+            Self::StatisticsFeed => "statistics_feed",
+            Self::StatisticsMeta => "statistics_meta",
         }
     }
 }
@@ -172,6 +203,9 @@ pub enum InstanceKind {
     /// An instance that holds the replicated state. Writes are durable up to the last
     /// [`Kv::flush`].
     State,
+    /// An instance that holds the statistics of hosts. It is never synced, so a power cut may lose
+    /// the writes since the last [`Kv::flush`], from the newest backward.
+    Statistics,
 }
 
 impl InstanceKind {
@@ -180,6 +214,7 @@ impl InstanceKind {
         match self {
             Self::Log => &Table::OF_LOG,
             Self::State => &Table::OF_STATE,
+            Self::Statistics => &Table::OF_STATISTICS,
         }
     }
 }
@@ -452,6 +487,12 @@ pub trait Engine: Send + Sync + 'static {
     /// corrupt or was written by a newer build, or on an I/O error.
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError>;
 
+    /// Opens the database of statistics in `dir`, creating it if necessary.
+    ///
+    /// Fails with [`StoreError::Locked`] if the instance is already open. Also fails if it is
+    /// corrupt or was written by a newer build, or on an I/O error.
+    fn open_statistics(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError>;
+
     /// Returns whether a database has ever been created in `dir`.
     ///
     /// Fails if the directory cannot be listed.
@@ -551,10 +592,10 @@ mod tests {
 
     #[test]
     fn table_names_are_unique() {
-        let mut names: Vec<_> =
-            Table::OF_LOG.iter().chain(&Table::OF_STATE).map(|table| table.name()).collect();
+        let tables = [&Table::OF_LOG[..], &Table::OF_STATE, &Table::OF_STATISTICS].concat();
+        let mut names: Vec<_> = tables.iter().map(|table| table.name()).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), Table::OF_LOG.len() + Table::OF_STATE.len());
+        assert_eq!(names.len(), tables.len());
     }
 }

@@ -7,6 +7,9 @@
 //! A *state* instance has no WAL, because the Raft log serves as one. It flushes all tables
 //! atomically, so the last applied position never reaches the disk without the rows written up to
 //! that position.
+//!
+//! A *statistics* instance has a WAL that is never synced, and recovers the writes up to its first
+//! damaged record. It has less memory than the others, and compresses harder.
 
 use super::write_back::WriteBack;
 use super::{
@@ -53,6 +56,19 @@ const OP_HEADER_BYTES: usize = 16;
 /// database of an earlier version may lack the others.
 const ORIGINAL_STATE_TABLES: usize = 20;
 
+/// The size of the block cache of a statistics instance, in bytes.
+const STATISTICS_CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// The memory for unflushed rows of a statistics instance, and the maximum size of its write-ahead
+/// log, in bytes. It holds about two minutes of 6,000 hosts.
+const STATISTICS_WRITE_BUFFER_BYTES: usize = 16 * 1024 * 1024;
+/// The size of a block of statistics, in bytes. Some thirty rows of one host compress together.
+const STATISTICS_BLOCK_BYTES: usize = 16 * 1024;
+/// The size of a table file of statistics, in bytes. All instances share RocksDB's threads, and
+/// small files keep each compaction short.
+const STATISTICS_FILE_BYTES: u64 = 16 * 1024 * 1024;
+/// The maximum number of table files that a statistics instance keeps open.
+const STATISTICS_OPEN_FILES_MAX: i32 = 128;
+
 /// The storage engine for production, which uses RocksDB and the real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RocksEngine;
@@ -75,7 +91,10 @@ struct RocksKv {
 impl RocksEngine {
     fn open(self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         disk::make_dir(dir)?;
-        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
+        let cache = Cache::new_lru_cache(match kind {
+            InstanceKind::Log | InstanceKind::State => BLOCK_CACHE_BYTES,
+            InstanceKind::Statistics => STATISTICS_CACHE_BYTES,
+        });
         check_current_file(dir)?;
 
         let verifying = false;
@@ -107,9 +126,11 @@ fn column_families(
 ) -> Vec<ColumnFamilyDescriptor> {
     let tables = kind.tables().iter().filter(|table| !absent.contains(table));
     let names = tables.map(|table| table.name()).chain(["default"]);
-    names
-        .map(|name| ColumnFamilyDescriptor::new(name, table_options(name, cache, verifying)))
-        .collect()
+    let options = |name: &str| match kind {
+        InstanceKind::Log | InstanceKind::State => table_options(name, cache, verifying),
+        InstanceKind::Statistics => statistics_table_options(cache),
+    };
+    names.map(|name| ColumnFamilyDescriptor::new(name, options(name))).collect()
 }
 
 /// Returns the tables that the database in `dir` lacks because an earlier version wrote it.
@@ -161,6 +182,15 @@ fn instance_options(kind: InstanceKind) -> Options {
             options.set_max_total_wal_size(WAL_BYTES_MAX);
         }
         InstanceKind::State => options.set_atomic_flush(true),
+        InstanceKind::Statistics => {
+            options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+            options.set_db_write_buffer_size(STATISTICS_WRITE_BUFFER_BYTES);
+            options.set_max_total_wal_size(STATISTICS_WRITE_BUFFER_BYTES as u64);
+            options.set_max_open_files(STATISTICS_OPEN_FILES_MAX);
+
+            // By default, RocksDB reserves 4 MiB of the disk for a file of a few KiB.
+            options.set_manifest_preallocation_size(0);
+        }
     }
 
     options
@@ -200,6 +230,27 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
         options.set_max_sequential_skip_in_iterations(u64::MAX);
     }
 
+    options
+}
+
+/// Returns the RocksDB options for a column family of a statistics instance.
+fn statistics_table_options(cache: &Cache) -> Options {
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(cache);
+    blocks.set_block_size(STATISTICS_BLOCK_BYTES);
+    let bits_per_key = 10.0;
+    let block_based = false;
+    blocks.set_bloom_filter(bits_per_key, block_based);
+    blocks.set_cache_index_and_filter_blocks(true);
+
+    // Rows arrive in the order of their keys, so many files are moved down without being rewritten.
+    // They have to be compressed well from the start.
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&blocks);
+    options.set_compression_type(DBCompressionType::Zstd);
+    options.set_write_buffer_size(STATISTICS_WRITE_BUFFER_BYTES / 2);
+    options.set_target_file_size_base(STATISTICS_FILE_BYTES);
+    options.set_max_bytes_for_level_base(4 * STATISTICS_FILE_BYTES);
     options
 }
 
@@ -390,7 +441,7 @@ impl Kv for RocksKv {
                 .db
                 .flush_wal(true)
                 .map_err(|error| self.store_error("syncing the write-ahead log", &error)),
-            InstanceKind::State => Ok(()),
+            InstanceKind::State | InstanceKind::Statistics => Ok(()),
         }
     }
 
@@ -453,6 +504,10 @@ impl Engine for RocksEngine {
 
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
         Ok(Arc::new(WriteBack::new(self.open(dir, InstanceKind::State)?, dir)))
+    }
+
+    fn open_statistics(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
+        self.open(dir, InstanceKind::Statistics)
     }
 
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {

@@ -131,6 +131,15 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             "the cluster state",
             "it contains a table that belongs to the Raft log",
         )),
+        Table::StatisticsFine
+        | Table::StatisticsCoarse
+        | Table::StatisticsHosts
+        | Table::StatisticsSchemas
+        | Table::StatisticsFeed
+        | Table::StatisticsMeta => Err(StoreError::corrupt(
+            "the cluster state",
+            "it contains a table that belongs to the statistics",
+        )),
     }
 }
 

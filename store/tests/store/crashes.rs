@@ -44,6 +44,9 @@ impl Engine for PowerCutEngine {
         self.step(dir)?;
         self.disk.open_state(dir)
     }
+    fn open_statistics(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
+        self.disk.open_statistics(dir)
+    }
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
         self.disk.has_instance(dir)
     }

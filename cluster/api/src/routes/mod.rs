@@ -153,6 +153,8 @@ pub struct Api {
     pub presence: Presence,
     /// The minion sessions of this master.
     pub sessions: Sessions,
+    /// The statistics of all hosts.
+    pub statistics: saltern_statistics::Statistics,
     /// The statistics of the ZMTP proxy in front of the minion ports, if a proxy is running.
     pub(crate) proxy: Option<ZmtpProxy>,
     /// The source of job streams and event streams.
@@ -231,6 +233,7 @@ impl Api {
             credentials: Arc::clone(&node.credentials),
             presence: node.presence.clone(),
             sessions: node.sessions.clone(),
+            statistics: node.statistics.clone(),
             proxy,
             watch: node.watch.clone(),
             jobs: Arc::clone(&node.jobs),

@@ -14,6 +14,12 @@ use saltern_wire::settings::{ConfiguredSettings, Settings};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+/// The default of `statistics_bytes_max`, which is meant for a fleet of 6,000 hosts.
+const STATISTICS_BYTES_DEFAULT: u64 = 8 * 1024 * 1024 * 1024;
+
+/// The lowest value of `statistics_bytes_max`. It is a few times the database's write buffer.
+const STATISTICS_BYTES_MIN: u64 = 64 * 1024 * 1024;
+
 /// The four TCP ports that a master listens on.
 struct Ports {
     publish: u16,
@@ -43,6 +49,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
     let timing = timing(&keys)?;
     let has_explicit_timing = overrides_timing(&keys);
     let backup = backup_plan(&keys)?;
+    let statistics_bytes_max = statistics_bytes_max(&keys)?;
 
     // Cluster-wide settings live in the replicated state. The configuration only gives their
     // initial values (the seeds).
@@ -77,6 +84,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         log_compact_mib: keys.log_compact_mib.unwrap_or(256).max(1),
         log_keep_mib: keys.log_keep_mib.unwrap_or(64),
         disk_reserve_mib: keys.disk_reserve_mib,
+        statistics_bytes_max,
         minions_max: keys.minions_max,
         connections_per_address_max: keys.connections_per_address_max,
         tcp_congestion: keys.tcp_congestion.unwrap_or_default(),
@@ -87,6 +95,18 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         seeds,
         configured_settings,
     })
+}
+
+/// Returns the disk space for statistics, in bytes. Fails if it is too small to hold any.
+fn statistics_bytes_max(keys: &MasterKeys) -> Result<u64, ConfigError> {
+    let bytes = keys.statistics_bytes_max.unwrap_or(STATISTICS_BYTES_DEFAULT);
+    if bytes < STATISTICS_BYTES_MIN {
+        return Err(ConfigError::Contradiction(format!(
+            "statistics_bytes_max is {bytes}, which is too small; give it in bytes, and use at \
+             least {STATISTICS_BYTES_MIN} (64 MiB)"
+        )));
+    }
+    Ok(bytes)
 }
 
 /// Returns the first problem of each independent group of keys. [`config`] stops at the first of

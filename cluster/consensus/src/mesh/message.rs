@@ -37,6 +37,9 @@ pub enum Channel {
     Bulk = 5,
     /// The live output of jobs. Its own connection keeps it from delaying anything else.
     Output = 6,
+    /// The statistics of hosts. Their own connection keeps a copy of the history from delaying
+    /// returns, and a request that hangs from closing their connection.
+    Statistics = 7,
 }
 
 impl Channel {
@@ -56,6 +59,7 @@ impl Channel {
             [HELLO_VERSION, 4] => Some(Self::Work),
             [HELLO_VERSION, 5] => Some(Self::Bulk),
             [HELLO_VERSION, 6] => Some(Self::Output),
+            [HELLO_VERSION, 7] => Some(Self::Statistics),
             _ => None,
         }
     }
@@ -187,6 +191,8 @@ pub enum Request {
         /// The job, and the offset in its output.
         request: OutputRequest,
     },
+    /// Reads the peer's statistics of hosts. The response is [`Response::Statistics`].
+    Statistics(crate::mesh::statistics::StatisticsRequest),
 }
 
 /// The request of a master that lost its data to rejoin under a fresh id.
@@ -366,6 +372,8 @@ pub enum Response {
     Files(crate::mesh::files::FilesReply),
     /// A digest of the settings with which the responding master renders pillar.
     PillarSettings(String),
+    /// The response to a request for statistics of hosts.
+    Statistics(crate::mesh::statistics::StatisticsReply),
     /// The requester has been removed from the cluster. The proof is this signed master list, which
     /// omits it.
     Expelled(Box<Signed<MasterList>>),

@@ -12,6 +12,7 @@
 //!                           Work       proposals, presence and probes
 //!                           Bulk       proposals that carry data from minions
 //!                           Output     live output of jobs
+//!                           Statistics rows of the hosts' statistics
 //! ```
 //!
 //! Each channel has its own connection. So a snapshot or a burst of proposals never delays a
@@ -27,6 +28,7 @@ pub mod latency;
 pub mod message;
 pub mod presence;
 pub mod server;
+pub mod statistics;
 pub mod tls;
 
 use crate::mesh::caller::Caller;

@@ -217,7 +217,8 @@ async fn serve_link(
             | Channel::Snapshot
             | Channel::Work
             | Channel::Bulk
-            | Channel::Output),
+            | Channel::Output
+            | Channel::Statistics),
         ) => {
             let work_runtime = offload.as_ref().map(|offload| offload.runtime.clone());
             let serving = serve_requests(from, link, Arc::clone(&service), work_runtime);

@@ -170,7 +170,7 @@ pub(crate) async fn execute_call(
         Call::ScheduledRun { number, report } => {
             super::scheduled_runs::report(shared, caller, number, *report).await
         }
-        Call::Statistics(_) => Err(CallError::Invalid("this master keeps no statistics".into())),
+        Call::Statistics(report) => super::statistics::receive(shared, caller, *report).await,
         Call::Files(call) => Ok((
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),

@@ -57,6 +57,7 @@ pub mod session;
 mod slots;
 pub mod standby;
 mod states;
+mod statistics;
 mod values;
 mod writer;
 
@@ -78,6 +79,7 @@ use saltern_fileserver::FileServer;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession, UnauthenticatedPeer};
+use saltern_statistics::Statistics;
 use saltern_store::StoreError;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
@@ -157,6 +159,8 @@ pub struct SessionsDependencies {
     pub presence: Presence,
     /// The inbox that writes minions' returns to the log.
     pub inbox: Inbox,
+    /// The store for the statistics that minions send.
+    pub statistics: Statistics,
     /// The server of the state tree's files, or `None` for a replica that has no links to other
     /// masters.
     pub file_server: Option<FileServer>,
@@ -193,6 +197,7 @@ pub struct SessionsState {
     pub(crate) publisher: SharedPublisher,
     pub(crate) presence: Presence,
     pub(crate) inbox: Inbox,
+    statistics: Statistics,
     file_server: Option<FileServer>,
     pillar: Option<Pillars>,
     pub(crate) credit: FlowControl,
@@ -261,6 +266,7 @@ impl Sessions {
             credentials,
             presence,
             inbox,
+            statistics,
             file_server,
             pillar,
             rejections,
@@ -302,6 +308,7 @@ impl Sessions {
             publisher,
             presence,
             inbox,
+            statistics,
             file_server,
             pillar,
             credit: flow_control,

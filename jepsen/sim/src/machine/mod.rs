@@ -413,6 +413,7 @@ impl Master {
                 ..self.timing()
             },
             disk_watch: None,
+            statistics: None,
             drill: None,
             level: self.level.get(),
         };

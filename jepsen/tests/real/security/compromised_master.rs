@@ -11,6 +11,7 @@ use saltern_consensus::mesh::files::{FilesCall, FilesRequest};
 use saltern_consensus::mesh::message::{Channel, RaftCall, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::presence::PresenceUpdate;
 use saltern_consensus::mesh::server::{MeshService, PeerRejection, serve};
+use saltern_consensus::mesh::statistics::{CopyPosition, StatisticsRequest};
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::keyring::{RING_FILE, SecretBytes, make_secret_check};
@@ -175,6 +176,7 @@ impl Thief {
             },
             Request::Files(FilesRequest { tree: TreeKind::Pillar, call: FilesCall::Inventory }),
             Request::PillarSettings,
+            Request::Statistics(StatisticsRequest::Copy(CopyPosition::default())),
             Request::ReadOutput {
                 minion: Ordinal(1),
                 request: saltern_wire::live::OutputRequest {
@@ -244,6 +246,7 @@ fn kind(request: &Request) -> &'static str {
         Request::PillarSettings => "PillarSettings",
         Request::Dispatch { .. } => "Dispatch",
         Request::ReadOutput { .. } => "ReadOutput",
+        Request::Statistics(_) => "Statistics",
     }
 }
 

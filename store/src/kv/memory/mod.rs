@@ -557,6 +557,10 @@ impl Engine for MemoryEngine {
         self.open(dir, InstanceKind::State)
     }
 
+    fn open_statistics(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
+        self.open(dir, InstanceKind::Statistics)
+    }
+
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
         Ok(self.disk.lock().instances.contains_key(dir))
     }
