@@ -619,6 +619,64 @@ groups:
             shows the changes.
           runbook: ops/docs/runbook/schedule.md
 
+      - alert: SalternHostsFailed
+        expr: >-
+          max by (job) (saltern_hosts{condition="failed"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: some hosts have a failed state run
+          description: >-
+            A state run has failed, and no later run has fixed it for an hour. Run `saltern minion
+            inventory --condition failed` to find the hosts.
+          runbook: ops/docs/runbook/failed-hosts.md
+
+      - alert: SalternHostsDrifted
+        expr: >-
+          max by (job) (saltern_hosts{condition="drifted"}
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: some hosts have drifted
+          description: >-
+            A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
+            inventory --condition drifted` to find the hosts.
+          runbook: ops/docs/runbook/failed-hosts.md
+
+      - alert: SalternStatesFailed
+        expr: >-
+          max by (job) (increase(saltern_states_failed_total[15m])
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: states have failed
+          description: >-
+            At least one state has failed in the last 15 minutes. Run `saltern job list --failed
+            --since 15m` to find the jobs.
+          runbook: ops/docs/runbook/failed-hosts.md
+
+      - alert: SalternJobsFailed
+        expr: >-
+          max by (job) (increase(saltern_jobs_failed_total[15m])
+          and on (job, instance) saltern_quorum_fresh == 1) >= 5
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: many jobs have failed
+          description: >-
+            At least five jobs have failed in the last 15 minutes. Run `saltern job list --failed
+            --since 15m` to find them.
+          runbook: ops/docs/runbook/failed-hosts.md
+
       - alert: SalternMinionProblems
         expr: >-
           max by (job, reason) (saltern_minions_with_problems) > 0

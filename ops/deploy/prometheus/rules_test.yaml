@@ -927,6 +927,90 @@ tests:
                 UI shows the changes.
               runbook: ops/docs/runbook/schedule.md
 
+  - name: some hosts have a failed state run
+    interval: 1m
+    input_series:
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+      - series: saltern_hosts{job="saltern", instance="m1", condition="failed"}
+        values: 0x5 2x90
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: SalternHostsFailed
+      - eval_time: 70m
+        alertname: SalternHostsFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: some hosts have a failed state run"
+              description: >-
+                A state run has failed, and no later run has fixed it for an hour. Run `saltern
+                minion inventory --condition failed` to find the hosts.
+              runbook: ops/docs/runbook/failed-hosts.md
+
+  - name: some hosts have drifted
+    interval: 1m
+    input_series:
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+      - series: saltern_hosts{job="saltern", instance="m1", condition="drifted"}
+        values: 0x5 2x90
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: SalternHostsDrifted
+      - eval_time: 70m
+        alertname: SalternHostsDrifted
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: some hosts have drifted"
+              description: >-
+                A plan has found drift, and no run has fixed it for an hour. Run `saltern minion
+                inventory --condition drifted` to find the hosts.
+              runbook: ops/docs/runbook/failed-hosts.md
+
+  - name: states have failed
+    interval: 1m
+    input_series:
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+      - series: saltern_states_failed_total{job="saltern", instance="m1"}
+        values: 7x20 9x70
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: SalternStatesFailed
+      - eval_time: 25m
+        alertname: SalternStatesFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: states have failed"
+              description: >-
+                At least one state has failed in the last 15 minutes. Run `saltern job list --failed
+                --since 15m` to find the jobs.
+              runbook: ops/docs/runbook/failed-hosts.md
+
+  - name: many jobs have failed
+    interval: 1m
+    input_series:
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x95
+      - series: saltern_jobs_failed_total{job="saltern", instance="m1"}
+        values: 0x10 1x20 7x60
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SalternJobsFailed
+      - eval_time: 35m
+        alertname: SalternJobsFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: many jobs have failed"
+              description: >-
+                At least five jobs have failed in the last 15 minutes. Run `saltern job list
+                --failed --since 15m` to find them.
+              runbook: ops/docs/runbook/failed-hosts.md
+
   - name: schedules or beacons of minions do not work (failing_beacon)
     interval: 1m
     input_series:

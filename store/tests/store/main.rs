@@ -21,6 +21,7 @@ mod environments;
 mod events;
 mod fixtures;
 mod grains;
+mod health;
 mod ids;
 mod kv;
 mod levels;

@@ -1,6 +1,7 @@
 //! State runs through masters, with their pillar and their plans.
 
 mod freeze;
+mod health;
 mod holds;
 pub mod orchestration;
 pub mod pillar;

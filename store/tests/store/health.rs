@@ -1,0 +1,239 @@
+//! Tests of the health that the state machine derives from state runs, plans and grains.
+
+use crate::world::{
+    TestReplica, TestStorage, bootstrap, delete_key, job, minion_id, outcome, record_return,
+    return_parts, sign,
+};
+use saltern_store::command::{Command, JobCommand, MinionCommand};
+use saltern_store::view::{FailureTotals, HealthRecord};
+use saltern_wire::function::Invocation;
+use saltern_wire::job::{Job, Outcome};
+use saltern_wire::{JobId, Map, Ordinal, Value};
+use serde_json::json;
+
+const WEB: Ordinal = Ordinal(1);
+const DAY_SECONDS: u64 = 24 * 3600;
+
+fn enrolled(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["web", "db"]);
+    replica
+}
+
+/// Builds the outcome of a state run from words such as `a=failed b=ok`. The other results are
+/// `changed`, `predicted` and `drift`.
+fn states(results: &str) -> Outcome {
+    let mut entries = Map::new();
+    for (name, word) in results.split(' ').map(|pair| pair.split_once('=').unwrap()) {
+        let entry = match word {
+            "ok" => json!({"result": true, "changes": {}}),
+            "changed" => json!({"result": true, "changes": {"diff": "new"}}),
+            "failed" => json!({"result": false, "changes": {}, "comment": "no space"}),
+            "predicted" => json!({"result": null, "changes": {"diff": "new"}}),
+            "drift" => json!({"result": null, "changes": {"diff": "new"}, "__cause__": "drift"}),
+            other => panic!("unknown result {other}"),
+        };
+        entries.insert(format!("file_|-{name}_|-{name}_|-managed"), entry);
+    }
+    Outcome { value: entries.into(), ..outcome("", !results.contains("failed")) }
+}
+
+/// Builds the outcome of a run that failed before its first state.
+fn error(message: &str) -> Outcome {
+    Outcome { value: json!([message]), ..outcome("", false) }
+}
+
+/// Opens a job with the command `line` for the minions `ordinals`.
+fn open(replica: &mut TestReplica, line: &str, ordinals: &[u32]) -> JobId {
+    replica.advance_seconds(1);
+    let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    let Invocation { function, arguments, keywords } =
+        Invocation::from_words(&words[0], &words[1..]).unwrap();
+    let job = Job { function, arguments, keywords, ..job(replica.now, 1, ordinals, 60_000) };
+    replica.run(Command::Job(JobCommand::Open { job: sign(&job) })).unwrap();
+    job.jid
+}
+
+/// Runs the command `line` on the minion `web`, which returns `outcome`.
+fn run(replica: &mut TestReplica, line: &str, outcome: &Outcome) -> JobId {
+    let jid = open(replica, line, &[WEB.0]);
+    replica.run(record_return(WEB.0, return_parts(jid, outcome))).unwrap();
+    jid
+}
+
+fn health(replica: &TestReplica) -> HealthRecord {
+    replica.tables.health_of(WEB).unwrap()
+}
+
+fn failed_job(replica: &TestReplica) -> Option<JobId> {
+    health(replica).failed_run.map(|run| run.jid)
+}
+
+fn drifted_states(replica: &TestReplica) -> u32 {
+    health(replica).drift().map_or(0, |drift| drift.states)
+}
+
+fn report(replica: &mut TestReplica, grains: &Value) {
+    let facts = grains.as_object().unwrap().clone();
+    let minion = minion_id("web");
+    let command = MinionCommand::Facts { minion, incarnation: 1, version: "0.1.0".into(), facts };
+    replica.run(Command::Minion(command)).unwrap();
+}
+
+#[test]
+fn only_a_run_that_fixes_a_failed_highstate_hides_it() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let highstate = run(&mut replica, "state.apply", &states("a=failed b=failed c=changed"));
+    let summary = health(&replica).last_run.unwrap();
+    assert_eq!((summary.states, summary.changed, summary.failed), (3, 1, 2));
+    assert_eq!(summary.error.as_deref(), Some("a (file.managed): no space"));
+
+    for (line, outcome) in [
+        ("state.apply test=True", states("a=ok b=ok c=ok")),
+        ("state.apply mock=True", states("a=ok b=ok c=ok")),
+        ("state.plan", states("a=ok b=ok c=ok")),
+        ("state.apply", states("a=predicted b=predicted c=ok")),
+        ("state.apply", error("Refused: no state was applied, because this minion is frozen")),
+        ("state.apply", error("The function \"state.apply\" is running as PID 7")),
+        ("state.apply", outcome("Left out: no state was applied", true)),
+        ("state.single test.nop x", states("x=ok")),
+        ("state.apply first", states("a=changed")),
+    ] {
+        run(&mut replica, line, &outcome);
+        assert_eq!(failed_job(&replica), Some(highstate), "after {line}: {}", outcome.value);
+    }
+
+    run(&mut replica, "state.apply second", &states("b=changed"));
+    assert_eq!(failed_job(&replica), None);
+}
+
+#[test]
+fn any_success_fixes_a_mistyped_sls_but_not_a_broken_highstate() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let highstate = run(&mut replica, "state.highstate", &error("Rendering SLS 'web' failed"));
+    let typo = run(&mut replica, "state.apply wbe", &error("No matching sls found for 'wbe'"));
+    assert_eq!(failed_job(&replica), Some(typo));
+
+    run(&mut replica, "state.apply db", &states("d=ok"));
+    assert_eq!(failed_job(&replica), Some(highstate));
+
+    run(&mut replica, "state.deploy", &states("a=ok"));
+    assert_eq!(failed_job(&replica), None);
+}
+
+#[test]
+fn drift_counts_once_and_until_a_later_run_finds_its_state_in_order() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    run(&mut replica, "state.plan", &states("a=drift b=drift c=drift d=predicted"));
+    assert_eq!((drifted_states(&replica), health(&replica).last_run), (3, None));
+
+    for (line, outcome, expected) in [
+        ("state.plan first", states("a=drift"), 3),
+        ("state.plan", error("Rendering SLS 'web' failed"), 3),
+        ("state.plan at=main", states("a=ok b=ok c=ok"), 3),
+        ("state.apply first", states("a=failed"), 3),
+        ("state.apply first", states("a=changed"), 2),
+        ("state.apply test=True", states("a=ok b=ok c=predicted"), 1),
+        ("state.apply terse=True", states("d=changed"), 0),
+    ] {
+        run(&mut replica, line, &outcome);
+        assert_eq!(drifted_states(&replica), expected, "after {line}");
+    }
+}
+
+#[test]
+fn health_outlives_its_jobs_but_not_its_minion() {
+    for storage in TestStorage::both() {
+        let mut replica = enrolled(&storage);
+        let failed = run(&mut replica, "state.apply", &states("a=failed"));
+        run(&mut replica, "state.plan", &states("b=drift"));
+        run(&mut replica, "state.plan deleted", &states("c=drift"));
+        let late = open(&mut replica, "state.apply", &[WEB.0]);
+
+        replica.advance_seconds(30 * DAY_SECONDS);
+        replica.run(Command::Tick).unwrap();
+        assert_eq!(replica.tables.job(&failed).unwrap(), None);
+        assert_eq!((failed_job(&replica), drifted_states(&replica)), (Some(failed), 2));
+
+        // Only the findings about the highstate last for more than 35 days. A return from another
+        // minion advances the time, because a tick would delete the late job.
+        replica.advance_seconds(6 * DAY_SECONDS);
+        replica.run(record_return(2, return_parts(late, &states("a=ok")))).unwrap();
+        assert_eq!((failed_job(&replica), drifted_states(&replica)), (Some(failed), 1));
+        assert_eq!(replica.tables.state_runs(WEB).unwrap(), []);
+
+        run(&mut replica, "state.apply", &states("a=changed"));
+        replica.run(delete_key("web")).unwrap();
+        replica.run(record_return(WEB.0, return_parts(late, &states("a=failed")))).unwrap();
+        assert_eq!(health(&replica), HealthRecord::default());
+        assert_eq!(replica.tables.state_runs(WEB).unwrap(), []);
+    }
+}
+
+#[test]
+fn quiet_runs_do_not_displace_a_run_with_changes() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let changed = run(&mut replica, "state.apply", &states("a=changed"));
+
+    let quiet: Vec<JobId> =
+        (0..200).map(|_| run(&mut replica, "state.apply", &states("a=ok"))).collect();
+
+    let runs = replica.tables.state_runs(WEB).unwrap();
+    let jids: Vec<JobId> = runs.iter().map(|run| run.jid).collect();
+    assert_eq!((jids[0], &jids[1..]), (changed, &quiet[200 - 32..]));
+}
+
+#[test]
+fn a_job_that_fails_twice_counts_as_one_failed_job() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let jid = open(&mut replica, "state.apply", &[1, 2]);
+
+    // The second minion repeats its return.
+    for ordinal in [1, 2, 2] {
+        let parts = return_parts(jid, &states("a=failed b=failed"));
+        replica.run(record_return(ordinal, parts)).unwrap();
+    }
+    run(&mut replica, "state.apply test=True", &states("a=failed"));
+    run(&mut replica, "test.ping", &outcome("pong", true));
+
+    let expected = FailureTotals { jobs: 2, returns: 3, states: 4 };
+    assert_eq!(replica.tables.failure_totals().unwrap(), expected);
+}
+
+#[test]
+fn noisy_grains_do_not_displace_the_change_of_a_kernel() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    report(&mut replica, &json!({"kernelrelease": "6.1.0-17"}));
+
+    for number in 0..200 {
+        let mut grains = json!({"kernelrelease": "6.1.0-18", "pid": number});
+        grains[format!("once_{number}")] = "x".repeat(1000).into();
+        report(&mut replica, &grains);
+    }
+
+    let changes = replica.tables.grain_changes(WEB).unwrap();
+    let kernel = changes.iter().find(|change| change.grain == "kernelrelease").unwrap();
+    assert_eq!((&kernel.old, &kernel.new), (&json!("6.1.0-17"), &json!("6.1.0-18")));
+    assert_eq!(changes.len(), 64);
+    assert!(changes.iter().all(|change| change.new.to_string().len() < 300));
+}
+
+#[test]
+fn the_operating_system_and_the_address_follow_the_grains() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+
+    let addresses = ["127.0.0.1", "169.254.0.1", "not an address", "10.0.0.7"];
+    report(&mut replica, &json!({"os": "Debian", "osrelease": "12", "ipv4": addresses}));
+
+    let HealthRecord { os, address, .. } = health(&replica);
+    assert_eq!((os.as_deref(), address.as_deref()), (Some("Debian 12"), Some("10.0.0.7")));
+    assert_eq!(replica.tables.grain_changes(WEB).unwrap(), []);
+}
