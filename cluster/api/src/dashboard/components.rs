@@ -138,7 +138,7 @@ pub fn minion_path(minion: &MinionId) -> Path {
 
 /// Renders a job's id as a link to its page.
 pub fn job_link(jid: JobId) -> Markup {
-    html! { a href=(job_path(jid)) { (jid) } }
+    html! { a class="nowrap" href=(job_path(jid)) { (jid) } }
 }
 
 /// Renders a minion's id as a link to its page.

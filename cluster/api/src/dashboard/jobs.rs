@@ -110,7 +110,7 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
 
     html! {
         tr {
-            th scope="row" class="wide nowrap" { (job_link(job.jid)) }
+            th scope="row" class="wide" { (job_link(job.jid)) }
             td { (job_badge(job)) }
             td {
                 code {

@@ -26,7 +26,11 @@ pub struct InventoryArgs {
     #[arg(value_name = "TARGET", default_value = "*")]
     target: String,
     /// List only hosts with this condition
-    #[arg(long, value_name = "CONDITION", value_parser = one_of(&Condition::ALL, Condition::as_str))]
+    #[arg(
+        long,
+        value_name = "CONDITION",
+        value_parser = one_of(&Condition::ALL, Condition::as_str)
+    )]
     condition: Option<Condition>,
     /// List only hosts that have each of these words in their id, operating system, address or
     /// labels
