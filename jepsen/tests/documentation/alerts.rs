@@ -20,7 +20,9 @@ rule_files:
 ```
 
 A `critical` alert needs attention now. A `warning` can wait until working hours. In the summaries,
-`<job>` is the Prometheus job that scrapes the cluster, and `<instance>` is a master.
+`<job>` is the Prometheus job that scrapes the cluster, and `<instance>` is a master. In the alerts
+on the [statistics of hosts](../how-to/prometheus-hosts.md), `<job>` is `node` and `<instance>` is a
+minion.
 
 [Monitor a cluster](../how-to/monitoring.md) explains the setup, and [Metrics](metrics.md) describes
 the metrics in the expressions.

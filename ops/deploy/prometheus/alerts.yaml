@@ -691,6 +691,33 @@ groups:
             `saltern doctor` to find the minions.
           runbook: ops/docs/runbook/schedule.md
 
+      - alert: SalternRemoteWriteBehind
+        expr: saltern_remote_write_lag_seconds > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: remote write has fallen behind
+          description: >-
+            The receiver is down, refuses the master, or is too slow. The statistics wait on the
+            masters for two days. Run `saltern doctor` to see the reason.
+          runbook: ops/docs/runbook/remote-write.md
+
+      - alert: SalternRemoteWriteDropping
+        expr: increase(saltern_remote_write_dropped_rows_total[30m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: remote write has dropped statistics ({{ $labels.reason }})
+          description: >-
+            The receiver has refused rows, or they were deleted before it took them. A Prometheus
+            server needs `out_of_order_time_window` to take late rows. Run `saltern doctor` to see
+            the reason.
+          runbook: ops/docs/runbook/remote-write.md
+
       - alert: SalternReturnerUnknown
         expr: >-
           sum by (job)
@@ -705,3 +732,148 @@ groups:
             No destination gets the results of these runs. Run `saltern doctor` to find the
             returner.
           runbook: ops/docs/runbook/returner.md
+
+  # These rules read the statistics of hosts, whether Prometheus scrapes them or gets them by remote
+  # write. Only scraping produces the series `up`.
+  - name: saltern-hosts
+    rules:
+      - alert: SalternHostSilent
+        expr: |-
+          (up{job="node"} == 0 and on (job) max by (job) (up{job="node"}) == 1)
+          or (max by (job, instance) (last_over_time(node_boot_time_seconds{job="node"}[1h]))
+          unless on (job, instance) (node_boot_time_seconds or last_over_time(up[2h]))
+          and on (job) node_boot_time_seconds)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the host sends no statistics
+          description: >-
+            The host is down, its minion has stopped, or it cannot reach a master. Run `saltern
+            minion list` to see whether the minion is connected.
+          runbook: ops/docs/runbook/host.md#a-host-sends-no-statistics
+
+      - alert: SalternHostsAllSilent
+        expr: |-
+          max by (job) (up{job="node"}) == 0
+          or (max by (job) (last_over_time(node_boot_time_seconds{job="node"}[1h]))
+          unless on (job) (node_boot_time_seconds or last_over_time(up[2h])))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: no statistics arrive from any host
+          description: >-
+            The other alerts for hosts cannot fire. The master that Prometheus scrapes is down, the
+            token has expired, or remote write fails.
+          runbook: ops/docs/runbook/host.md#no-host-sends-statistics
+
+      - alert: SalternHostDiskAlmostFull
+        expr: |-
+          node_filesystem_avail_bytes{job="node"} / node_filesystem_size_bytes < 0.05
+          and node_filesystem_readonly == 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: {{ $labels.mountpoint }} is almost full
+          description: >-
+            Less than 5 % of the file system is available. Free up space, or enlarge it.
+          runbook: ops/docs/runbook/host.md#a-file-system-fills-up
+
+      - alert: SalternHostDiskFillingUp
+        expr: |-
+          node_filesystem_avail_bytes{job="node"} / node_filesystem_size_bytes < 0.4
+          and predict_linear(node_filesystem_avail_bytes{job="node"}[6h], 86400) < 0
+          and node_filesystem_readonly == 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: {{ $labels.mountpoint }} will be full within a day
+          description: >-
+            The estimate continues the trend of the last six hours. Find out what is growing.
+          runbook: ops/docs/runbook/host.md#a-file-system-fills-up
+
+      - alert: SalternHostInodesAlmostUsed
+        expr: |-
+          node_filesystem_files_free{job="node"} / node_filesystem_files < 0.05
+          and node_filesystem_readonly == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: {{ $labels.mountpoint }} has few inodes left
+          description: >-
+            Less than 5 % of the inodes are free. Without one, no file can be created. Delete small
+            files that are not needed.
+          runbook: ops/docs/runbook/host.md#a-file-system-fills-up
+
+      - alert: SalternHostMountNotResponding
+        expr: node_filesystem_device_error{job="node"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: {{ $labels.mountpoint }} does not respond
+          description: >-
+            The minion cannot read the size of this file system. If it is a network file system,
+            check its server.
+          runbook: ops/docs/runbook/host.md#a-mount-does-not-respond
+
+      - alert: SalternHostMemoryLow
+        expr: node_memory_MemAvailable_bytes{job="node"} / node_memory_MemTotal_bytes < 0.05
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the host is short of memory
+          description: >-
+            Less than 5 % of the memory is available, so the kernel may soon kill a process.
+          runbook: ops/docs/runbook/host.md#memory-or-processors-are-short
+
+      - alert: SalternHostOutOfMemoryKill
+        expr: increase(node_vmstat_oom_kill{job="node"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the kernel has killed a process for lack of memory
+          description: >-
+            The kernel's log on the host names the process. Check that its service is running again.
+          runbook: ops/docs/runbook/host.md#memory-or-processors-are-short
+
+      - alert: SalternHostProcessorsBusy
+        expr: |-
+          sum by (job, instance)
+          (rate(node_cpu_seconds_total{job="node", mode=~"idle|iowait"}[10m]))
+          / sum by (job, instance) (rate(node_cpu_seconds_total{job="node"}[10m])) < 0.1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the processors are more than 90 % busy
+          description: >-
+            Work on this host waits for a processor. Find the processes that use them.
+          runbook: ops/docs/runbook/host.md#memory-or-processors-are-short
+
+      - alert: SalternHostCheckFailing
+        expr: nagios_status{job="node"} >= 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the check {{ $labels.check }} fails
+          description: >-
+            The Nagios plugin reports CRITICAL or UNKNOWN. The host's page in the web UI shows its
+            message.
+          runbook: ops/docs/runbook/host.md#a-nagios-check-fails

@@ -10,6 +10,7 @@ evaluation_interval: 15s
 group_eval_order:
   - saltern-recording
   - saltern
+  - saltern-hosts
 
 tests:
   - name: a leader dies and a follower takes over, no operator is woken
@@ -1029,6 +1030,331 @@ tests:
                 A definition is invalid, a beacon is failing, or a schedule has missed its last run.
                 Run `saltern doctor` to find the minions.
               runbook: ops/docs/runbook/schedule.md
+
+  - name: the receiver of remote write is down
+    interval: 1m
+    input_series:
+      - series: saltern_remote_write_lag_seconds{job="saltern", instance="m1"}
+        values: 0+60x20
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SalternRemoteWriteBehind
+      - eval_time: 12m
+        alertname: SalternRemoteWriteBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1 }
+            exp_annotations:
+              summary: "m1: remote write has fallen behind"
+              description: >-
+                The receiver is down, refuses the master, or is too slow. The statistics wait on the
+                masters for two days. Run `saltern doctor` to see the reason.
+              runbook: ops/docs/runbook/remote-write.md
+
+  - name: the receiver of remote write refuses late rows
+    interval: 1m
+    input_series:
+      - series: saltern_remote_write_dropped_rows_total{job="saltern", instance="m1", reason="late"}
+        values: 0x5 7x60
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternRemoteWriteDropping
+      - eval_time: 10m
+        alertname: SalternRemoteWriteDropping
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1, reason: late }
+            exp_annotations:
+              summary: "m1: remote write has dropped statistics (late)"
+              description: >-
+                The receiver has refused rows, or they were deleted before it took them. A
+                Prometheus server needs `out_of_order_time_window` to take late rows. Run `saltern
+                doctor` to see the reason.
+              runbook: ops/docs/runbook/remote-write.md
+      - eval_time: 50m
+        alertname: SalternRemoteWriteDropping
+
+  - name: one scraped host is down, and another was deleted
+    interval: 1m
+    input_series:
+      - series: up{job="node", instance="web-1"}
+        values: 1x5 0x30
+      - series: node_boot_time_seconds{job="node", instance="web-1"}
+        values: 1x5
+      - series: up{job="node", instance="web-2"}
+        values: 1x35
+      - series: node_boot_time_seconds{job="node", instance="web-2"}
+        values: 1x35
+      - series: up{job="node", instance="deleted"}
+        values: 1x5 stale
+      - series: node_boot_time_seconds{job="node", instance="deleted"}
+        values: 1x5
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SalternHostSilent
+      - eval_time: 25m
+        alertname: SalternHostSilent
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1 }
+            exp_annotations:
+              summary: "web-1: the host sends no statistics"
+              description: >-
+                The host is down, its minion has stopped, or it cannot reach a master. Run `saltern
+                minion list` to see whether the minion is connected.
+              runbook: ops/docs/runbook/host.md#a-host-sends-no-statistics
+
+  - name: one host is missing from remote write
+    interval: 1m
+    input_series:
+      - series: node_boot_time_seconds{job="node", instance="web-1"}
+        values: 1x5
+      - series: node_boot_time_seconds{job="node", instance="web-2"}
+        values: 1x35
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SalternHostSilent
+      - eval_time: 25m
+        alertname: SalternHostSilent
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1 }
+            exp_annotations:
+              summary: "web-1: the host sends no statistics"
+              description: >-
+                The host is down, its minion has stopped, or it cannot reach a master. Run `saltern
+                minion list` to see whether the minion is connected.
+              runbook: ops/docs/runbook/host.md#a-host-sends-no-statistics
+
+  - name: the master that serves the hosts is down
+    interval: 1m
+    input_series:
+      - series: up{job="node", instance="web-1"}
+        values: 1x5 0x30
+      - series: up{job="node", instance="web-2"}
+        values: 1x10 0x25
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: SalternHostsAllSilent
+      - eval_time: 25m
+        alertname: SalternHostsAllSilent
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node }
+            exp_annotations:
+              summary: "node: no statistics arrive from any host"
+              description: >-
+                The other alerts for hosts cannot fire. The master that Prometheus scrapes is down,
+                the token has expired, or remote write fails.
+              runbook: ops/docs/runbook/host.md#no-host-sends-statistics
+      - eval_time: 25m
+        alertname: SalternHostSilent
+
+  - name: remote write stops for all hosts
+    interval: 1m
+    input_series:
+      - series: node_boot_time_seconds{job="node", instance="web-1"}
+        values: 1x5
+      - series: node_boot_time_seconds{job="node", instance="web-2"}
+        values: 1x5
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SalternHostsAllSilent
+      - eval_time: 25m
+        alertname: SalternHostsAllSilent
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node }
+            exp_annotations:
+              summary: "node: no statistics arrive from any host"
+              description: >-
+                The other alerts for hosts cannot fire. The master that Prometheus scrapes is down,
+                the token has expired, or remote write fails.
+              runbook: ops/docs/runbook/host.md#no-host-sends-statistics
+      - eval_time: 25m
+        alertname: SalternHostSilent
+
+  - name: a writable file system is almost full
+    interval: 1m
+    input_series:
+      - series: node_filesystem_avail_bytes{job="node", instance="web-1", mountpoint="/var"}
+        values: 60x15 40x20
+      - series: node_filesystem_size_bytes{job="node", instance="web-1", mountpoint="/var"}
+        values: 1000x300
+      - series: node_filesystem_readonly{job="node", instance="web-1", mountpoint="/var"}
+        values: 0x300
+      - series: node_filesystem_avail_bytes{job="node", instance="web-1", mountpoint="/cd"}
+        values: 0x300
+      - series: node_filesystem_size_bytes{job="node", instance="web-1", mountpoint="/cd"}
+        values: 1000x300
+      - series: node_filesystem_readonly{job="node", instance="web-1", mountpoint="/cd"}
+        values: 1x300
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SalternHostDiskAlmostFull
+      - eval_time: 30m
+        alertname: SalternHostDiskAlmostFull
+        exp_alerts:
+          - exp_labels: { severity: critical, job: node, instance: web-1, mountpoint: /var }
+            exp_annotations:
+              summary: "web-1: /var is almost full"
+              description: >-
+                Less than 5 % of the file system is available. Free up space, or enlarge it.
+              runbook: ops/docs/runbook/host.md#a-file-system-fills-up
+
+  - name: a file system loses a thousandth of its space each minute
+    interval: 1m
+    input_series:
+      - series: node_filesystem_avail_bytes{job="node", instance="web-1", mountpoint="/var"}
+        values: 450-1x300
+      - series: node_filesystem_size_bytes{job="node", instance="web-1", mountpoint="/var"}
+        values: 1000x300
+      - series: node_filesystem_readonly{job="node", instance="web-1", mountpoint="/var"}
+        values: 0x300
+      - series: node_filesystem_avail_bytes{job="node", instance="web-1", mountpoint="/cd"}
+        values: 0x300
+      - series: node_filesystem_size_bytes{job="node", instance="web-1", mountpoint="/cd"}
+        values: 1000x300
+      - series: node_filesystem_readonly{job="node", instance="web-1", mountpoint="/cd"}
+        values: 1x300
+    alert_rule_test:
+      - eval_time: 100m
+        alertname: SalternHostDiskFillingUp
+      - eval_time: 120m
+        alertname: SalternHostDiskFillingUp
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1, mountpoint: /var }
+            exp_annotations:
+              summary: "web-1: /var will be full within a day"
+              description: >-
+                The estimate continues the trend of the last six hours. Find out what is growing.
+              runbook: ops/docs/runbook/host.md#a-file-system-fills-up
+
+  - name: a file system runs out of inodes
+    interval: 1m
+    input_series:
+      - series: node_filesystem_files_free{job="node", instance="web-1", mountpoint="/var"}
+        values: 60x15 40x20
+      - series: node_filesystem_files{job="node", instance="web-1", mountpoint="/var"}
+        values: 1000x300
+      - series: node_filesystem_readonly{job="node", instance="web-1", mountpoint="/var"}
+        values: 0x300
+      - series: node_filesystem_files_free{job="node", instance="web-1", mountpoint="/cd"}
+        values: 0x300
+      - series: node_filesystem_files{job="node", instance="web-1", mountpoint="/cd"}
+        values: 1000x300
+      - series: node_filesystem_readonly{job="node", instance="web-1", mountpoint="/cd"}
+        values: 1x300
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SalternHostInodesAlmostUsed
+      - eval_time: 30m
+        alertname: SalternHostInodesAlmostUsed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1, mountpoint: /var }
+            exp_annotations:
+              summary: "web-1: /var has few inodes left"
+              description: >-
+                Less than 5 % of the inodes are free. Without one, no file can be created. Delete
+                small files that are not needed.
+              runbook: ops/docs/runbook/host.md#a-file-system-fills-up
+
+  - name: a mount hangs
+    interval: 1m
+    input_series:
+      - series: node_filesystem_device_error{job="node", instance="web-1", mountpoint="/var"}
+        values: 0x15 1x20
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SalternHostMountNotResponding
+      - eval_time: 30m
+        alertname: SalternHostMountNotResponding
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1, mountpoint: /var }
+            exp_annotations:
+              summary: "web-1: /var does not respond"
+              description: >-
+                The minion cannot read the size of this file system. If it is a network file system,
+                check its server.
+              runbook: ops/docs/runbook/host.md#a-mount-does-not-respond
+
+  - name: a host runs short of memory
+    interval: 1m
+    input_series:
+      - series: node_memory_MemAvailable_bytes{job="node", instance="web-1"}
+        values: 60x20 40x20
+      - series: node_memory_MemTotal_bytes{job="node", instance="web-1"}
+        values: 1000x40
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SalternHostMemoryLow
+      - eval_time: 40m
+        alertname: SalternHostMemoryLow
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1 }
+            exp_annotations:
+              summary: "web-1: the host is short of memory"
+              description: >-
+                Less than 5 % of the memory is available, so the kernel may soon kill a process.
+              runbook: ops/docs/runbook/host.md#memory-or-processors-are-short
+
+  - name: the kernel kills a process
+    interval: 1m
+    input_series:
+      - series: node_vmstat_oom_kill{job="node", instance="web-1"}
+        values: 3x5 4x30
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternHostOutOfMemoryKill
+      - eval_time: 8m
+        alertname: SalternHostOutOfMemoryKill
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1 }
+            exp_annotations:
+              summary: "web-1: the kernel has killed a process for lack of memory"
+              description: >-
+                The kernel's log on the host names the process. Check that its service is running
+                again.
+              runbook: ops/docs/runbook/host.md#memory-or-processors-are-short
+      - eval_time: 30m
+        alertname: SalternHostOutOfMemoryKill
+
+  - name: the processors of one host are busy, and those of another wait for the disk
+    interval: 1m
+    input_series:
+      - series: node_cpu_seconds_total{job="node", instance="web-1", mode="user"}
+        values: 0+115x40
+      - series: node_cpu_seconds_total{job="node", instance="web-1", mode="idle"}
+        values: 0+5x40
+      - series: node_cpu_seconds_total{job="node", instance="db-1", mode="user"}
+        values: 0+10x40
+      - series: node_cpu_seconds_total{job="node", instance="db-1", mode="iowait"}
+        values: 0+110x40
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SalternHostProcessorsBusy
+      - eval_time: 35m
+        alertname: SalternHostProcessorsBusy
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1 }
+            exp_annotations:
+              summary: "web-1: the processors are more than 90 % busy"
+              description: >-
+                Work on this host waits for a processor. Find the processes that use them.
+              runbook: ops/docs/runbook/host.md#memory-or-processors-are-short
+
+  - name: a Nagios check warns and then fails
+    interval: 1m
+    input_series:
+      - series: nagios_status{job="node", instance="web-1", check="smtp"}
+        values: 1x10 2x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SalternHostCheckFailing
+      - eval_time: 20m
+        alertname: SalternHostCheckFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: node, instance: web-1, check: smtp }
+            exp_annotations:
+              summary: "web-1: the check smtp fails"
+              description: >-
+                The Nagios plugin reports CRITICAL or UNKNOWN. The host's page in the web UI shows
+                its message.
+              runbook: ops/docs/runbook/host.md#a-nagios-check-fails
 
   - name: a minion has named a returner that is not defined
     interval: 1m

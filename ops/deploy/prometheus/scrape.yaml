@@ -19,3 +19,16 @@ scrape_configs:
     tls_config: { ca_file: saltern-ca.pem }
     static_configs:
       - targets: ["m1.example.org:4511", "m2.example.org:4511", "m3.example.org:4511"]
+
+  # The statistics of all hosts, from one master. Leave this job out if the masters send them by
+  # remote write. The rules for hosts expect the name `node`.
+  - job_name: node
+    scheme: https
+    scrape_interval: 30s
+    authorization: { credentials_file: saltern.token }
+    tls_config: { ca_file: saltern-ca.pem }
+    http_sd_configs:
+      - url: https://m1.example.org:4511/v1/discovery
+        refresh_interval: 30s
+        authorization: { credentials_file: saltern.token }
+        tls_config: { ca_file: saltern-ca.pem }

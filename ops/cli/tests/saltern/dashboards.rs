@@ -1,4 +1,4 @@
-//! Checks the shipped Grafana dashboard and Prometheus rules.
+//! Checks the shipped Grafana dashboards and Prometheus rules.
 //!
 //! They may refer only to metrics that a master exports and to series that a recording rule
 //! creates. Every alert must name a runbook, and `promtool` must accept all files.
@@ -96,8 +96,12 @@ fn dashboard_and_rules_refer_only_to_existing_metrics() {
 
 #[test]
 fn dashboard_panels_have_unique_ids_and_queries_and_fit_the_grid() {
-    let dashboard: serde_json::Value =
-        serde_json::from_str(&read("grafana/saltern.json")).expect("JSON");
+    check_panels("grafana/saltern.json");
+    check_panels("grafana/hosts.json");
+}
+
+fn check_panels(path: &str) {
+    let dashboard: serde_json::Value = serde_json::from_str(&read(path)).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels");
     let mut ids = BTreeSet::new();
     for panel in panels {
