@@ -4,6 +4,7 @@
 //! `ops/docs/reference/configuration.md`. The module `resolve` applies the defaults.
 
 use crate::pillar::{ExtPillar, Vault};
+use crate::remote_write::RemoteWrite;
 use crate::sources::{Backend, Locations, RefType, RemoteEntry, Roots};
 use crate::values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
 use saltern_config_loader::Schema;
@@ -165,6 +166,18 @@ saltern_config_loader::keys! {
             /// is 64 MiB.
             #[key(Integer, default = "8589934592")]
             statistics_bytes_max: u64,
+
+            /// A server to which the statistics of hosts are sent by Prometheus remote write. Give
+            /// all masters the same value. `url` is required, and `job` is the label of that name
+            /// (`node` by default). To log in, set `token_file`, or `username` and `password_file`.
+            /// `headers` adds HTTP headers. `ca_file`, `cert_file` and `key_file` are PEM files for
+            /// TLS. The master needs the program `curl`.
+            #[key(
+                Mapping,
+                unset = "The statistics are sent nowhere.",
+                example = "{url: 'http://prometheus.example.org:9090/api/v1/write'}"
+            )]
+            statistics_remote_write: RemoteWrite,
 
             /// The directory in which this master saves scheduled backups. Under systemd, any
             /// directory other than `/var/backups/saltern` needs a `ReadWritePaths=` line.

@@ -11,6 +11,7 @@ mod error;
 mod flags;
 pub mod keys;
 pub mod pillar;
+pub mod remote_write;
 mod resolve;
 pub mod sources;
 mod values;
@@ -87,6 +88,8 @@ pub struct Config {
     pub disk_reserve_mib: Option<u64>,
     /// The size above which the oldest statistics of hosts are deleted, in bytes.
     pub statistics_bytes_max: u64,
+    /// The receiver to which this master sends the statistics of hosts, if there is one.
+    pub remote_write: Option<remote_write::RemoteWrite>,
     /// The number of minions that this master must be able to serve. It refuses to start if the
     /// system's limits are too low for them. With `None`, it serves as many as it has file
     /// descriptors for.

@@ -40,6 +40,32 @@ fn an_empty_file_gives_the_defaults() {
 }
 
 #[test]
+fn remote_write_refuses_options_that_it_cannot_obey() {
+    let yaml = |options: &str| format!("statistics_remote_write: {{{options}}}\n");
+    let config = load(&yaml("url: 'https://a/write', token_file: /t")).expect("valid options");
+    assert_eq!(config.remote_write.expect("a receiver").job, "node");
+
+    let error = refused(&yaml("url: 'https://me:hunter2@a/'"));
+    assert!(error.contains("in `statistics_remote_write`, `url` must begin with"), "{error}");
+    assert!(!error.contains("hunter2"), "{error}");
+
+    for (options, expected) in [
+        ("job: ''", "`job` is empty"),
+        ("username: me", "`username` and `password_file` belong together"),
+        ("username: me, password_file: /p, token_file: /t", "exclude each other"),
+        ("key_file: /k", "`cert_file` and `key_file` belong together"),
+        ("ca_file: /c", "`ca_file` and `cert_file` need TLS"),
+        ("token_file: t", "is relative; begin it with /"),
+        ("headers: {Authorization: x}", "is invalid or is set by the master"),
+        ("headers: {'@/etc/shadow': x}", "is invalid or is set by the master"),
+        ("pasword: x", "pasword"),
+    ] {
+        let error = refused(&yaml(&format!("url: 'http://a/', {options}")));
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn salt_keys_have_the_same_meaning_as_in_salt() {
     let yaml = "id: m1\n\
                 interface: 127.0.0.1\n\

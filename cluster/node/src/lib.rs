@@ -11,6 +11,7 @@
 //!   raft_watch        logs changes of leader and quorum
 //!   audit_export      copies the audit log to a file or to syslog
 //!   backup_schedule   makes periodic backups
+//!   remote_write      sends the statistics of hosts to Prometheus
 //! ```
 //!
 //! This crate serves no HTTP: `saltern_api` does that on top of a running [`Node`].
@@ -21,6 +22,7 @@ pub mod backup_schedule;
 mod error;
 mod node;
 mod raft_watch;
+pub mod remote_write;
 mod service;
 
 pub use error::{NodeError, StartError};

@@ -39,6 +39,7 @@ use saltern_members::settings::Applier;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
+use saltern_statistics::remote_write::Progress;
 use saltern_statistics::{Statistics, StoreConfig};
 use saltern_store::command::{Effect, Proposal};
 use saltern_store::kv::Engine;
@@ -148,6 +149,8 @@ pub struct Node {
     pub sessions: Sessions,
     /// The statistics of all hosts.
     pub statistics: Statistics,
+    /// The progress of remote write, which is empty unless this master uses it.
+    pub remote_write: Progress,
     /// The service through which jobs are submitted.
     pub jobs: Arc<Jobs>,
     /// The reactor and the other automations, which run whenever this master leads.
@@ -391,6 +394,7 @@ impl Node {
             presence,
             sessions,
             statistics,
+            remote_write: service.remote_write(),
             jobs,
             automations,
             runners,

@@ -17,6 +17,7 @@ use saltern_members::bootstrap::grant;
 use saltern_members::membership::{change, secrets, wiped};
 use saltern_pillar::Pillars;
 use saltern_statistics::Statistics;
+use saltern_statistics::remote_write::Progress;
 use saltern_store::command::{Command, CommandError, FilesCommand, MasterCommand, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
@@ -39,6 +40,8 @@ pub struct MasterService {
     sessions: OnceLock<Sessions>,
     /// The statistics of hosts. They are set once their database has been opened.
     statistics: OnceLock<Statistics>,
+    /// The progress of remote write, which responses to probes report.
+    remote_write: Progress,
     /// The cluster settings that this master's configuration sets.
     configured: ConfiguredSettings,
 }
@@ -62,6 +65,7 @@ impl MasterService {
             handlers: OnceLock::new(),
             sessions: OnceLock::new(),
             statistics: OnceLock::new(),
+            remote_write: Progress::default(),
             configured,
         }
     }
@@ -86,6 +90,11 @@ impl MasterService {
     pub fn set_sessions(&self, sessions: Sessions) {
         // A second call can be ignored, because each process has only one set of sessions.
         let _ = self.sessions.set(sessions);
+    }
+
+    /// Returns the handle in which remote write records its progress for the other masters.
+    pub fn remote_write(&self) -> Progress {
+        self.remote_write.clone()
     }
 
     /// Supplies the statistics of hosts, so that other masters can read them.
@@ -220,6 +229,7 @@ impl MeshService for MasterService {
                 secret: consensus.own_secret_epoch(),
                 lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),
+                remote_write: self.remote_write.status(consensus.clock().monotonic()).map(Box::new),
             },
             // The peer reports which minions are attached to it.
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),

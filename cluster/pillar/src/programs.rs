@@ -6,9 +6,10 @@
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use std::io;
+use std::io::{self, Write};
 use std::process::{Output, Stdio};
 use std::time::Duration;
+use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
@@ -76,6 +77,27 @@ pub async fn curl(options: &[(&str, String)], timeout: Duration) -> Result<(u16,
     // `--write-out` appends the three digits of the status to the body.
     let status = body.split_off(body.len().saturating_sub(3));
     Ok((String::from_utf8_lossy(&status).parse().unwrap_or_default(), body))
+}
+
+/// Posts `body` as [`curl`] describes. Also fails if no temporary file can be written.
+pub async fn curl_post(
+    mut options: Vec<(&'static str, String)>,
+    body: Vec<u8>,
+    timeout: Duration,
+) -> Result<(u16, Vec<u8>), String> {
+    // Older versions of `curl` take at most 100 KiB from their options, so the body is a file.
+    let stored = tokio::task::spawn_blocking(move || {
+        let mut file = NamedTempFile::new()?;
+        file.write_all(&body).map(|()| file)
+    });
+    let file = stored.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+        format!("cannot write a temporary file: {error}; check the master's temporary directory")
+    })?;
+
+    // An empty `Expect` keeps `curl` from waiting for the permission to send a large body.
+    options.push(("header", "Expect:".into()));
+    options.push(("data-binary", format!("@{}", file.path().display())));
+    curl(&options, timeout).await
 }
 
 /// Runs `command` with `input` on its standard input. Fails if the program cannot start, or exceeds

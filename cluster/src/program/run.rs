@@ -164,6 +164,10 @@ pub async fn run(
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
 
+    if let Some(remote_write) = config.remote_write.clone() {
+        saltern_node::remote_write::start(remote_write, &node);
+    }
+
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
     let web_certificate =
         browser::load_or_create_certificate(&SystemDisk, &config.data_dir, &web_ui_hosts(&config))?;
@@ -280,6 +284,7 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
         vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
     private.push(config.pillar.gpg_keydir.clone());
     private.extend(config.backup.iter().map(|plan| plan.dir.clone()));
+    private.extend(config.remote_write.iter().flat_map(|each| each.secret_files()).map(Into::into));
     Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
 }
 

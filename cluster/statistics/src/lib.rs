@@ -21,9 +21,11 @@
 mod cluster;
 mod database;
 mod error;
+pub mod export;
 mod feed;
 mod handle;
 mod receive;
+pub mod remote_write;
 mod replication;
 mod row;
 mod status;

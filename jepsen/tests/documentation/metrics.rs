@@ -21,8 +21,8 @@ const LABELS: [(&str, &str); 15] = [
     ("queue", "The queue in which a request was waiting when its deadline passed."),
     (
         "reason",
-        "Why a request was rejected, a minion moved or has a problem, or an automation paused or \
-         skipped work.",
+        "Why a request was rejected, a minion moved or has a problem, an automation paused or \
+         skipped work, or remote write dropped statistics.",
     ),
     ("result", "What came of a request to a webhook."),
     ("returner", "The name of a returner. A cluster has at most 32."),
@@ -42,7 +42,8 @@ curl --silent --unix-socket /run/saltern/master.sock http://localhost/metrics
 ```
 
 The values are those of the master that you ask, so scrape every master. Counters start at zero when
-the master starts. The backup metrics exist only on masters that have `backup_dir` set.
+the master starts. The backup metrics exist only on masters that have `backup_dir` set, and those
+of remote write only on masters that have `statistics_remote_write` set.
 
 The metrics with the label `rule`, `schedule` or `returner` are the exception. They come from the
 cluster state, so every master reports the same values: combine them with `max`, and not with `sum`.

@@ -12,4 +12,5 @@ mod members;
 mod minions;
 mod security;
 mod states;
+mod statistics;
 mod support;

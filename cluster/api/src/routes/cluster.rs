@@ -18,6 +18,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
 use saltern_wire::settings::ConfiguredSettings;
+use saltern_wire::statistics::remote_write::RemoteWriteStatus;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterStatus> {
     // `configured` holds the cluster settings from each master's configuration file. The survey
     // says which file revisions each master has.
-    let Probes { unresponsive, configured } = probe_members(&api).await;
+    let Probes { unresponsive, configured, remote_write } = probe_members(&api).await;
     let responsive =
         api.consensus.reachable().into_iter().filter(|id| !unresponsive.contains(id)).collect();
     let file_survey = api.files.survey_of(&responsive).await;
@@ -63,6 +64,12 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
             .map(|record| member_status(api, &raft, &file_survey, newest_log_index, record))
             .collect();
 
+        let mut warnings = super::warnings::collect(api, &master_list, &configured, &responsive);
+        for (master, status) in &remote_write {
+            let name = master_name(Some(&master_list), *master);
+            warnings.extend(super::remote_write::warnings(&name, status));
+        }
+
         let counts = tables.counts();
         Ok(ClusterStatus {
             cluster: master_list.cluster,
@@ -79,7 +86,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
             timing: Some(saltern_members::regions::tasks::status(&api.consensus, &master_list)),
             master_list: (master_list.generation, master_list.version),
             level: tables.level(),
-            warnings: super::warnings::collect(api, &master_list, &configured, &responsive),
+            warnings,
             backup: api.schedule.as_ref().map(|schedule| schedule.status(master_list.cluster)),
         })
     })
@@ -92,6 +99,8 @@ pub(super) struct Probes {
     pub(super) unresponsive: Vec<MasterId>,
     /// The cluster settings in the configuration of each master that answered, including this one.
     configured: BTreeMap<MasterId, ConfiguredSettings>,
+    /// The status of remote write on each of these masters that uses it.
+    remote_write: BTreeMap<MasterId, RemoteWriteStatus>,
 }
 
 /// Probes the masters that answered their last periodic probe, to check that they are still up.
@@ -115,14 +124,17 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
             )
         });
 
+    let own_status = api.remote_write.status(api.io.clock.monotonic());
     let mut probes = Probes {
         unresponsive: Vec::new(),
         configured: [(api.consensus.id(), api.configured_settings.clone())].into(),
+        remote_write: own_status.map(|status| (api.consensus.id(), status)).into_iter().collect(),
     };
 
     for (id, response) in futures::future::join_all(requests).await {
-        if let Ok(Response::Probe { configured, .. }) = response {
+        if let Ok(Response::Probe { configured, remote_write, .. }) = response {
             probes.configured.insert(id, configured);
+            probes.remote_write.extend(remote_write.map(|status| (id, *status)));
         } else {
             probes.unresponsive.push(id);
         }

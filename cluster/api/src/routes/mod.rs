@@ -56,8 +56,10 @@ mod openapi;
 pub mod orchestration;
 pub mod output;
 pub mod pillar;
+mod remote_write;
 pub mod rollout;
 pub mod runner;
+mod scrape;
 pub mod snapshot;
 mod table;
 pub mod token;
@@ -155,6 +157,8 @@ pub struct Api {
     pub sessions: Sessions,
     /// The statistics of all hosts.
     pub statistics: saltern_statistics::Statistics,
+    /// The progress of remote write, which is empty unless this master uses it.
+    remote_write: saltern_statistics::remote_write::Progress,
     /// The statistics of the ZMTP proxy in front of the minion ports, if a proxy is running.
     pub(crate) proxy: Option<ZmtpProxy>,
     /// The source of job streams and event streams.
@@ -234,6 +238,7 @@ impl Api {
             presence: node.presence.clone(),
             sessions: node.sessions.clone(),
             statistics: node.statistics.clone(),
+            remote_write: node.remote_write.clone(),
             proxy,
             watch: node.watch.clone(),
             jobs: Arc::clone(&node.jobs),
@@ -504,6 +509,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
     let has_deadline = true;
     router
         .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), has_deadline))
+        .route("/metrics/hosts/{id}", guard(get(scrape::host), Some(Role::Viewer), has_deadline))
         .route("/readyz", guard(get(health::readyz), None, has_deadline))
         .route("/hook/{name}", guard(post(hook::receive), None, has_deadline))
         .route("/hook/{name}/", guard(post(hook::receive), None, has_deadline))

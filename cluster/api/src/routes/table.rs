@@ -4,7 +4,8 @@ use super::openapi::Route;
 use super::{
     audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
     event_history, files, forecast, freeze, history, host, inventory, job, job_control, key,
-    member, mine, minion, moves, orchestration, output, pillar, rollout, snapshot, token, webhook,
+    member, mine, minion, moves, orchestration, output, pillar, rollout, scrape, snapshot, token,
+    webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -108,6 +109,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/inventory.json", inventory::as_json, "Download the list of hosts as JSON")
             .role(Viewer)
             .streams("application/json"),
+        Route::get("/v1/discovery", scrape::discovery, "List the hosts for Prometheus to scrape")
+            .role(Viewer),
         Route::post("/v1/runners", super::runner::call, "Call a runner or wheel function")
             .role(Viewer),
         Route::get("/v1/orchestrations", orchestration::list, "List orchestrations, newest first")

@@ -6,9 +6,7 @@ use super::{Batch, Destination, Setup, WriteError};
 use saltern_wire::Value;
 use saltern_wire::automation::returner::plain::HttpOptions;
 use serde_json::json;
-use std::io::Write;
 use std::time::Duration;
-use tempfile::NamedTempFile;
 
 /// The statuses with which a server refuses the content of a request: malformed, too large, and
 /// not processable. Any other error may pass.
@@ -32,8 +30,7 @@ impl Http {
             headers.push(("Content-Type".into(), "application/json".into()));
         }
 
-        // An empty `Expect` keeps `curl` from waiting for the permission to send a large body.
-        let mut options = vec![("url", url), ("header", "Expect:".to_owned())];
+        let mut options = vec![("url", url)];
         options.extend(headers.iter().map(|(name, value)| ("header", format!("{name}: {value}"))));
         options.extend(login.map(|(user, password)| ("user", format!("{user}:{password}"))));
         options.extend(authorities.map(|path| ("cacert", path.display().to_string())));
@@ -51,20 +48,9 @@ impl Destination for Http {
         let mut document = self.envelope.clone();
         document["events"] = batch.records.iter().map(super::Record::as_event).collect();
 
-        // Older versions of `curl` take at most 100 KiB from their options, so the body is a file.
-        let stored = tokio::task::spawn_blocking(move || {
-            let mut file = NamedTempFile::new()?;
-            file.write_all(document.to_string().as_bytes()).map(|()| file)
-        });
-        let file = stored.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
-            WriteError::Unavailable(format!(
-                "cannot write a temporary file: {error}; check the master's temporary directory"
-            ))
-        })?;
-
-        let mut options = self.options.clone();
-        options.push(("data-binary", format!("@{}", file.path().display())));
-        let (status, _) = saltern_pillar::curl(&options, self.timeout).await.map_err(|error| {
+        let body = document.to_string().into_bytes();
+        let posted = saltern_pillar::curl_post(self.options.clone(), body, self.timeout).await;
+        let (status, _) = posted.map_err(|error| {
             WriteError::Unavailable(format!("{error}; check the server and the returner's url"))
         })?;
 

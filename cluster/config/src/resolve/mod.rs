@@ -6,6 +6,7 @@ mod sources;
 
 use crate::error::ConfigError;
 use crate::keys::MasterKeys;
+use crate::remote_write::RemoteWrite;
 use crate::values::{Host, HostAndPort, Name, Port};
 use crate::{AuditDestination, BackupPlan, Config};
 use saltern_wire::io::Address;
@@ -50,6 +51,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
     let has_explicit_timing = overrides_timing(&keys);
     let backup = backup_plan(&keys)?;
     let statistics_bytes_max = statistics_bytes_max(&keys)?;
+    let remote_write = remote_write(&keys)?;
 
     // Cluster-wide settings live in the replicated state. The configuration only gives their
     // initial values (the seeds).
@@ -85,6 +87,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         log_keep_mib: keys.log_keep_mib.unwrap_or(64),
         disk_reserve_mib: keys.disk_reserve_mib,
         statistics_bytes_max,
+        remote_write,
         minions_max: keys.minions_max,
         connections_per_address_max: keys.connections_per_address_max,
         tcp_congestion: keys.tcp_congestion.unwrap_or_default(),
@@ -122,6 +125,7 @@ pub(crate) fn contradictions(keys: &MasterKeys, hostname: &str) -> Vec<ConfigErr
         mesh_address(keys, hostname, 0).err(),
         timing(keys).err(),
         backup_plan(keys).err(),
+        remote_write(keys).err(),
         initial_settings(&keys.cluster_settings()).err(),
     ];
     problems.into_iter().flatten().collect()
@@ -283,6 +287,14 @@ fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
     }
 
     Ok(Some(BackupPlan { dir: dir.clone(), every, keep }))
+}
+
+/// Returns the receiver of remote write, if there is one. Fails if its options are invalid.
+fn remote_write(keys: &MasterKeys) -> Result<Option<RemoteWrite>, ConfigError> {
+    match keys.statistics_remote_write.as_ref().and_then(RemoteWrite::problem) {
+        Some(problem) => contradiction(format!("in `statistics_remote_write`, {problem}")),
+        None => Ok(keys.statistics_remote_write.clone()),
+    }
 }
 
 /// Returns the settings of a new cluster: the defaults, with the `configured` ones applied.

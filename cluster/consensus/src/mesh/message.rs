@@ -335,6 +335,9 @@ pub enum Response {
         /// The cluster settings that the master's configuration file specifies.
         #[serde(default)]
         configured: saltern_wire::settings::ConfiguredSettings,
+        /// The status of remote write, if the master uses it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        remote_write: Option<Box<saltern_wire::statistics::remote_write::RemoteWriteStatus>>,
     },
     /// The acknowledgement of a report about which minions are connected to the requester.
     Presence(crate::mesh::presence::PresenceAck),

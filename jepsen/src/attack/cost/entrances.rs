@@ -215,6 +215,8 @@ mod tests {
         "POST /hook/{name}/{*path}",
         "GET /v1/snapshot",
         "GET /metrics",
+        "GET /metrics/hosts/{id}",
+        "GET /v1/discovery",
         "GET /readyz",
         "GET /livez",
         "GET /ui/",

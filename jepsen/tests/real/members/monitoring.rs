@@ -39,7 +39,11 @@ const FORBIDDEN_UNITS: [&str; 9] =
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_logs_and_systemd_notifications_match_their_documentation() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
-    let master_extra = format!("log_format: json\nbackup_dir: {}\n", backups.path().display());
+    let master_extra = format!(
+        "log_format: json\nbackup_dir: {}\n\
+         statistics_remote_write: {{url: 'http://127.0.0.1:1'}}\n",
+        backups.path().display()
+    );
     let minion_extra = "log_format: json\nlog_level: debug\n".to_owned();
     let options = RealClusterOptions {
         masters: 2,

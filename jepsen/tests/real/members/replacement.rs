@@ -1,11 +1,9 @@
 //! File sources and monitoring when a master is lost and replaced.
 
+use crate::support::prometheus::start_prometheus;
 use crate::support::shell::Shell;
-use anyhow::Context;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS};
-use saltern_lab::fleet::process::Process;
 use std::fs;
-use std::path::Path;
 
 /// Restarts master `number` with one more line in its configuration.
 fn restart_with_config_line(
@@ -60,43 +58,6 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     shell.retry("saltern files show motd | grep second")?;
     shell.retry("saltern files update")?;
     Ok(())
-}
-
-/// Starts Prometheus on `address` with the shipped configuration, changing only the scrape targets
-/// and the interval.
-fn start_prometheus(
-    test_cluster: &RealCluster,
-    shell: &Shell,
-    address: &str,
-) -> anyhow::Result<Process> {
-    let lab = test_cluster.dir.path();
-    let fleet = &test_cluster.cluster.fleet;
-    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
-
-    let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?.replace("15s", "1s");
-    for (number, master) in (1..).zip(&fleet.masters) {
-        config = config.replace(
-            &format!("m{number}.example.org:4511"),
-            &format!("{}:{}", master.address, fleet.ports().api),
-        );
-    }
-
-    fs::write(lab.join("scrape.yaml"), config)?;
-    for rules in ["recording.yaml", "alerts.yaml"] {
-        fs::copy(shipped.join(rules), lab.join(rules))?;
-    }
-
-    fs::copy(fleet.masters[0].data().join("ca.pem"), lab.join("saltern-ca.pem"))?;
-    shell.retry("saltern token create prometheus --role viewer > $LAB/saltern.token")?;
-
-    let arguments = [
-        format!("--config.file={}/scrape.yaml", lab.display()),
-        format!("--storage.tsdb.path={}/prometheus", lab.display()),
-        format!("--web.listen-address={address}"),
-    ];
-    let started =
-        Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
-    started.context("`ops/setup --tests` installs Prometheus")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

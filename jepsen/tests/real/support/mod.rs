@@ -5,4 +5,5 @@ pub mod machine;
 pub mod mariadb;
 pub mod namespace;
 pub mod packet_filter;
+pub mod prometheus;
 pub mod shell;

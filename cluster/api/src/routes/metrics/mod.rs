@@ -21,6 +21,7 @@ mod output;
 mod pressure;
 mod reactor;
 mod regions;
+mod remote_write;
 mod rollouts;
 mod traffic;
 
@@ -133,6 +134,7 @@ impl Metrics {
         regions::register(&mut registry, api);
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
+        remote_write::register(&mut registry, api);
         files::register(&mut registry, api);
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);

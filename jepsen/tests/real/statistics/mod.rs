@@ -1,0 +1,4 @@
+//! Tests of the statistics of hosts.
+
+mod remote_write;
+mod scraping;

@@ -1,0 +1,46 @@
+//! A real Prometheus that scrapes a test cluster.
+
+use super::shell::Shell;
+use anyhow::Context;
+use saltern_jepsen::real::RealCluster;
+use saltern_lab::fleet::process::Process;
+use std::fs;
+use std::path::Path;
+
+/// Starts Prometheus on `address` with the shipped configuration, changing only the scrape targets
+/// and the intervals. Its token is in `$LAB/saltern.token`.
+pub fn start_prometheus(
+    test_cluster: &RealCluster,
+    shell: &Shell,
+    address: &str,
+) -> anyhow::Result<Process> {
+    let lab = test_cluster.dir.path();
+    let fleet = &test_cluster.cluster.fleet;
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
+
+    let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?;
+    config = config.replace("15s", "1s").replace("30s", "2s");
+    for (number, master) in (1..).zip(&fleet.masters) {
+        config = config.replace(
+            &format!("m{number}.example.org:4511"),
+            &format!("{}:{}", master.address, fleet.ports().api),
+        );
+    }
+
+    fs::write(lab.join("scrape.yaml"), config)?;
+    for rules in ["recording.yaml", "alerts.yaml"] {
+        fs::copy(shipped.join(rules), lab.join(rules))?;
+    }
+
+    fs::copy(fleet.masters[0].data().join("ca.pem"), lab.join("saltern-ca.pem"))?;
+    shell.retry("saltern token create prometheus --role viewer > $LAB/saltern.token")?;
+
+    let arguments = [
+        format!("--config.file={}/scrape.yaml", lab.display()),
+        format!("--storage.tsdb.path={}/prometheus", lab.display()),
+        format!("--web.listen-address={address}"),
+    ];
+    let started =
+        Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
+    started.context("`ops/setup --tests` installs Prometheus")
+}
