@@ -1,6 +1,7 @@
 //! Serves the API and the web UI on the Unix socket and on the TLS port.
 
 use crate::http::{ConnectionContext, serve_tls, serve_unix};
+use crate::routes::statistics::refresh_summaries;
 use crate::routes::{Api, router};
 use rustls::sign::CertifiedKey;
 use saltern_consensus::pki::{PkiError, tls};
@@ -47,6 +48,7 @@ pub fn serve(
 
     let replica: Arc<dyn Replica> = Arc::new(api.consensus.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
+    tasks.spawn(refresh_summaries(Arc::clone(api), stop.clone()));
     tasks.spawn(serve_unix(unix, context(), tasks.clone()));
     tasks.spawn(serve_tls(tcp, congestion, tls, context(), tasks.clone()));
     Ok(())

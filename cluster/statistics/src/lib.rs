@@ -23,12 +23,17 @@ mod database;
 mod error;
 pub mod export;
 mod feed;
+mod forecast;
+pub mod graphs;
 mod handle;
 mod receive;
 pub mod remote_write;
 mod replication;
 mod row;
 mod status;
+pub mod summary;
+#[cfg(test)]
+mod test_hosts;
 mod upkeep;
 
 pub use error::StatisticsError;

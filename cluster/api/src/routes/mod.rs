@@ -61,6 +61,7 @@ pub mod rollout;
 pub mod runner;
 mod scrape;
 pub mod snapshot;
+pub mod statistics;
 mod table;
 pub mod token;
 mod warnings;
@@ -94,6 +95,7 @@ use saltern_node::Node;
 use saltern_node::backup_schedule::BackupSchedule;
 use saltern_pubsub::zmq::{ProxyCounters, Violations};
 use saltern_sources::Followers;
+use saltern_statistics::summary::Summaries;
 use saltern_store::Tables;
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
@@ -186,6 +188,8 @@ pub struct Api {
     pub(crate) reports: DrillReports,
     /// The recent history of where minions were connected, for the web UI.
     pub(crate) history: History,
+    /// The main figures of each host's newest statistics.
+    pub(crate) summaries: Summaries,
     /// The metrics of the streams of live output.
     output: output::OutputMetrics,
     /// The limit on the requests of webhooks, and their counts.
@@ -255,6 +259,7 @@ impl Api {
                 .with_rate_limits(Arc::clone(&node.io.clock)),
             reports: DrillReports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
+            summaries: Summaries::default(),
             output: output::OutputMetrics::default(),
             hooks: hook::Hooks::new(),
             streams: FairBudget::new(STREAMS_MAX),

@@ -111,6 +111,24 @@ pub(super) fn routes() -> Vec<Route> {
             .streams("application/json"),
         Route::get("/v1/discovery", scrape::discovery, "List the hosts for Prometheus to scrape")
             .role(Viewer),
+        Route::get(
+            "/v1/minions/{id}/statistics",
+            super::statistics::host,
+            "Get the graphs, main figures and disk forecast of a host",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/statistics",
+            super::statistics::group,
+            "Get graphs of the average and the maximum across a group of hosts",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/statistics/top",
+            super::statistics::top,
+            "List the hosts with the highest usage, or those that are running out of disk",
+        )
+        .role(Viewer),
         Route::post("/v1/runners", super::runner::call, "Call a runner or wheel function")
             .role(Viewer),
         Route::get("/v1/orchestrations", orchestration::list, "List orchestrations, newest first")

@@ -138,6 +138,8 @@ async fn send_target(
     // GET requests carry the target in the URL, where long ones do not fit.
     if target.expression.len() <= QUERY_BYTES_MAX {
         get(attack, "GET /v1/mine", description, expected, &query).await?;
+        get(attack, "GET /v1/statistics", description, expected, &query).await?;
+        get(attack, "GET /v1/statistics/top", description, expected, &query).await?;
         for entrance in ["GET /v1/hosts", "GET /v1/inventory.csv", "GET /v1/inventory.json"] {
             get(attack, entrance, description, expected, &query).await?;
         }

@@ -1,4 +1,5 @@
 //! Tests of the statistics of hosts.
 
+mod command;
 mod remote_write;
 mod scraping;

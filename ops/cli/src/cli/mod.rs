@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · orchestration · rollout · window · holds
+//!     returner · peer · orchestration · rollout · window · holds · stats
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -55,6 +55,7 @@ mod schema;
 mod secret;
 mod session;
 mod snapshot;
+mod stats;
 pub(crate) mod tally;
 pub(crate) mod target;
 mod token;
@@ -231,6 +232,11 @@ enum ApiCommand {
     /// List, label and move minions
     #[command(subcommand)]
     Minion(minion::MinionCommand),
+    /// Draw graphs of the processors, memory, disks and network of hosts
+    ///
+    /// The id of a minion shows that host, even if it is offline. Any other target shows the
+    /// average and the maximum across the hosts that match. Times are in UTC.
+    Stats(stats::StatsArguments),
     /// Inspect and manage the masters
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -498,6 +504,7 @@ impl ApiCommand {
             Self::Minion(command) => minion::run(command, session).await,
             Self::Cluster(command) => cluster::run(command, session).await,
             Self::Config(command) => config::run(command, session).await,
+            Self::Stats(arguments) => stats::run(arguments, session).await,
             Self::Top(arguments) => top::run(arguments, session).await,
             Self::Event(command) => event::run(command, session).await,
             Self::Automation(command) => automation::run(command, session).await,

@@ -15,6 +15,7 @@ use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationChanges, AutomationView, EventReport};
+use saltern_wire::api::statistics::{Graph, GroupStatistics, HostStatistics, RankedHost, Ranking};
 use saltern_wire::api::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
     MinionList, MinionView, WhoAmI,
@@ -109,6 +110,9 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
         ("snapshot-inspect", single::<snapshot::ArchiveFacts>()),
         ("state-test", list::<saltern_wire::migration::TestCase>()),
+        ("stats-group", with_lines::<GroupStatistics, Graph>()),
+        ("stats-host", with_lines::<HostStatistics, Graph>()),
+        ("stats-top", with_lines::<Ranking, RankedHost>()),
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", single::<WhoAmI>()),
         ("unfreeze", single::<saltern_wire::freeze::UnfreezeResult>()),

@@ -88,9 +88,14 @@ pub fn build(
 
 /// Returns the query string of `GET /v1/mine` for the values of `function` from `target`.
 pub fn mine_query(target: &Target, function: &str) -> String {
+    target_query(target, &[("function", function)])
+}
+
+/// Returns a query string with the parameters that describe `target`, and the `others`.
+pub fn target_query(target: &Target, others: &[(&str, &str)]) -> String {
     let kind = kind_name(target.kind);
-    let mut parameters =
-        vec![("kind", kind.as_str()), ("target", &target.expression), ("function", function)];
+    let mut parameters = vec![("kind", kind.as_str()), ("target", &target.expression)];
+    parameters.extend_from_slice(others);
     parameters.extend(target.delimiter.as_deref().map(|delimiter| ("delimiter", delimiter)));
     saltern_client::query(&parameters)
 }

@@ -54,6 +54,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     matches!(
         command,
         ApiCommand::Mine(_)
+            | ApiCommand::Stats(_)
             | ApiCommand::Returner(_)
             | ApiCommand::Peer(_)
             | ApiCommand::Event(

@@ -11,6 +11,7 @@
 
 mod ca_shares;
 mod congestion;
+mod disks;
 mod holds;
 mod judge;
 mod minion_events;
@@ -182,6 +183,12 @@ pub(super) async fn examine(
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(minion_events::judge(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
+
+    // An error is ignored, because an older master has no statistics.
+    let query = format!("by=forecast&limit={}", disks::WARNINGS_MAX);
+    if let Ok(ranking) = client.get("/v1/statistics/top", &query).await {
+        findings.extend(disks::judge(&ranking.value));
+    }
 
     let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;
     findings.extend(freezes.iter().map(holds::judge_freeze));
