@@ -220,6 +220,82 @@ saltern_config_loader::keys! {
             beacons: Map,
         }
 
+        section "Sources of statistics" {
+            /// The directory whose `*.prom` files are added to the host's statistics, as by
+            /// node_exporter's textfile collector. The path must be absolute.
+            #[key(
+                Path,
+                unset = "No text files are read.",
+                example = "/var/lib/prometheus/node-exporter"
+            )]
+            statistics_textfile_dir: String,
+
+            /// The Nagios plugins that run for each sample, by name. An entry is a command line, or
+            /// a mapping with `command` and optionally `user` and `group`. The user is `nobody`
+            /// unless it is given. The entries of several files are merged by name.
+            #[key(
+                Mapping,
+                default = "{}",
+                example = "{ssh: /usr/lib/nagios/plugins/check_ssh localhost}"
+            )]
+            statistics_nagios_checks: Map,
+
+            /// The directory whose executable files run as Munin plugins for each sample. The path
+            /// must be absolute.
+            #[key(Path, unset = "No Munin plugins run.", example = "/etc/munin/plugins")]
+            statistics_munin_plugin_dir: String,
+
+            /// The directory with the users and the environment variables of Munin plugins, in
+            /// Munin's format. It requires `statistics_munin_plugin_dir`.
+            #[key(
+                Path,
+                unset = "Munin's usual directory, `/etc/munin/plugin-conf.d`.",
+                example = "/opt/munin/plugin-conf.d"
+            )]
+            statistics_munin_config_dir: String,
+
+            /// The directory in which Munin plugins keep data between their runs. Their users must
+            /// be able to reach it. It requires `statistics_munin_plugin_dir`.
+            #[key(
+                Path,
+                unset = "The directory `/var/lib/saltern-munin`.",
+                example = "/var/lib/munin-node/plugin-state"
+            )]
+            statistics_munin_state_dir: String,
+
+            /// Globs for the block devices that the statistics leave out. The default covers
+            /// partitions, and devices that are not disks.
+            #[key(
+                List,
+                default = "['loop*', 'ram*', 'fd[0-9]*', 'sr[0-9]*', '[hsv]d[a-z]*[0-9]', \
+                           'xvd[a-z]*[0-9]', 'nvme*p[0-9]*', 'mmcblk*p[0-9]*']"
+            )]
+            statistics_exclude_disks: Vec<String>,
+
+            /// Globs for the network interfaces that the statistics leave out. The default covers
+            /// the loopback interface, and those of containers and virtual machines.
+            #[key(List, default = "[lo, 'veth*', 'cali*', 'lxc*', 'tap*', 'vnet*', 'ifb*']")]
+            statistics_exclude_interfaces: Vec<String>,
+
+            /// Globs for the mount points that the statistics leave out. A `*` also matches `/`.
+            #[key(
+                List,
+                default = "[/dev, '/dev/*', /proc, '/proc/*', /run, '/run/*', /sys, '/sys/*', \
+                           '/var/lib/docker/*', '/var/lib/containers/*', '/var/lib/kubelet/*']"
+            )]
+            statistics_exclude_mount_points: Vec<String>,
+
+            /// Globs for the types of file systems that the statistics leave out.
+            #[key(
+                List,
+                default = "[autofs, binfmt_misc, bpf, cgroup, cgroup2, configfs, debugfs, devpts, \
+                           devtmpfs, erofs, fuse.lxcfs, fusectl, hugetlbfs, iso9660, mqueue, nsfs, \
+                           overlay, proc, pstore, rpc_pipefs, securityfs, selinuxfs, squashfs, \
+                           sysfs, tracefs]"
+            )]
+            statistics_exclude_filesystem_types: Vec<String>,
+        }
+
         section "States" {
             /// The states to apply whenever the minion starts, once its key is accepted:
             /// `highstate`, `sls` for the files in `sls_list`, or `top` for the top file in
@@ -482,13 +558,14 @@ impl Schema for MinionKeys {
         Ok(keys)
     }
 
-    /// Merges `grains`, `schedule`, `beacons` and `mine_functions` entry by entry. Every other key
-    /// is replaced.
+    /// Merges `grains`, `schedule`, `beacons`, `statistics_nagios_checks` and `mine_functions`
+    /// entry by entry. Every other key is replaced.
     fn merge(mut earlier: Self, mut later: Self) -> Self {
         for (entries, more) in [
             (&mut earlier.grains, &mut later.grains),
             (&mut earlier.schedule, &mut later.schedule),
             (&mut earlier.beacons, &mut later.beacons),
+            (&mut earlier.statistics_nagios_checks, &mut later.statistics_nagios_checks),
         ] {
             if let Some(entries) = entries {
                 entries.extend(more.take().unwrap_or_default());

@@ -4,6 +4,7 @@
 //! environment and flags, checks them, and returns a [`Config`]. Keys have Salt's names where they
 //! mean the same.
 
+mod collectors;
 pub mod id;
 pub mod keys;
 pub mod load;
@@ -14,6 +15,7 @@ pub mod source;
 pub mod startup;
 mod states;
 
+use saltern_collectors::CollectorConfig;
 use saltern_pubsub::congestion::Congestion;
 use saltern_states::StateSettings;
 use saltern_wire::crypto::Fingerprint;
@@ -59,6 +61,8 @@ pub struct Config {
     pub schedule: Map,
     /// The configured beacons by name, in Salt's form.
     pub beacons: Map,
+    /// The sources of the host's statistics.
+    pub collectors: CollectorConfig,
     /// The grains set by the operator. They override the grains detected on the host.
     pub grains: Map,
     /// The minion's region, using the same names as the masters, or empty if not configured. The
@@ -169,6 +173,7 @@ impl Config {
             mine_interval: Some(Duration::from_secs(60 * 60)),
             schedule: Map::new(),
             beacons: Map::new(),
+            collectors: CollectorConfig::default(),
             grains: Map::new(),
             region: String::new(),
             zone: String::new(),

@@ -186,24 +186,33 @@ impl Login {
 
 /// Runs `program` and returns its standard output, or an empty string if it cannot be run.
 async fn output_of(program: &str, arguments: &[&str]) -> String {
-    let output = Command::new(program).args(arguments).env("PATH", PATH).output().await;
+    let mut command = Command::new(program);
+    let output = command.args(arguments).env("PATH", PATH).kill_on_drop(true).output().await;
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
+/// Returns the line for the account `key`, a name or numeric ID, in `database` (`passwd` or
+/// `group`), or `None` if there is no such account.
+///
+/// Looks in the file below `/etc`, and then asks the host's name service, which covers directory
+/// services such as LDAP.
+pub async fn account_entry(database: &str, key: &str) -> Option<String> {
+    // Most accounts are in the file, and reading it avoids starting `getent` for each command.
+    let local = std::fs::read_to_string(format!("/etc/{database}")).unwrap_or_default();
+    let column = if key.parse::<u32>().is_ok() { 2 } else { 0 };
+    if let Some(row) = local.lines().find(|row| row.split(':').nth(column) == Some(key)) {
+        return Some(row.to_owned());
+    }
+
+    let rows = output_of("getent", &[database, "--", key]).await;
+    rows.lines().next().map(str::to_owned)
+}
+
 impl User {
-    /// Looks up a user by name or UID, in `/etc/passwd` and then in the host's name service, which
-    /// covers directory services such as LDAP.
+    /// Looks up a user by name or UID.
     async fn find(user: &str) -> Option<Self> {
-        // Most users are in the file, and reading it avoids starting `getent` for each command.
-        let local = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let column = if user.parse::<u32>().is_ok() { 2 } else { 0 };
-        let row = match local.lines().find(|row| row.split(':').nth(column) == Some(user)) {
-            Some(row) => row.to_owned(),
-            None => output_of("getent", &["passwd", "--", user]).await,
-        };
-        let [name, _, uid, _, _, home, shell] =
-            row.lines().next()?.split(':').collect::<Vec<_>>()[..]
-        else {
+        let row = account_entry("passwd", user).await?;
+        let [name, _, uid, _, _, home, shell] = row.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
         Some(Self { name: name.into(), uid: uid.into(), home: home.into(), shell: shell.into() })

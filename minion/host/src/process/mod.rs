@@ -11,7 +11,7 @@ mod paths;
 mod program;
 
 pub use live::{CurrentLiveTarget, LiveEntry, LiveQueue, LiveTarget};
-pub use login::{PATH, is_variable_name};
+pub use login::{PATH, account_entry, is_variable_name};
 pub use output::OutputBuffer;
 pub use paths::{Access, PathUse};
 pub use program::{Program, ProgramOutput};
@@ -28,7 +28,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
-use tokio::process::{ChildStdin, Command};
+use tokio::process::{Child, ChildStdin, Command};
 
 /// The time that a command gets to exit after SIGTERM, before it is sent SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -89,11 +89,21 @@ fn build_command(program: &Program, login: &Login, checked: &CheckedPaths, mark:
     command
 }
 
-/// A guard that kills the process group of a running command on drop. Setting the field to `None`
-/// disarms it.
-struct ProcessGroupGuard(Option<Pid>);
+/// A guard that kills the process group of a running command on drop.
+pub struct ProcessGroupGuard(Option<Pid>);
 
 impl ProcessGroupGuard {
+    /// Guards the process group of `child`, which must have been started as its leader.
+    pub fn of(child: &Child) -> Self {
+        let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
+        Self(pid.and_then(Pid::from_raw))
+    }
+
+    /// Lets the processes of the group live on after the guard is dropped.
+    pub fn disarm(&mut self) {
+        self.0 = None;
+    }
+
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.0 {
             // Ignore errors: the group may have exited already.
@@ -125,7 +135,7 @@ async fn execute(
     // end of the output.
     drop(command);
     let pid = child.id().unwrap_or(0);
-    let mut group = ProcessGroupGuard(i32::try_from(pid).ok().and_then(Pid::from_raw));
+    let mut group = ProcessGroupGuard::of(&child);
 
     // Feed stdin, collect the output and wait for the exit, all concurrently.
     let mut outputs: Vec<OutputBuffer> =
@@ -179,7 +189,7 @@ async fn execute(
     })?;
 
     // The program has finished, so disarm the guard. Only a timeout kills the remaining processes.
-    group.0 = None;
+    group.disarm();
     let timed_out = timed_out.map(|limit| {
         format!(
             "Timed out after {} seconds. {}",

@@ -85,6 +85,8 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     config.states = states::settings(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
     config.startup = super::startup::StartupSettings::from_keys(&keys)
         .map_err(|(key, cause)| invalid(key, &cause))?;
+    config.collectors =
+        super::collectors::collector_config(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
 
     // Parse the masters' addresses, dropping duplicates.
     for text in keys.master.iter().flat_map(|master| master.texts()) {
