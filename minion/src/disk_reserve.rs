@@ -9,7 +9,7 @@
 //! free space. It cannot help on a read-only disk. There, the minion refuses jobs with side
 //! effects, because without a journal it could start them twice.
 
-use crate::dir::{EVENT_OUTBOX_FILE, MinionDataDir, RUN_LOCK_FILE};
+use crate::dir::{EVENT_OUTBOX_FILE, MinionDataDir, RUN_LOCK_FILE, STATISTICS_DIR};
 use rustix::fs::{Access, access, statvfs};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
@@ -78,7 +78,13 @@ impl Reserve {
     /// Calls `write` as [`Self::write_using_reserve`] does, with the share of the reserve that the
     /// file at `path` may use.
     fn write_file(&self, path: &Path, len: usize, write: impl FnMut() -> Result<()>) -> Result<()> {
-        let count = if path.ends_with(EVENT_OUTBOX_FILE) { FILES_FOR_EVENTS } else { FILES };
+        let count = if path.parent().is_some_and(|dir| dir == self.statistics_dir()) {
+            0
+        } else if path.ends_with(EVENT_OUTBOX_FILE) {
+            FILES_FOR_EVENTS
+        } else {
+            FILES
+        };
         self.write_using_files(count, len, write)
     }
 
@@ -170,6 +176,11 @@ impl Reserve {
         }
 
         Ok(())
+    }
+
+    /// Returns the directory of the statistics, which may use none of the reserve.
+    fn statistics_dir(&self) -> PathBuf {
+        self.dir.with_file_name(STATISTICS_DIR)
     }
 
     fn files(&self) -> impl Iterator<Item = PathBuf> {

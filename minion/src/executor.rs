@@ -11,9 +11,11 @@
 //! The only exception is a job with a [`PendingReboot`]. The agent starts it once more, and its
 //! state run then continues where it had stopped.
 
+use crate::config::Config;
 use crate::disk_reserve::DataDirProblem;
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
+use crate::statistics::Sampler;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -176,6 +178,13 @@ pub trait Executor: Send + Sync + 'static {
     /// Returns the host's time zone, which applies to schedules that name none.
     fn time_zone(&self) -> TimeZone {
         TimeZone::UTC
+    }
+
+    /// Creates the source of the host's statistics, for the minion with the settings `config`. With
+    /// `None`, as in the simulation, the agent samples no statistics.
+    fn sampler(&self, config: &Config, clock: Arc<dyn Clock>) -> Option<Box<dyn Sampler>> {
+        let _ = (config, clock);
+        None
     }
 
     /// Masks the secrets that the minion knows in `value`.

@@ -11,6 +11,7 @@
 //! | `mine`, `grains` | The data that the minion publishes about itself |
 //! | `schedule` | When the minion's own schedules run, and which runs are not reported yet |
 //! | `beacons` | The checks with which the minion reports trouble on its host |
+//! | `statistics` | When the host is sampled, and which rows the masters still need |
 //! | `executor`, `supervisor` | The processes that run jobs |
 //! | `refusals` | Counters of rejected messages |
 //! | `modules` | The execution functions |
@@ -46,6 +47,7 @@ pub mod outbox;
 mod record_file;
 pub mod refusals;
 pub mod schedule;
+pub mod statistics;
 pub mod supervisor;
 pub mod trust;
 

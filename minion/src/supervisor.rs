@@ -20,16 +20,19 @@
 //! The agent kills that command (see [`crate::modules::job_processes`]) before it reports the job
 //! as interrupted.
 
+use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::disk_reserve::{DataDirProblem, Reserve};
 use crate::executor::{Executor, JobSpec, KILLED_RETCODE, killed_outcome};
 use crate::job_rules::terminated_outcome;
 use crate::modules::job_processes::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
+use crate::statistics::Sampler;
 use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_collectors::Collectors;
 use saltern_states::live::{self, Recorder};
 use saltern_states::masters::SocketMasters;
 use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
@@ -114,6 +117,10 @@ impl Executor for SupervisedExecutor {
 
     fn time_zone(&self) -> saltern_wire::schedule::TimeZone {
         grains::local_time_zone()
+    }
+
+    fn sampler(&self, config: &Config, clock: Arc<dyn Clock>) -> Option<Box<dyn Sampler>> {
+        Some(Box::new(Collectors::new(config.collectors.clone(), clock)))
     }
 
     fn mask(&self, value: &mut saltern_wire::Value) {

@@ -20,6 +20,7 @@
 //!   jobs/JID.{reboot,sealed}  a state run that continues after a reboot
 //!   startup_reboot            when `startup_states` last rebooted the host
 //!   output/JID   the recent output of a followed job, with secrets masked (see `live`)
+//!   statistics/  the rows of statistics that wait for a master (see `statistics`)
 //!   reserve/     space reserved so that jobs can run on a full disk (see `reserve`)
 //! ```
 //!
@@ -41,6 +42,9 @@ pub const RUN_LOCK_FILE: &str = "states.lock";
 
 /// The name of the event outbox in the data directory.
 pub const EVENT_OUTBOX_FILE: &str = "events";
+
+/// The name of the directory, within the data directory, in which rows of statistics wait.
+pub const STATISTICS_DIR: &str = "statistics";
 
 /// The maximum size, in bytes, of the small files in the data directory, such as the master list or
 /// the grains set by `grains.setval`.

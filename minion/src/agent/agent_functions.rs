@@ -13,6 +13,7 @@ use crate::modules::{
     Args, ArgumentError, Context, FunctionError, FunctionResult, Invocation, limits, outcome,
     unavailable,
 };
+use crate::statistics::SAMPLE_FUNCTION;
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
 use saltern_wire::cast;
@@ -102,6 +103,11 @@ async fn dispatch(
         "saltutil.running" => running(loop_handle).await,
         "status.refusals" => {
             Ok(Value::Object(loop_handle.request(LoopRequest::Refusals).await?).into())
+        }
+        SAMPLE_FUNCTION => {
+            let mut sample = loop_handle.newest_row.show(args)?;
+            loop_handle.executor.mask(&mut sample);
+            Ok(sample.into())
         }
         "saltutil.is_running" => is_running(loop_handle, args).await,
         "saltutil.kill_all_jobs" | "saltutil.term_all_jobs" => kill_all_jobs(loop_handle).await,
@@ -497,7 +503,13 @@ mod tests {
         drop(receiver);
         let executor = InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new());
         let loop_handle = LoopHandle {
-            beacons: crate::agent::beacons::handle(&sender, &Default::default(), None),
+            beacons: crate::agent::beacons::handle(
+                &sender,
+                &Default::default(),
+                None,
+                Default::default(),
+            ),
+            newest_row: Default::default(),
             requests: sender,
             executor: Arc::new(executor),
             mine_functions: Arc::default(),

@@ -4,6 +4,8 @@ use super::core::{AgentCore, FinishedWork};
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 use crate::beacons::{BeaconAgent, BeaconHandle};
 use crate::modules::Context;
+use crate::modules::beacons::StatisticsSource;
+use crate::statistics::NewestRow;
 use futures::FutureExt;
 use saltern_states::{RunLocation, StateSettings};
 use saltern_wire::Value;
@@ -35,9 +37,11 @@ pub(super) fn handle(
     requests: &mpsc::Sender<LoopRequest>,
     settings: &StateSettings,
     location: Option<RunLocation>,
+    newest_row: NewestRow,
 ) -> BeaconHandle {
     let agent = Arc::new(BeaconRequests(requests.clone()));
-    BeaconHandle::new(agent, Arc::new(settings.clone()), location)
+    let statistics: Arc<dyn StatisticsSource> = Arc::new(newest_row);
+    BeaconHandle::new(agent, Arc::new(settings.clone()), location, statistics)
 }
 
 impl AgentCore {

@@ -83,6 +83,8 @@ enum CallPurpose {
     Events(u64),
     /// A report of the scheduled run with this local jid.
     Run(JobId),
+    /// A delivery of rows of statistics.
+    Statistics,
     /// A call that the agent relays for a running function.
     Relayed(RelayedCall),
 }
@@ -254,6 +256,15 @@ impl AgentCore {
             ));
         }
 
+        // Statistics go last, and wait for as long as returns do.
+        if subscribed
+            && !self.delivery.has_backlog()
+            && let Some(sampling) = &mut self.sampling
+            && let Some(call) = sampling.next_call(&self.io)
+        {
+            messages.push(self.begin_call(call, CallPurpose::Statistics, now));
+        }
+
         messages
     }
 
@@ -385,6 +396,7 @@ impl AgentCore {
             | CallPurpose::Mine(_)
             | CallPurpose::Events(_)
             | CallPurpose::Run(_)
+            | CallPurpose::Statistics
             | CallPurpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
@@ -421,6 +433,9 @@ impl AgentCore {
         }
 
         self.events.handle_session_over();
+        if let Some(sampling) = &mut self.sampling {
+            sampling.handle_session_over(self.io.clock.monotonic());
+        }
         self.calls.events_not_before = Duration::ZERO;
         self.calls.not_before = Duration::ZERO;
         self.calls.refusals = 0;
@@ -451,7 +466,12 @@ impl AgentCore {
 
         for sequence in expired {
             if let Some(call) = self.calls.in_flight.remove(&sequence) {
+                let is_statistics = matches!(call.purpose, CallPurpose::Statistics);
                 self.handle_unanswered(call.purpose);
+                if is_statistics {
+                    continue;
+                }
+
                 self.back_off(now, None);
                 self.calls.refusals = self.calls.refusals.max(REFUSALS_MIN);
                 // The call's timeout is as long as the time allowed to a refusing master, so give
@@ -474,6 +494,7 @@ impl AgentCore {
                 self.calls.credit.release(charge);
                 self.delivery.handle_failed(&flight);
             }
+            CallPurpose::Statistics => self.handle_statistics_reply(Err(CallError::Unknown)),
             CallPurpose::Facts(_) => self.facts.handle_failed(),
             CallPurpose::Mine(stamps) => self.mine.handle_failed(&stamps),
             CallPurpose::Relayed(relayed) => self.calls.relayed.handle_unanswered(relayed),
@@ -515,6 +536,13 @@ impl AgentCore {
         let Some(CallInFlight { purpose, .. }) = self.calls.in_flight.remove(&sequence) else {
             return;
         };
+
+        // A master takes statistics without a majority, and sheds them first under load. Its reply
+        // therefore says nothing about whether it serves the other calls.
+        if matches!(purpose, CallPurpose::Statistics) {
+            self.handle_statistics_reply(result);
+            return;
+        }
 
         match result {
             Ok(response) => {
@@ -646,6 +674,9 @@ impl AgentCore {
                 self.calls.events_not_before = self.io.clock.monotonic() + EVENT_RETRY_PAUSE;
             }
             CallPurpose::Run(run) => self.handle_run_rejected(run, reason),
+            CallPurpose::Statistics => {
+                self.handle_statistics_reply(Err(CallError::Invalid(reason.to_owned())));
+            }
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }

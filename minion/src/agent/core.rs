@@ -11,6 +11,7 @@ use super::loop_handle::{LoopHandle, LoopRequest};
 use super::outcomes::PendingCleanup;
 use super::scheduler::ScheduledRuns;
 use super::stall::StallDetector;
+use super::statistics::{FinishedSample, Sampling};
 use super::{StartError, agent_functions};
 use crate::attach::{
     Candidates, LivenessTimeouts, MinionLocation, NO_QUORUM_SPREAD, NO_QUORUM_TIMEOUT, jittered,
@@ -85,6 +86,8 @@ pub(super) enum FinishedWork {
     Pure(JobId, Outcome),
     /// The outcome of a journalled job that ran inside the agent's process.
     InAgent(JobId, Outcome),
+    /// A sample of the host's statistics.
+    Sample(Box<FinishedSample>),
     /// The end of a background operation that reports its own result, such as a mine update.
     Nothing,
 }
@@ -143,6 +146,8 @@ pub(super) struct AgentCore {
     /// The minion's schedules and beacons.
     pub(super) definitions: DefinitionStore,
     pub(super) scheduled: ScheduledRuns,
+    /// The host's statistics, or `None` if this minion samples none.
+    pub(super) sampling: Option<Sampling>,
     pub(super) running: BTreeMap<JobId, RunningJob>,
     /// The time at which the minion last connected to a master for its primary session.
     pub(super) connected_at: Duration,
@@ -267,6 +272,9 @@ impl AgentCore {
         let mine_functions = Arc::new(config.mine_functions.clone());
         let now = io.clock.monotonic();
         let has_pillar = executor.location().is_some();
+        let sampling = Sampling::open(&config, &io, executor.as_ref());
+        let newest_row =
+            sampling.as_ref().map(|sampling| sampling.newest.clone()).unwrap_or_default();
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
             events: EventOutbox::open(io.disk.clone(), io.clock.clone(), dir.event_outbox())?,
@@ -284,7 +292,9 @@ impl AgentCore {
                     &request_sender,
                     &config.states,
                     executor.location(),
+                    newest_row.clone(),
                 ),
+                newest_row,
                 requests: request_sender,
                 executor: executor.clone(),
                 mine_functions,
@@ -316,6 +326,7 @@ impl AgentCore {
             stall: StallDetector::default(),
             key_status: None,
             futures: FuturesUnordered::new(),
+            sampling,
             definitions,
             config,
             io,
@@ -670,6 +681,7 @@ impl AgentCore {
                 self.deliver_from_memory(jid, &outcome);
             }
             FinishedWork::InAgent(jid, outcome) => self.store_outcome(jid, outcome),
+            FinishedWork::Sample(finished) => self.handle_sample(*finished),
             FinishedWork::Nothing => {}
         }
     }
@@ -695,6 +707,7 @@ impl AgentCore {
         }
 
         self.poll_schedules(now);
+        self.poll_statistics(now);
 
         // Update the reported progress of state runs, and schedule the next update.
         if self.next_progress.is_some_and(|due| now >= due) {
@@ -759,6 +772,7 @@ impl AgentCore {
             .chain(self.next_progress)
             .chain(self.scheduled.deadline())
             .chain(self.settling.deadline())
+            .chain(self.sampling.as_ref().and_then(Sampling::deadline))
             .min()
     }
 

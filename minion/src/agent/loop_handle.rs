@@ -5,6 +5,7 @@ use crate::config::MineFunction;
 use crate::executor::{Executor, JobSpec};
 use crate::mine::Waiter;
 use crate::modules::{Args, Context, FunctionError};
+use crate::statistics::NewestRow;
 use saltern_states::masters::MasterResult;
 use saltern_wire::minion_event::MinionEvent;
 use saltern_wire::pillar::PillarDefinitions;
@@ -68,6 +69,8 @@ pub(super) enum LoopRequest {
 pub(super) struct LoopHandle {
     pub(super) requests: mpsc::Sender<LoopRequest>,
     pub(super) beacons: crate::beacons::BeaconHandle,
+    /// The newest row of the host's statistics.
+    pub(super) newest_row: NewestRow,
     pub(super) executor: Arc<dyn Executor>,
     pub(super) mine_functions: Arc<Vec<MineFunction>>,
     pub(super) states: Arc<saltern_states::StateSettings>,

@@ -14,6 +14,7 @@
 //! - `events` takes events into the event outbox, and sends the start event.
 //! - `scheduler` starts the runs of the minion's own schedules, and reports them.
 //! - `beacons` connects the beacons to the loop.
+//! - `statistics` starts the samples of the host's statistics, and sends their rows.
 //! - `calls` sends requests to the master and handles the responses.
 //! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
 //!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
@@ -46,6 +47,7 @@ mod scheduler;
 mod stall;
 mod standby;
 mod startup;
+mod statistics;
 mod subscription;
 
 pub use scheduler::ScheduleHandle;

@@ -150,6 +150,10 @@ pub(super) async fn run(
         }
     }
 
+    if let Some(sampling) = &mut agent.core.sampling {
+        sampling.handle_stop();
+    }
+
     // Compact the journal before exiting.
     if let Err(error) = agent.core.journal.rewrite(agent.core.rules.ledger()) {
         tracing::warn!(%error, "cannot compact the job journal (the record of which jobs have \

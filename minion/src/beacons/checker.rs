@@ -3,7 +3,7 @@
 
 use super::Shared;
 use super::worker::Worker;
-use crate::modules::beacons::{BeaconConfig, Monitor, Report};
+use crate::modules::beacons::{BeaconConfig, Monitor, Report, StatisticsSource};
 use crate::modules::dir::RUN_LOCK_FILE;
 use crate::modules::{Context, HostMut, NoTree};
 use saltern_pubsub::disk::SystemDisk;
@@ -62,7 +62,8 @@ impl Checker {
         let thread = if config.is_built_in() {
             let config = config.clone();
             let run_lock = location.data_dir.join(RUN_LOCK_FILE);
-            Thread::BuiltIn(Worker::start(move || create_monitor(&config, &run_lock))?)
+            let statistics = shared.statistics.clone();
+            Thread::BuiltIn(Worker::start(move || create_monitor(&config, &run_lock, statistics))?)
         } else if shared.settings.salt.bridge {
             Thread::Python(python_thread(&shared, &location)?)
         } else {
@@ -156,8 +157,13 @@ impl CheckResult {
 }
 
 /// Creates the monitor of a built-in beacon. `run_lock` is the file that state runs lock.
-fn create_monitor(config: &BeaconConfig, run_lock: &Path) -> Option<Box<dyn Monitor>> {
+fn create_monitor(
+    config: &BeaconConfig,
+    run_lock: &Path,
+    statistics: Arc<dyn StatisticsSource>,
+) -> Option<Box<dyn Monitor>> {
     let mut monitor = config.monitor()?;
+    monitor.read_statistics_from(statistics);
     if config.disable_during_state_run {
         // The file is missing before the first state run. If it cannot be created, the monitor
         // reports that it cannot watch it.

@@ -20,6 +20,7 @@ mod tests;
 mod worker;
 
 use crate::modules::Context;
+use crate::modules::beacons::StatisticsSource;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -60,6 +61,8 @@ struct Shared {
     settings: Arc<StateSettings>,
     /// The directories of the host. `None` for a simulated minion, which runs no beacons.
     location: Option<RunLocation>,
+    /// The rows that the beacon `statistic` reads.
+    statistics: Arc<dyn StatisticsSource>,
     statuses: Mutex<BTreeMap<String, Arc<Mutex<BeaconStatus>>>>,
     /// The number of calls of [`BeaconHandle::reload`].
     reload_count: AtomicU64,
@@ -118,11 +121,13 @@ impl BeaconHandle {
         agent: Arc<dyn BeaconAgent>,
         settings: Arc<StateSettings>,
         location: Option<RunLocation>,
+        statistics: Arc<dyn StatisticsSource>,
     ) -> Self {
         Self(Arc::new(Shared {
             agent,
             settings,
             location,
+            statistics,
             statuses: Mutex::default(),
             reload_count: AtomicU64::new(0),
             python: Mutex::default(),

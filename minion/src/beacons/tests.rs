@@ -46,7 +46,9 @@ impl Minion {
         let location =
             RunLocation { root: dir.path().into(), ..RunLocation::local(dir.path().into()) };
         let collector = Arc::new(Collector::default());
-        let handle = BeaconHandle::new(collector.clone(), Arc::new(settings), Some(location));
+        let statistics = Arc::new(crate::statistics::NewestRow::default());
+        let handle =
+            BeaconHandle::new(collector.clone(), Arc::new(settings), Some(location), statistics);
         let definitions = watch::Sender::new(Arc::default());
         tokio::spawn(handle.clone().run(definitions.subscribe()));
         Self { dir, collector, handle, definitions }

@@ -6,14 +6,15 @@ use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::grains;
 use crate::modules::{Context, Invocation};
+use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::stdio;
 use saltern_salt_cli::{nested, style};
 use saltern_sls::BASE;
-use saltern_states::RunLocation;
 use saltern_states::masters::SocketMasters;
+use saltern_states::{KnownSecrets, RunLocation};
 use saltern_wire::job::Outcome;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -149,6 +150,13 @@ pub(super) fn run_function(
         if !flag_dirs.is_empty() {
             *roots = vec![(BASE.into(), flag_dirs)];
         }
+    }
+
+    // A local call has no agent whose newest sample it could show, so it takes one itself.
+    if settings.local && call.function == SAMPLE_FUNCTION {
+        let sample = sample_locally(config.collectors, context, call);
+        let outcome = run_once(unless_signalled(sample))??;
+        return Ok(KnownSecrets::load(&location.data_dir).masked(outcome));
     }
 
     // The first `?` is for errors of `run_once`, and the second for an interruption by a signal.

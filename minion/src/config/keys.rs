@@ -220,6 +220,19 @@ saltern_config_loader::keys! {
             beacons: Map,
         }
 
+        section "Statistics" {
+            /// Whether the minion samples the statistics of its host and sends them to the masters.
+            /// With `false`, it also runs no Munin or Nagios plugins, and the beacon `statistic`
+            /// fails.
+            #[key(Boolean, default = "true")]
+            statistics: bool,
+
+            /// The time between two samples, in seconds, from 10 to 1800. A shorter interval shows
+            /// shorter peaks, and takes more disk space on every master.
+            #[key(Integer, default = "60")]
+            statistics_interval: u64,
+        }
+
         section "Sources of statistics" {
             /// The directory whose `*.prom` files are added to the host's statistics, as by
             /// node_exporter's textfile collector. The path must be absolute.

@@ -63,6 +63,8 @@ pub struct Config {
     pub beacons: Map,
     /// The sources of the host's statistics.
     pub collectors: CollectorConfig,
+    /// The time between two samples of the host's statistics. With `None`, the minion takes none.
+    pub statistics_interval: Option<Duration>,
     /// The grains set by the operator. They override the grains detected on the host.
     pub grains: Map,
     /// The minion's region, using the same names as the masters, or empty if not configured. The
@@ -174,6 +176,7 @@ impl Config {
             schedule: Map::new(),
             beacons: Map::new(),
             collectors: CollectorConfig::default(),
+            statistics_interval: Some(Duration::from_secs(60)),
             grains: Map::new(),
             region: String::new(),
             zone: String::new(),

@@ -21,4 +21,5 @@ mod refused;
 mod schedules;
 mod standby;
 mod states;
+mod statistics;
 mod supervised;

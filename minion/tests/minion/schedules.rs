@@ -1,35 +1,17 @@
 //! Tests of how the agent runs the minion's own schedules, and reports their runs.
 
-use crate::common::FakeCluster;
+use crate::common::{FakeCluster, PausedClock, START_MS};
 use saltern_minion::{Agent, AgentHandle, Config, Executor, InProcess};
-use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
-use saltern_wire::io::{Clock, Io};
+use saltern_wire::io::Io;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::run_report::RunReport;
 use saltern_wire::session::CallError;
-use saltern_wire::{Map, Value, cast};
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
-
-/// The time on the host's clock when a test starts: 2026-11-23 00:00:00 UTC.
-const START_MS: u64 = 1_795_392_000_000;
-
-/// A clock whose wall time follows the paused clock of the runtime.
-#[derive(Debug)]
-struct PausedClock(SystemClock);
-
-impl Clock for PausedClock {
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic()
-    }
-
-    fn wall_unix_micros(&self) -> u64 {
-        START_MS * 1000 + cast::micros(self.monotonic())
-    }
-}
 
 /// A host with the schedule `a`, whose clock and running jobs survive a restart of its agent.
 struct TestHost {
@@ -44,7 +26,7 @@ impl TestHost {
         let dir = tempfile::tempdir().expect("a directory");
         let mut config = cluster.config(dir.path(), &[1]);
         config.schedule = Map::from_iter([("a".to_owned(), schedule)]);
-        let io = Io { clock: Arc::new(PausedClock(SystemClock::new())), ..cluster.io() };
+        let io = Io { clock: Arc::new(PausedClock::default()), ..cluster.io() };
         let executor = InProcess::new(Arc::new(SystemDisk), dir.path().join("outbox"), Map::new());
         Self { config, io, executor: Arc::new(executor), dir }
     }

@@ -8,12 +8,15 @@
 use crate::call_scheduler::CallScheduler;
 use crate::orders::MARK_LEN_MAX;
 use crate::states::RootedStateRunner;
+use crate::synthetic_host::SyntheticHost;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use saltern_minion::config::Config;
 use saltern_minion::executor::{Executor, InProcess, JobSpec};
 use saltern_minion::modules::{self, Context, FunctionError, Invocation};
 use saltern_minion::outbox;
+use saltern_minion::statistics::Sampler;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::Outcome;
@@ -183,6 +186,10 @@ fn is_harmless(function: &str) -> bool {
 impl Executor for HarmlessExecutor {
     fn facts(&self) -> Map {
         self.inner.facts()
+    }
+
+    fn sampler(&self, config: &Config, clock: Arc<dyn Clock>) -> Option<Box<dyn Sampler>> {
+        Some(Box::new(SyntheticHost::new(&config.id, clock)))
     }
 
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {

@@ -14,6 +14,7 @@
 //! The minions differ from real ones in four ways:
 //!
 //! - Functions run inside the worker and are harmless ([`executor`]).
+//! - The statistics of each host are made up ([`synthetic_host`]).
 //! - The small files of a worker's minions are stored in one log, and one sync serves all waiting
 //!   writers, like the disk of a single host ([`pool`]).
 //! - A signature that one minion has verified is not verified again by the other minions of the
@@ -43,6 +44,7 @@ pub mod pool;
 pub mod states;
 pub mod status_table;
 pub mod supervisor;
+pub mod synthetic_host;
 pub mod worker;
 
 use saltern_minion::config::Config;

@@ -49,7 +49,7 @@ pub fn check_name(function: &str) -> Result<(), String> {
 
 /// The built-in beacons that report neither the content of a file nor the result of foreign code.
 /// A user who adds any other beacon needs the permission for any command.
-const HARMLESS_BEACONS: [&str; 11] = [
+const HARMLESS_BEACONS: [&str; 12] = [
     "cert_info",
     "diskusage",
     "inotify",
@@ -59,6 +59,7 @@ const HARMLESS_BEACONS: [&str; 11] = [
     "pkg",
     "ps",
     "service",
+    "statistic",
     "status",
     "swapusage",
 ];

@@ -17,7 +17,10 @@ mod network_settings;
 mod options;
 mod pkg;
 mod services;
+mod statistic;
 mod status;
+
+pub use statistic::{StatisticsReading, StatisticsSource};
 
 use crate::{Args, FunctionError, HostMut};
 use options::Options;
@@ -25,6 +28,7 @@ use saltern_wire::event::check_tag;
 use saltern_wire::{Map, Value, catalog};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time between two checks of a beacon that has no `interval`, as in Salt.
@@ -33,6 +37,10 @@ pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
 /// The time between two checks of a beacon `pkg` that has no `interval`. A check runs the package
 /// manager, which would take a quarter of a core at Salt's default.
 const PKG_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
+
+/// The time between two checks of a beacon `statistic` that has no `interval`. No two samples are
+/// closer, so the beacon sees each of them.
+const STATISTIC_INTERVAL_DEFAULT: Duration = Duration::from_secs(4);
 
 /// The shortest time between two checks of a beacon. A minion may send ten events a second.
 pub const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -47,7 +55,7 @@ const NAME_BYTES_MAX: usize = 100;
 const ON_CHANGE_ONLY: &str = "onchangeonly";
 
 /// The built-in beacons, sorted by name.
-const BUILT_IN: [(&str, ParseFn); 12] = [
+const BUILT_IN: [(&str, ParseFn); 13] = [
     ("cert_info", cert_info::parse),
     ("diskusage", levels::parse_diskusage),
     ("inotify", inotify::parse),
@@ -58,6 +66,7 @@ const BUILT_IN: [(&str, ParseFn); 12] = [
     ("pkg", pkg::parse),
     ("ps", services::parse_ps),
     ("service", services::parse_service),
+    ("statistic", statistic::parse),
     ("status", status::parse),
     ("swapusage", levels::parse_swapusage),
 ];
@@ -100,6 +109,12 @@ pub trait Monitor {
     /// between its checks needs this.
     fn ignore_state_runs(&mut self, run_lock: &Path) {
         let _ = run_lock;
+    }
+
+    /// Gives the monitor access to the rows that the minion samples. Only a monitor that judges the
+    /// host's statistics needs this.
+    fn read_statistics_from(&mut self, source: Arc<dyn StatisticsSource>) {
+        let _ = source;
     }
 }
 
@@ -220,8 +235,17 @@ pub fn parse_entry(name: &str, config: &Value) -> Result<BeaconConfig, String> {
     let enabled = common.flag("enabled", true)?;
     let run_once = common.flag("run_once", false)?;
     let disable_during_state_run = common.flag("disable_during_state_run", false)?;
-    let default_interval = if module == "pkg" { PKG_INTERVAL_DEFAULT } else { INTERVAL_DEFAULT };
+    let default_interval = match module.as_str() {
+        "pkg" => PKG_INTERVAL_DEFAULT,
+        "statistic" => STATISTIC_INTERVAL_DEFAULT,
+        _ => INTERVAL_DEFAULT,
+    };
     let interval = parse_interval(&mut common, default_interval)?;
+    if run_once && module == "statistic" {
+        return Err("run_once is true, but this beacon follows its series over time; remove the \
+                    option"
+            .into());
+    }
 
     // A Python beacon gets the remaining options in the form in which they were written.
     let options: Vec<Value> = items

@@ -9,6 +9,7 @@ use crate::grains;
 use saltern_config_loader::{ConfigLoadError, Schema};
 use saltern_states::definitions::{Kind, check_configured};
 use saltern_wire::io::{Address, AddressError};
+use saltern_wire::limits::{STATISTICS_INTERVAL_MS_MAX, STATISTICS_INTERVAL_MS_MIN};
 use saltern_wire::{Map, MinionId, Value};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -129,6 +130,19 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     if let Some(minutes) = keys.mine_interval {
         config.mine_interval =
             (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
+    }
+
+    if let Some(seconds) = keys.statistics_interval {
+        let range = STATISTICS_INTERVAL_MS_MIN / 1000..=STATISTICS_INTERVAL_MS_MAX / 1000;
+        if !range.contains(&seconds) {
+            let (min, max) = range.into_inner();
+            let cause = format!("{seconds} is out of range; use {min} to {max} seconds");
+            return Err(invalid("statistics_interval", &cause));
+        }
+        config.statistics_interval = Some(Duration::from_secs(seconds));
+    }
+    if keys.statistics == Some(false) {
+        config.statistics_interval = None;
     }
 
     config.schedule = keys.schedule.unwrap_or_default();
@@ -357,6 +371,16 @@ mod tests {
     }
 
     #[test]
+    fn statistics_are_sampled_every_minute_unless_configured_otherwise() {
+        let seconds = |yaml: &str| {
+            load_yaml(yaml, &[]).expect(yaml).statistics_interval.map(|interval| interval.as_secs())
+        };
+        assert_eq!(seconds("id: a\n"), Some(60));
+        assert_eq!(seconds("statistics_interval: 10\n"), Some(10));
+        assert_eq!(seconds("statistics: false\nstatistics_interval: 10\n"), None);
+    }
+
+    #[test]
     fn later_layers_win() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("minion.yaml");
@@ -413,6 +437,7 @@ mod tests {
             ("data_dir: here\n", "absolute"),
             ("ping_interval_ms: 1\n", "out of range"),
             ("ping_interval_ms: 11000\n", "out of range; use 10 to 10000"),
+            ("statistics_interval: 9\n", "9 is out of range; use 10 to 1800 seconds"),
             ("mine_interval: soon\n", ":1:"),
             ("schedule: {a: {hours: 1}}\n", "invalid schedule: \"a\": `function` is missing"),
             ("beacons: {lod: []}\n", "invalid beacons: \"lod\": the beacon"),

@@ -3,8 +3,10 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
+mod clock;
 mod state;
 
+pub use clock::{PausedClock, START_MS};
 use parking_lot::{Mutex, MutexGuard};
 use roaring::RoaringBitmap;
 use saltern_minion::config::Config;
@@ -31,6 +33,7 @@ use saltern_wire::run_report::RunVerdict;
 use saltern_wire::session::{
     Call, CallError, CallResponse, FanoutGrant, KeyStatus, ToMaster, ToMinion,
 };
+use saltern_wire::statistics::StatisticsVerdict;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
 pub use state::{FakeClusterState, MasterFault};
@@ -754,7 +757,23 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             };
             return state.run_error.clone().map_or(Ok(CallResponse::Run(verdict)), Err);
         }
-        Call::Statistics(_) => return Err(CallError::Invalid("no statistics".into())),
+        Call::Statistics(report) => {
+            report.validate().expect("a valid report");
+            if let Some(refusal) = &state.statistics_error {
+                return Err(refusal.clone());
+            }
+
+            // Each master knows only the schemas that it has received itself.
+            let earlier = state.statistics.iter().filter(|(master, _)| *master == context.id);
+            let schemas = earlier.flat_map(|(_, earlier)| &earlier.schemas).chain(&report.schemas);
+            let known: Vec<_> = schemas.map(|schema| schema.id()).collect();
+            if report.rows.iter().any(|row| !known.contains(&row.schema)) {
+                return Ok(CallResponse::Statistics(StatisticsVerdict::UnknownSchema));
+            }
+
+            state.statistics.push((context.id, *report));
+            return Ok(CallResponse::Statistics(StatisticsVerdict::Done));
+        }
         Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));

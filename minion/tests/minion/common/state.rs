@@ -8,6 +8,7 @@ use saltern_wire::mine::MineStamp;
 use saltern_wire::minion_event::NumberedEvent;
 use saltern_wire::pillar::PillarControls;
 use saltern_wire::session::{CallError, SessionRole, ToMinion};
+use saltern_wire::statistics::StatisticsReport;
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,10 @@ pub struct FakeClusterState {
     pub runs: Vec<(u64, JobId, saltern_wire::run_report::RunReport)>,
     /// The error with which the masters respond to such reports, after committing them.
     pub run_error: Option<CallError>,
+    /// The reports of statistics that were taken, each with the master that received it.
+    pub statistics: Vec<(MasterId, StatisticsReport)>,
+    /// The error with which the masters refuse such reports, if set.
+    pub statistics_error: Option<CallError>,
     /// The reply to a request for the controls in the minion's pillar.
     pub controls: Result<PillarControls, CallError>,
     /// The number of requests for the controls in the minion's pillar.
@@ -88,6 +93,8 @@ impl Default for FakeClusterState {
             event_error: None,
             runs: Vec::new(),
             run_error: None,
+            statistics: Vec::new(),
+            statistics_error: None,
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             call_error: None,

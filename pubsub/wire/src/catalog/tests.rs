@@ -62,7 +62,7 @@ fn only_these_functions_run_without_a_journal_entry() {
         test.outputter test.ping test.raise_exception test.retcode test.true test.version
         test.versions_report
         beacons.list beacons.status schedule.build_schedule_item schedule.is_enabled
-        schedule.job_status schedule.list schedule.show_next_fire_time
+        schedule.job_status schedule.list schedule.show_next_fire_time statistics.sample
     ";
     assert_eq!(with_flag(Flag::Pure), names(expected));
 }

@@ -15,6 +15,7 @@ mod repositories;
 pub mod scenarios;
 mod settings;
 mod ssh_auth;
+mod statistic_beacon;
 mod test_functions;
 
 use crate::common::context;

@@ -36,6 +36,7 @@ mod schedule;
 mod service;
 mod shadow;
 mod ssh;
+mod statistics;
 mod status;
 mod sys;
 mod sysctl;
@@ -79,6 +80,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     service::ROWS,
     shadow::ROWS,
     ssh::ROWS,
+    statistics::ROWS,
     status::ROWS,
     sys::ROWS,
     sysctl::ROWS,
