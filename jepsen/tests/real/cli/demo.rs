@@ -52,6 +52,8 @@ fn the_demo_loses_no_returns_when_its_leader_dies() {
         "drift: file.managed",
         "-workers = 64",
         "$ saltern event why",
+        "$ saltern stats minion-1",
+        "Processor",
         "was rolled back, because its failure budget is used up: 3 of 8 minions changed",
     ] {
         assert!(stderr.contains(part), "{part}: {stderr}");

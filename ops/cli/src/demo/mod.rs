@@ -1,7 +1,7 @@
 //! `saltern demo` starts a new cluster of real processes on this machine, shows some commands, and
 //! then kills the leader to show that no job and no reaction is lost.
 //!
-//! The demo has six steps:
+//! The demo has seven steps:
 //!
 //! 1. Start the masters and minions.
 //! 2. Show keys, `test.ping`, `cmd.run`, targeting by grain, and the mine.
@@ -12,6 +12,7 @@
 //! 5. Show drift detection.
 //! 6. Roll out a broken change, and kill the leader again. The rollout stops at its failure budget
 //!    and rolls back.
+//! 7. Draw a graph of a host's statistics.
 //!
 //! With `--rtt`, the traffic between the masters is delayed as if they were in different regions,
 //! and the demo shows the loss of a region instead (see [`regions`]).
@@ -28,6 +29,7 @@ pub mod report;
 pub mod rollout;
 pub mod schedule;
 pub mod states;
+pub mod statistics;
 pub mod tour;
 pub mod web_ui;
 
@@ -154,6 +156,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         narrator.print_line("");
         narrator.print_line(&format!("Sign in to the web UI at:  {}", login.address));
         narrator.print_line(&format!("  token  {}", login.token));
+        narrator.print_line(&format!("  graphs {}minions/minion-1", login.address));
         narrator.print_line(
             "  Your browser will show a certificate warning, because the cluster uses its own CA.",
         );
@@ -234,7 +237,10 @@ async fn start_and_demonstrate(
         distances: geography.as_ref().map(|(distances, _)| distances.clone()),
         master_extra,
         dir: dir.to_path_buf(),
-        minion_extra: "mine_functions:\n  network.ip_addrs: []\n".into(),
+        minion_extra: format!(
+            "mine_functions:\n  network.ip_addrs: []\n{}",
+            statistics::MINION_CONFIG
+        ),
         // Make each minion apply states under its own directory instead of `/`.
         environment: [(
             "SALTERN_MINION_STATE_ROOT".into(),
@@ -271,5 +277,6 @@ async fn start_and_demonstrate(
             .await?;
     states.finish(narrator).await?;
     report.rollout = rollout::demonstrate(&mut cluster, narrator).await?;
+    statistics::demonstrate(&mut cluster, narrator).await?;
     Ok((DemoOutcome::Failover(report), cluster))
 }

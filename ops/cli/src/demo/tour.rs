@@ -157,6 +157,7 @@ pub fn print_next_steps(cluster: &Cluster, narrator: &mut DemoNarrator) {
     narrator.print_line(&format!("  {cli} run '*' cmd.run uptime"));
     narrator.print_line(&format!("  {cli} job list"));
     narrator.print_line(&format!("  {cli} event list"));
+    narrator.print_line(&format!("  {cli} stats minion-1"));
 
     let tree = cluster.fleet.masters[0].dir.with_file_name("salt");
     if tree.exists() {
