@@ -205,3 +205,25 @@ fn problems_to_report(
     }
     problems.iter().map(CollectorProblem::truncated).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::InProcess;
+    use crate::testing::MemoryDisk;
+    use saltern_wire::Map;
+    use saltern_wire::limits::COLLECTOR_PROBLEM_BYTES_MAX;
+    use std::sync::Arc;
+
+    #[test]
+    fn series_that_are_left_out_are_named_first_and_the_problems_fit_a_report() {
+        let executor = InProcess::new(Arc::new(MemoryDisk::default()), "outbox".into(), Map::new());
+        let problem = CollectorProblem { source: "plugin".into(), message: "a".repeat(1000) };
+
+        let problems = problems_to_report(vec![problem; 20], 3, &executor);
+
+        assert_eq!(problems.len(), COLLECTOR_PROBLEMS_MAX);
+        assert!(problems[0].message.contains("new series are left out"), "{:?}", problems[0]);
+        assert_eq!(problems[1].message.len(), COLLECTOR_PROBLEM_BYTES_MAX);
+    }
+}

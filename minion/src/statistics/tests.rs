@@ -1,6 +1,7 @@
 //! Tests of the timing of samples, of the schema's changes, and of the backlog with its spool.
 
 use super::*;
+use crate::modules::Args;
 use crate::testing::MemoryDisk;
 use saltern_wire::cast;
 use saltern_wire::io::Disk;
@@ -287,4 +288,10 @@ fn rejected_rows_do_not_block_the_later_ones() {
     host.backlog.handle_rejected();
 
     assert_eq!(host.deliver(), [60, 61]);
+}
+
+#[test]
+fn the_function_fails_before_the_first_sample() {
+    let error = NewestRow::awaiting_first().show(&Args::default()).expect_err("no sample");
+    assert!(error.to_string().contains("has not finished its first sample"), "{error}");
 }

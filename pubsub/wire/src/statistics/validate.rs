@@ -207,9 +207,9 @@ mod tests {
             assert!(message.contains(expect), "{message}");
         }
 
-        check(|report| report.interval_ms = 9_999, "9999 ms");
+        check(|report| report.interval_ms = 9_999, "the statistics have an interval of 9999 ms");
         check(|report| report.interval_ms += 1, "1800001 ms");
-        check(|report| report.rows.push(report.rows[0].clone()), "61 rows");
+        check(|report| report.rows.push(report.rows[0].clone()), "the statistics have 61 rows");
         check(|report| report.rows[0].values.push(0.0), "501 values");
         check(|report| report.problems.push(report.problems[0].clone()), "17 problems");
         check(|report| report.problems[0].message.push('a'), "401 bytes");

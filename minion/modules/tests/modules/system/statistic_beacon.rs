@@ -139,6 +139,17 @@ fn a_beacon_that_has_nothing_to_judge_fails() {
 }
 
 #[test]
+fn a_beacon_without_an_agent_fails() {
+    let options = json!({"series": "a", "above": 1});
+    let config = parse("statistic", &json!([options])).expect("a valid beacon");
+    let monitor = config.monitor().expect("a built-in beacon");
+
+    let report = Beacon { monitor, ..Beacon::new(options) }.check();
+
+    assert!(report.error.expect("an error").contains("needs the samples of a running minion"));
+}
+
+#[test]
 fn invalid_options_are_refused_with_the_reason() {
     for (options, expected) in [
         (json!({"above": 1}), "series is missing"),
