@@ -1,16 +1,16 @@
-//! The start page: quorum, leader, masters, open problems, and the effect of losing a region.
+//! The part of the home page that shows the masters: quorum, leader, their problems, and the effect
+//! of losing a region.
 
 use super::components::{Tone, badge, code, coverage_warning, fact, live_section, table};
-use super::layout::{Freshness, Page, Tab, all_events};
-use super::session::Viewer;
+use super::hosts::Filter;
+use super::layout::Freshness;
 use super::text::NO_VALUE;
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, cluster, forecast};
 use axum::extract::State;
-use axum::response::Response;
 use maud::{Markup, html};
-use saltern_wire::api::{ClusterStatus, Forecast, MemberStatus};
+use saltern_wire::api::{ClusterStatus, Forecast, MemberStatus, Presence};
 use saltern_wire::master::MasterState;
 use saltern_wire::text::plural;
 use saltern_wire::time::{human, human_millis};
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of regions for which the start page forecasts the effect of their loss. Each
+/// The maximum number of regions for which the home page forecasts the effect of their loss. Each
 /// forecast is a separate read. The command `saltern cluster forecast` covers the others.
 const FORECASTS_MAX: usize = 8;
 
@@ -26,25 +26,24 @@ const FORECASTS_MAX: usize = 8;
 /// some lag.
 const NORMAL_LAG_MAX: u64 = 1000;
 
-/// Serves `GET /ui/`. Fails if the API cannot report the cluster's status.
-pub async fn show(
-    State(api): State<Arc<Api>>,
-    viewer: Viewer,
-    fresh: Fresh,
-) -> Result<Response, HttpError> {
-    let answer = cluster::status(State(Arc::clone(&api)), fresh).await?;
-    let (freshness, status) = Freshness::split(answer);
-    let forecasts = forecast_region_losses(&api, &status).await;
-    let pending_keys = api.consensus.tables().counts().pending;
+/// The state of the masters.
+pub(super) struct Masters {
+    /// The status of the cluster and of each master.
+    pub(super) status: ClusterStatus,
+    /// The name of each region, with the forecast for its loss.
+    pub(super) forecasts: Vec<(String, Forecast)>,
+    /// The number of keys that wait for a decision.
+    pub(super) pending_keys: u64,
+}
 
-    let page = Page {
-        title: "Cluster",
-        tab: Tab::Home,
-        freshness: Some(freshness),
-        stream: Some(all_events()),
-        body: body(&status, &forecasts, pending_keys),
-    };
-    Ok(page.respond(&api, &viewer))
+impl Masters {
+    /// Probes the masters. Fails if the API cannot report the cluster's status.
+    pub(super) async fn read(api: &Arc<Api>) -> Result<Self, HttpError> {
+        let answer = cluster::status(State(Arc::clone(api)), Fresh::already_checked()).await?;
+        let (_, status) = Freshness::split(answer);
+        let forecasts = forecast_region_losses(api, &status).await;
+        Ok(Self { status, forecasts, pending_keys: api.consensus.tables().counts().pending })
+    }
 }
 
 /// Returns the name of each region with a forecast of the effect of losing it. Returns nothing for
@@ -82,17 +81,13 @@ fn voters(status: &ClusterStatus) -> impl Iterator<Item = &MemberStatus> {
     status.members.iter().filter(|member| matches!(member.role.as_str(), "leader" | "follower"))
 }
 
-/// Renders the start page. Each of `forecasts` is a region's name and the forecast for its loss.
-pub(super) fn body(
-    status: &ClusterStatus,
-    forecasts: &[(String, Forecast)],
-    pending_keys: u64,
-) -> Markup {
+/// Renders the sections about the masters. Their problems are listed at the top of the page.
+pub(super) fn sections(masters: &Masters) -> Markup {
+    let Masters { status, forecasts, .. } = masters;
+
     html! {
-        (live_section("cluster-now", html! {
-            (problem_list(status, pending_keys))
-            (summary(status))
-        }))
+        h2 { "Masters" }
+        (live_section("cluster-now", summary(status)))
         (live_section("cluster-masters", masters_table(status)))
         @if !forecasts.is_empty() {
             (live_section("cluster-forecast", forecast_section(forecasts)))
@@ -101,25 +96,8 @@ pub(super) fn body(
     }
 }
 
-/// Renders the problems that need an operator, with errors before warnings.
-fn problem_list(status: &ClusterStatus, pending_keys: u64) -> Markup {
-    let errors = errors(status);
-    let warnings = warnings(status, pending_keys);
-
-    html! {
-        @if errors.is_empty() && warnings.is_empty() {
-            p class="calm" { (badge(Tone::Good, "No problems found.")) }
-        } @else {
-            ul class="troubles" aria-label="Problems" {
-                @for error in &errors { li class="bad" { (error) } }
-                @for warning in &warnings { li class="warn" { (warning) } }
-            }
-        }
-    }
-}
-
 /// Describes the problems that stop writes or put them at risk.
-fn errors(status: &ClusterStatus) -> Vec<String> {
+pub(super) fn errors(status: &ClusterStatus) -> Vec<String> {
     let mut errors = Vec::new();
 
     if !status.quorum {
@@ -157,7 +135,7 @@ fn has_lost_redundancy(status: &ClusterStatus) -> bool {
 }
 
 /// Describes the problems that do not affect writes.
-fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
+pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
     let mut warnings = Vec::new();
 
     // A master that is quarantined or unreachable is already listed as an error.
@@ -269,7 +247,7 @@ fn masters_table(status: &ClusterStatus) -> Markup {
         }
     };
 
-    table("Masters", &columns, rows)
+    table("Masters by region", &columns, rows)
 }
 
 /// Renders one master as a row of the table of masters.
@@ -285,6 +263,11 @@ fn master_row(member: &MemberStatus) -> Markup {
     };
 
     let is_draining = matches!(member.state, MasterState::Draining);
+    let its_hosts = Filter {
+        master: member.name.clone(),
+        presence: Some(Presence::Connected),
+        ..Filter::default()
+    };
 
     html! {
         tr {
@@ -303,7 +286,11 @@ fn master_row(member: &MemberStatus) -> Markup {
             }
             td class="wide" { (round_trip(member)) }
             td class="number" {
-                @if let Some(count) = member.minions { (count) } @else { (NO_VALUE) }
+                @if let Some(count) = member.minions {
+                    a href=(its_hosts.path()) { (count) }
+                } @else {
+                    (NO_VALUE)
+                }
             }
             td class="wide" { (member.zone) }
             td class="wide" { code { (member.endpoints.api) } }

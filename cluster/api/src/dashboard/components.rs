@@ -9,6 +9,7 @@ use saltern_wire::api::wording::millis_text;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::event::{Cause, Cursor};
+use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::plural;
 use saltern_wire::time::human;
 use saltern_wire::{JobId, LogicalTime, MinionId};
@@ -83,18 +84,31 @@ pub enum Tone {
     Plain,
 }
 
+impl Tone {
+    /// Returns the CSS class that gives an element this tone's colours.
+    pub fn class(self) -> &'static str {
+        match self {
+            Self::Good => "good",
+            Self::Busy => "busy",
+            Self::Warn => "warn",
+            Self::Bad => "bad",
+            Self::Plain => "plain",
+        }
+    }
+}
+
 /// Renders a status as a label with a symbol, so that colour is never the only signal.
 pub fn badge(tone: Tone, label: impl Display) -> Markup {
-    let (class, symbol) = match tone {
-        Tone::Good => ("state good", "✓"),
-        Tone::Busy => ("state busy", "…"),
-        Tone::Warn => ("state warn", "!"),
-        Tone::Bad => ("state bad", "✕"),
-        Tone::Plain => ("state plain", "–"),
+    let symbol = match tone {
+        Tone::Good => "✓",
+        Tone::Busy => "…",
+        Tone::Warn => "!",
+        Tone::Bad => "✕",
+        Tone::Plain => "–",
     };
 
     html! {
-        span class=(class) {
+        span class={ "state " (tone.class()) } {
             span class="sign" aria-hidden="true" { (symbol) } " " (label)
         }
     }
@@ -271,6 +285,18 @@ pub fn glob_field(name: &'static str, label: &str, value: &str, placeholder: &st
             spellcheck="false" autocapitalize="off";
     };
     labelled(name, label, control)
+}
+
+/// Renders the optional input `target`, whose value [`compound_target`] reads.
+pub fn target_field(value: &str) -> Markup {
+    glob_field("target", "Target", value, "web-* and G@os:Debian")
+}
+
+/// Returns the compound target in `text`, or `None` if `text` is blank. A glob of minion ids is a
+/// compound target too.
+pub fn compound_target(text: &str) -> Option<Target> {
+    let expression = text.trim();
+    (!expression.is_empty()).then(|| Target::new(TargetKind::Compound, expression))
 }
 
 /// Renders a hidden form field.

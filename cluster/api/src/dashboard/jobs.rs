@@ -134,7 +134,7 @@ fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
 }
 
 /// Formats a job's function and arguments as an operator would type them.
-fn command_line(job: &JobSummary) -> String {
+pub(super) fn command_line(job: &JobSummary) -> String {
     let mut line = job.function.clone();
 
     for argument in &job.arguments {
@@ -170,7 +170,7 @@ pub(super) fn job_badge(job: &JobSummary) -> Markup {
 }
 
 /// Renders how far one minion has got with a job.
-fn progress_badge(progress: Progress) -> Markup {
+pub(super) fn progress_badge(progress: Progress) -> Markup {
     match progress {
         Progress::Waiting => badge(Tone::Busy, "waiting"),
         Progress::Accepted => badge(Tone::Busy, "accepted"),
@@ -188,7 +188,7 @@ fn progress_badge(progress: Progress) -> Markup {
 }
 
 /// Renders how many of the targeted minions have returned, as a bar and as text.
-fn progress_bar(job: &JobSummary) -> Markup {
+pub(super) fn progress_bar(job: &JobSummary) -> Markup {
     let count = format!("{} of {}", job.returned, job.targeted);
 
     html! {

@@ -10,12 +10,13 @@ use super::components::timestamp;
 use super::html::{Document, Path};
 use super::navigation::navigation_bar;
 use super::session::Viewer;
+use crate::http::HttpError;
 use crate::routes::Api;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 use saltern_wire::LogicalTime;
-use saltern_wire::api::Answer;
+use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Address;
 use saltern_wire::time::human_millis;
 
@@ -93,6 +94,24 @@ impl Page<'_> {
     /// Renders the page for a signed-in user, as a response with status 200.
     pub fn respond(&self, api: &Api, viewer: &Viewer) -> Response {
         self.render(Some(viewer), &other_masters(api)).into_response()
+    }
+
+    /// Renders the page, which holds a form, with the reason why the form's input is invalid. The
+    /// user can then correct the input in place. The response has the status of `error`.
+    ///
+    /// Fails with `error` itself if that has another cause than the input.
+    pub fn explain_invalid(
+        mut self,
+        api: &Api,
+        viewer: &Viewer,
+        error: HttpError,
+    ) -> Result<Response, HttpError> {
+        if error.0.code != ApiErrorCode::Invalid {
+            return Err(error);
+        }
+
+        self.body = html! { (self.body) p class="alert bad" role="alert" { (error.0.message) } };
+        Ok((error.status(), self.respond(api, viewer)).into_response())
     }
 
     /// Renders the complete page with its header and footer, which links to the `others` masters.

@@ -22,10 +22,14 @@ mod automations;
 mod chart;
 mod cluster;
 mod components;
+mod conditions;
 mod drills;
 mod events;
 mod files;
 mod freezes;
+mod home;
+mod host;
+mod hosts;
 pub mod html;
 mod job_filter;
 mod jobs;
@@ -34,16 +38,17 @@ mod keys;
 mod layout;
 mod login;
 mod mine;
-mod minion_activity;
-mod minions;
 mod navigation;
 mod orchestrations;
+mod rankings;
 mod reactor;
 mod rollouts;
 mod run;
 pub mod session;
 mod states;
+mod statistics;
 mod text;
+mod work;
 
 use crate::http::DeadlineState;
 use crate::http::authorise::{authorise, require_role};
@@ -101,9 +106,17 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 /// middleware layers on a route, the one added last runs first.
 pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     let viewer_pages = Router::new()
-        .route("/ui/", get(cluster::show))
-        .route("/ui/minions", get(minions::list))
-        .route("/ui/minions/{id}", get(minions::show))
+        .route("/ui/", get(home::show))
+        .route("/ui/minions", get(hosts::list))
+        .route("/ui/minions/{id}", get(host::graphs::show))
+        .route("/ui/minions/{id}/states", get(host::state_runs::show))
+        .route("/ui/minions/{id}/jobs", get(host::history::show))
+        .route("/ui/minions/{id}/grains", get(host::data::grains))
+        .route("/ui/minions/{id}/mine", get(host::data::mine))
+        .route("/ui/minions/{id}/schedules", get(host::schedules::show))
+        .route("/ui/minions/{id}/connection", get(host::connection::show))
+        .route("/ui/inventory", get(hosts::export))
+        .route("/ui/statistics", get(statistics::show))
         .route("/ui/freezes", get(freezes::show))
         .route("/ui/keys", get(keys::list))
         .route("/ui/jobs", get(jobs::list))
@@ -138,6 +151,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()
+        .route("/ui/minions/{id}/pillar", get(host::data::pillar))
         .route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
         .route("/ui/automations/{id}/change", post(reactor::change));
 
@@ -176,14 +190,14 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     signed_in
         .merge(signing_in)
         .merge(public)
-        .route("/", get(home))
-        .route("/ui", get(home))
+        .route("/", get(redirect_to_home))
+        .route("/ui", get(redirect_to_home))
         .layer(from_fn_with_state(Arc::clone(api), render_errors_anonymously))
         .layer(from_fn(add_security_headers))
 }
 
-/// Serves `GET /` and `GET /ui` by redirecting to the start page.
-async fn home() -> Response {
+/// Serves `GET /` and `GET /ui` by redirecting to the home page.
+async fn redirect_to_home() -> Response {
     session::redirect(&Path::new("/ui/"))
 }
 
@@ -298,5 +312,7 @@ fn error_body(error: &ApiError) -> Markup {
     }
 }
 
+#[cfg(test)]
+mod host_tests;
 #[cfg(test)]
 mod tests;

@@ -247,7 +247,7 @@ fn calls_runners(step: &OrchestrationStep) -> bool {
 }
 
 /// Renders the state of an orchestration as a whole, and whether it is blocked.
-fn status_badges(summary: &OrchestrationSummary) -> Markup {
+pub(super) fn status_badges(summary: &OrchestrationSummary) -> Markup {
     let tone = match summary.status {
         OrchestrationStatus::Starting | OrchestrationStatus::Running => Tone::Busy,
         OrchestrationStatus::Paused | OrchestrationStatus::Killed => Tone::Warn,
@@ -262,7 +262,7 @@ fn status_badges(summary: &OrchestrationSummary) -> Markup {
 }
 
 /// Renders how many steps have finished, as a bar and as text.
-fn progress_bar(summary: &OrchestrationSummary) -> Markup {
+pub(super) fn progress_bar(summary: &OrchestrationSummary) -> Markup {
     html! {
         progress max=(summary.total_steps.max(1)) value=(summary.finished_steps)
             aria-label={ "Steps: " (summary.steps_text()) } {}

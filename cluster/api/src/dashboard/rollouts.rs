@@ -376,7 +376,7 @@ fn minion_row(entry: &RolloutMinion, has_stopped: bool) -> Markup {
 }
 
 /// Renders the status of a rollout, and whether it still holds minions after its end.
-fn status_badge(rollout: &RolloutSummary) -> Markup {
+pub(super) fn status_badge(rollout: &RolloutSummary) -> Markup {
     let tone = match rollout.status {
         RolloutStatus::Running => Tone::Busy,
         RolloutStatus::Succeeded => Tone::Good,
@@ -399,7 +399,7 @@ fn status_badge(rollout: &RolloutSummary) -> Markup {
 }
 
 /// Renders how many of the minions have started to apply the plan, as a bar and as text.
-fn progress_bar(rollout: &RolloutSummary) -> Markup {
+pub(super) fn progress_bar(rollout: &RolloutSummary) -> Markup {
     let count = format!("{} of {}", rollout.changed, rollout.minions);
     html! {
         progress max=(rollout.minions.max(1)) value=(rollout.changed)

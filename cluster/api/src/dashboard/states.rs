@@ -134,6 +134,22 @@ pub(super) fn state_results(value: &Value) -> Option<Markup> {
     })
 }
 
+/// Renders the states of one minion's return that failed, then those that changed or would change,
+/// and counts the rest. Returns `None` if the return holds no state results.
+pub(super) fn notable_results(value: &Value) -> Option<Markup> {
+    let mut states = parse_state_results(value).filter(|states| !states.is_empty())?;
+    let total = states.len();
+    states.retain(|state| state.status != StateStatus::Unchanged);
+    states.sort_by_key(|state| !state.status.is_failure());
+
+    Some(html! {
+        (render_first(NESTED_ITEMS_MAX, states.iter(), |state| state_entry(state, None)))
+        @if states.len() < total {
+            p class="empty" { (plural(total - states.len(), "state")) " needed no change." }
+        }
+    })
+}
+
 /// Renders a summary of the latest drift checks, and a section for each check that found drift.
 fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
     let drifted: Vec<&Drift> = checks.iter().filter(|check| check.has_drift()).collect();

@@ -5,7 +5,6 @@
 
 use super::html::Document;
 use super::layout::{Freshness, OtherMaster, Page, Tab};
-use super::minions::ConnectionChange;
 use super::session::Viewer;
 use super::*;
 use crate::http::HttpError;
@@ -17,15 +16,15 @@ use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationView, EventReport};
 use saltern_wire::api::{
     ClusterStatus, Coverage, HistoryStep, HistoryStepKind, JobHistory, JobPage, JobState,
-    JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionList, MinionView,
-    MissingMinion, Presence, ReturnView,
+    JobSummary, JobView, KeySelection, KeyView, MemberStatus, MinionView, MissingMinion, Presence,
+    ReturnView,
 };
 use saltern_wire::automation::orchestration::OrchestrationView;
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::automation::rollout::RolloutView;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
-use saltern_wire::job::{Progress, ScheduledRun};
+use saltern_wire::job::Progress;
 use saltern_wire::key::KeyState;
 use saltern_wire::master::{Endpoints, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
@@ -81,11 +80,11 @@ fn attribute_values<'a>(html: &'a str, name: &str) -> Vec<&'a str> {
     html.split(opening.as_str()).skip(1).filter_map(|rest| rest.split('"').next()).collect()
 }
 
-fn minion(id: &str) -> MinionId {
+pub(super) fn minion(id: &str) -> MinionId {
     MinionId::new(id).expect("an id")
 }
 
-fn viewer(text: &str) -> Viewer {
+pub(super) fn viewer(text: &str) -> Viewer {
     Viewer { name: text.to_owned(), role: Role::Admin, form_key: "0".repeat(32) }
 }
 
@@ -135,7 +134,7 @@ fn member_status(text: &str) -> MemberStatus {
 /// connected to it.
 const PARTIAL_COVERAGE: Option<Coverage> = Some(Coverage { masters_heard: 1, masters_all: 2 });
 
-fn cluster_status(text: &str) -> ClusterStatus {
+pub(super) fn cluster_status(text: &str) -> ClusterStatus {
     ClusterStatus {
         cluster: ClusterId::from_bytes([1; 16]),
         ca_fingerprint: PublicKey([7; 32]).fingerprint(),
@@ -162,7 +161,7 @@ fn cluster_status(text: &str) -> ClusterStatus {
     }
 }
 
-fn minion_view(text: &str) -> MinionView {
+pub(super) fn minion_view(text: &str) -> MinionView {
     let mut grains = Map::new();
     grains.insert(text.to_owned(), Value::String(text.to_owned()));
     grains.insert("nested".to_owned(), serde_json::json!({ text: [text, 1, null] }));
@@ -190,11 +189,11 @@ fn minion_view(text: &str) -> MinionView {
     }
 }
 
-fn job_id() -> JobId {
+pub(super) fn job_id() -> JobId {
     "20261123180000000001".parse().expect("a jid")
 }
 
-fn job_summary(text: &str) -> JobSummary {
+pub(super) fn job_summary(text: &str) -> JobSummary {
     let mut keywords = Map::new();
     keywords.insert(text.to_owned(), Value::String(text.to_owned()));
 
@@ -398,9 +397,6 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let keys = [key(text, KeyState::Pending), key(text, KeyState::Accepted)];
     let selected_keys: Vec<&KeyView> = keys.iter().collect();
 
-    let minion_list =
-        MinionList { minions: vec![minion_view(text)], masters_heard: 1, masters_all: 2 };
-
     let mine_entries = [MineEntry {
         minion: minion("web-1"),
         function: text.to_owned(),
@@ -408,11 +404,6 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         stamp: MineStamp::default(),
         readers: None,
     }];
-
-    let connections = [
-        ConnectionChange { at: NOW, from: Some(text.to_owned()), to: None },
-        ConnectionChange { at: NOW, from: None, to: Some(text.to_owned()) },
-    ];
 
     let (rule, reaction, event) = reactor_views(text);
     let job = job_view(text);
@@ -429,26 +420,8 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
 
     let defined = other_automations(text);
     let runs = Vec::from_iter(defined[0].last_run().cloned());
-    let scheduled = ScheduledRun { name: text.to_owned(), due_ms: 0, metadata: Map::new() };
-    let activity = minion_activity::Activity {
-        runs: vec![JobSummary { scheduled: Some(scheduled), ..job_summary(text) }],
-        events: vec![event.event.clone()],
-    };
 
-    vec![
-        ("cluster", cluster::body(&cluster_status(text), &[], 3)),
-        ("minions", minions::list_body(&minion_list, &Default::default(), NOW).expect("a page")),
-        (
-            "minion",
-            minions::show_body(
-                &user,
-                &minion_view(text),
-                &connections,
-                &activity,
-                &mine_entries,
-                NOW,
-            ),
-        ),
+    let mut bodies = vec![
         ("keys", key_list(&user, &keys)),
         ("key", keys::confirm_body(&user, Decision::Accept, &selected_keys, request_id)),
         ("jobs", jobs::list_body(&user, &job_list, &Default::default(), NOW)),
@@ -473,7 +446,9 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("drill", drills::show_body(&report(text))),
         ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),
         ("login", login::body(text, text, Some(text))),
-    ]
+    ];
+    bodies.extend(host_tests::bodies(text, &event.event, &mine_entries));
+    bodies
 }
 
 fn key_list(viewer: &Viewer, keys: &[KeyView]) -> Markup {
@@ -501,7 +476,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
 fn pages_that_show_connections_say_how_many_masters_reported() {
     let pages = pages("x");
 
-    for name in ["cluster", "minions", "minion", "job"] {
+    for name in ["home", "hosts", "host", "job"] {
         let (_, page) = pages.iter().find(|(page, _)| *page == name).expect("a page");
         assert!(page.contains("incomplete: 1 of 2 masters reported"), "{name}: {page}");
     }

@@ -20,12 +20,16 @@ impl HttpError {
     pub fn new(code: ApiErrorCode, message: impl Into<String>) -> Self {
         Self(ApiError::new(code, message))
     }
+
+    /// Returns the status of the response.
+    pub fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
 }
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        let status =
-            StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status = self.status();
         let mut response = (status, Json(ApiErrorBody { error: self.0 })).into_response();
         if status == StatusCode::UNAUTHORIZED {
             response

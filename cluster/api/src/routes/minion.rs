@@ -114,7 +114,7 @@ pub(super) fn require_accepted(tables: &Tables, id: &MinionId) -> Result<Ordinal
 /// Builds a minion's API representation from what is known about its connection. The caller fills
 /// in the conditions, the last job, the grains and the coverage (how many masters currently report
 /// their minions).
-fn minion_view(
+pub(crate) fn minion_view(
     api: &Api,
     master_list: Option<&MasterList>,
     ordinal: Ordinal,

@@ -41,6 +41,7 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let job = jobs::job(TargetKind::Compound, "minion-1 or I@first:row:none", "test.ping", &[]);
     attack.request(attempt("POST /v1/jobs"), "", "", &serde_json::to_string(&job)?).await?;
     attack.request(attempt("GET /v1/minions/{id}/pillar"), "rogue-0", "", "").await?;
+    attack.request(attempt("GET /ui/minions/{id}/pillar"), "rogue-0", "", "").await?;
     let runner = r#"{"function": "pillar.show_pillar", "arguments": ["rogue-0"]}"#;
     attack.request(attempt("POST /v1/runners"), "", "", runner).await?;
     attack.request(attempt("GET /v1/pillar"), "", "", "").await

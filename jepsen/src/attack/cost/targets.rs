@@ -144,6 +144,9 @@ async fn send_target(
             get(attack, entrance, description, expected, &query).await?;
         }
         get(attack, "GET /ui/run", description, expected, &query).await?;
+        for entrance in ["GET /ui/minions", "GET /ui/inventory", "GET /ui/statistics"] {
+            get(attack, entrance, description, expected, &query).await?;
+        }
     }
 
     Ok(())
@@ -204,7 +207,6 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             ("GET /v1/audit", "action"),
             ("GET /v1/event-history", "tag"),
             ("GET /ui/events", "tags"),
-            ("GET /ui/minions", "id"),
             ("GET /ui/keys", "id"),
             ("GET /ui/mine", "function=f&target"),
         ] {

@@ -235,8 +235,8 @@ impl Scenario {
         for (page, text) in [
             ("returners", "pgjsonb"),
             ("peers", "manage.up"),
-            ("minions/minion-1", "Runs of the minion's own schedules"),
-            ("minions/minion-1", "salt/beacon/minion-1/memusage/"),
+            ("minions/minion-1/schedules", "Runs of the minion's own schedules"),
+            ("minions/minion-1/schedules", "salt/beacon/minion-1/memusage/"),
             ("schedules", "every day"),
             ("automations/nightly", "Runs, newest first"),
         ] {

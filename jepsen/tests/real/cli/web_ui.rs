@@ -23,6 +23,7 @@ const MINIONS: usize = 3;
 const PAGES: &[&str] = &[
     "/ui/",
     "/ui/minions",
+    "/ui/statistics",
     "/ui/keys",
     "/ui/jobs",
     "/ui/run",
@@ -264,9 +265,9 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
 
-        // The minions page updates by itself when the accepted minion connects.
-        visit.open("/ui/minions")?;
-        visit.browser.wait_for("Connected: 4 of 4 minions")?;
+        // The list of hosts updates by itself when the accepted minion connects.
+        visit.open("/ui/minions?presence=connected")?;
+        visit.browser.wait_for("1 to 4 of 4 hosts")?;
         visit.start_job()?;
         visit.test_cluster.kill_master(leader)?;
 

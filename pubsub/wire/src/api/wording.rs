@@ -2,15 +2,16 @@
 //! permissions of peers.
 
 use super::reactor::{AutomationView, outcome_text, skip_text};
-use crate::LogicalTime;
 use crate::automation::DefinitionKind;
 use crate::automation::peers::Peers;
 use crate::automation::reaction::ReactionRecord;
 use crate::automation::returner::Returner;
 use crate::automation::schedule::Schedule;
 use crate::automation::window::{WindowView, seconds_text};
+use crate::schedule::Timing;
 use crate::text::plural;
 use crate::time::human_millis;
+use crate::{LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -211,6 +212,39 @@ pub fn run_outcome_text(record: &ReactionRecord) -> String {
         parts.push(format!("a rollout held {}", plural(occurrences.held_minions, "minion")));
     }
     parts.join("; ")
+}
+
+/// Returns the state of a minion's own schedule, such as `active`. `status` is the schedule's entry
+/// in the return of `schedule.job_status`, and may have any shape.
+pub fn minion_schedule_state(status: &Value) -> &'static str {
+    if status["error"].is_string() {
+        "invalid"
+    } else if status["_running"].as_u64() > Some(0) {
+        "running"
+    } else if status["enabled"] == false {
+        "disabled"
+    } else if status["_next_fire_time_ms"].is_null() {
+        "inactive"
+    } else {
+        "active"
+    }
+}
+
+/// Returns when a minion's own schedule runs, such as `minutes=5`. `status` is as for
+/// [`minion_schedule_state`].
+pub fn minion_schedule_timing(status: &Value) -> String {
+    let given = Timing::KEYS.iter().filter(|key| !status[**key].is_null());
+    let parts: Vec<String> =
+        given.map(|key| format!("{key}={}", field_text(&status[*key]))).collect();
+    parts.join(" ")
+}
+
+/// Returns a string itself, nothing for null, and any other value as it is written in JSON.
+pub fn field_text(value: &Value) -> String {
+    if value.is_null() {
+        return String::new();
+    }
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 #[cfg(test)]

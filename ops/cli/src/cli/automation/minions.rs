@@ -11,9 +11,10 @@ use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, Session, lookup};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
-use saltern_wire::api::wording::millis_text;
+use saltern_wire::api::wording::{
+    field_text, millis_text, minion_schedule_state, minion_schedule_timing,
+};
 use saltern_wire::api::{SubmitJobRequest, SubmittedJob};
-use saltern_wire::schedule::Timing;
 use saltern_wire::target::Target;
 use saltern_wire::{Map, MinionId, Value, cast};
 use schemars::JsonSchema;
@@ -92,7 +93,7 @@ async fn list(
     let mut problems = Vec::new();
     for (minion, view) in tally.returns() {
         let Some(returned) = view.value.as_object().filter(|_| view.success) else {
-            problems.push(format!("{function} failed on {minion}: {}", text(&view.value)));
+            problems.push(format!("{function} failed on {minion}: {}", field_text(&view.value)));
             continue;
         };
         for (name, status) in returned {
@@ -138,33 +139,15 @@ fn schedules_table(entries: &[MinionEntry]) -> Table {
     ]);
     for MinionEntry { minion, name, status } in entries {
         let time = |key: &str| status[key].as_u64().map_or("none".to_owned(), millis_text);
-        let timing: Vec<String> = Timing::KEYS
-            .iter()
-            .filter(|key| !status[**key].is_null())
-            .map(|key| format!("{key}={}", text(&status[*key])))
-            .collect();
-
-        let state = if status["error"].is_string() {
-            "invalid"
-        } else if status["_running"].as_u64() > Some(0) {
-            "running"
-        } else if status["enabled"] == false {
-            "disabled"
-        } else if status["_next_fire_time_ms"].is_null() {
-            "inactive"
-        } else {
-            "active"
-        };
-
         table.row([
             minion.to_string(),
             name.clone(),
-            text(&status["function"]),
-            timing.join(" "),
-            state.to_owned(),
+            field_text(&status["function"]),
+            minion_schedule_timing(status),
+            minion_schedule_state(status).to_owned(),
             time("_last_run_ms"),
             time("_next_fire_time_ms"),
-            text(&status["_missed"]),
+            field_text(&status["_missed"]),
         ]);
     }
     note_errors(&mut table, entries);
@@ -181,10 +164,10 @@ fn beacons_table(entries: &[MinionEntry]) -> Table {
         table.row([
             minion.to_string(),
             name.clone(),
-            text(&status["state"]),
+            field_text(&status["state"]),
             time("last_check"),
             time("last_event"),
-            text(&status["events"]),
+            field_text(&status["events"]),
         ]);
     }
     note_errors(&mut table, entries);
@@ -198,14 +181,6 @@ fn note_errors(table: &mut Table, entries: &[MinionEntry]) {
             table.note(sanitize(&format!("{name} on {minion}: {error}")));
         }
     }
-}
-
-/// Returns a string itself, nothing for null, and any other value as it is written in JSON.
-fn text(value: &Value) -> String {
-    if value.is_null() {
-        return String::new();
-    }
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 #[cfg(test)]
