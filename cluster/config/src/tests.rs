@@ -93,6 +93,16 @@ fn salt_keys_have_the_same_meaning_as_in_salt() {
 }
 
 #[test]
+fn the_limit_of_statistics_is_in_bytes() {
+    let limit = |yaml| load(yaml).map(|config| config.statistics_bytes_max);
+
+    assert_eq!(limit("id: m1\n").ok(), Some(8 << 30));
+    assert_eq!(limit("id: m1\nstatistics_bytes_max: 67108864\n").ok(), Some(64 << 20));
+    let error = limit("id: m1\nstatistics_bytes_max: 8192\n").expect_err("in MiB").to_string();
+    assert!(error.contains("8192, which is too small; give it in bytes"), "{error}");
+}
+
+#[test]
 fn tcp_congestion_is_bbr_unless_it_names_another_algorithm() {
     let congestion = |yaml| load(yaml).map(|config| config.tcp_congestion);
 

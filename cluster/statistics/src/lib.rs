@@ -34,6 +34,8 @@ mod status;
 pub mod summary;
 #[cfg(test)]
 mod test_hosts;
+#[cfg(test)]
+mod tests;
 mod upkeep;
 
 pub use error::StatisticsError;

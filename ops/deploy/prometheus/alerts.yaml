@@ -197,6 +197,18 @@ groups:
             to see the sources and the reasons.
           runbook: ops/docs/runbook/stale-environment.md
 
+      - alert: SalternStatisticsNotStored
+        expr: saltern_statistics_storing == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: this master stores no new statistics"
+          description: >-
+            Its database of statistics has failed or has no room, and its minions keep their rows
+            for only a day. Jobs are not affected. The master's log names the cause.
+          runbook: ops/docs/runbook/statistics.md
+
       - alert: SalternBackupFailed
         expr: saltern_backup_last_success == 0
         for: 15m

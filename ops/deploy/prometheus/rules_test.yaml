@@ -1374,3 +1374,24 @@ tests:
                 No destination gets the results of these runs. Run `saltern doctor` to find the
                 returner.
               runbook: ops/docs/runbook/returner.md
+
+  - name: one master stores no statistics for long, and another only briefly
+    interval: 1m
+    input_series:
+      - series: saltern_statistics_storing{job="saltern", instance="m1"}
+        values: 0x30
+      - series: saltern_statistics_storing{job="saltern", instance="m2"}
+        values: 0x5 1x25
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SalternStatisticsNotStored
+      - eval_time: 20m
+        alertname: SalternStatisticsNotStored
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1 }
+            exp_annotations:
+              summary: "m1: this master stores no new statistics"
+              description: >-
+                Its database of statistics has failed or has no room, and its minions keep their
+                rows for only a day. Jobs are not affected. The master's log names the cause.
+              runbook: ops/docs/runbook/statistics.md

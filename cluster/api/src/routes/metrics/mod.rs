@@ -23,6 +23,7 @@ mod reactor;
 mod regions;
 mod remote_write;
 mod rollouts;
+mod statistics_store;
 mod traffic;
 
 pub(super) use health::count_hosts;
@@ -159,6 +160,7 @@ impl Metrics {
         moves::register(&mut registry, api);
         output::register(&mut registry, api);
         traffic::register(&mut registry, api);
+        statistics_store::register(&mut registry, api);
         register_process(&mut registry);
 
         let mut text = String::new();

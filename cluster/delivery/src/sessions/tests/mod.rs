@@ -15,6 +15,7 @@ mod output;
 mod peers;
 mod scheduled_runs;
 mod standby;
+mod statistics;
 mod storm;
 mod targets;
 mod without_fanout;
