@@ -4,3 +4,4 @@ mod command;
 mod history;
 mod remote_write;
 mod scraping;
+mod storage;
