@@ -272,7 +272,13 @@ mod tests {
         // No loop answers the requests.
         let (requests, _receiver) = tokio::sync::mpsc::channel(1);
         let loop_handle = LoopHandle {
-            beacons: crate::agent::beacons::handle(&requests, &Default::default(), None),
+            beacons: crate::agent::beacons::handle(
+                &requests,
+                &Default::default(),
+                None,
+                Default::default(),
+            ),
+            newest_row: Default::default(),
             requests,
             executor: Arc::new(InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new())),
             mine_functions: Arc::default(),

@@ -22,7 +22,7 @@ const CHANGE_INTERVAL_MIN: Duration = Duration::from_millis(SCHEMA_CHANGE_INTERV
 /// A schema in its encoded form, which takes a tenth of the memory. Clones share the bytes.
 #[derive(Debug, Clone)]
 pub(crate) struct PackedSchema {
-    pub(super) id: SchemaId,
+    pub(crate) id: SchemaId,
     /// An encoded [`SchemaRecord`].
     pub(super) bytes: Arc<[u8]>,
 }
