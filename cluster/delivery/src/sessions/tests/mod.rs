@@ -258,7 +258,7 @@ async fn start_master(
         },
         presence: presence.clone(),
         inbox,
-        statistics: saltern_statistics::Statistics::in_memory(Arc::clone(&io.clock)),
+        statistics: Statistics::in_memory(Arc::clone(&io.clock)),
         rejections: Arc::clone(&rejections),
         connections_max,
     };
