@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use saltern_statistics::export::exposition;
+use saltern_statistics::summary::STALE_INTERVALS;
 use saltern_statistics::{Newest, StatisticsError};
 use saltern_wire::MinionId;
 use saltern_wire::api::ApiErrorCode;
@@ -20,9 +21,6 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The number of a host's intervals after which its newest row is too old to be served.
-const STALE_INTERVALS: u32 = 3;
 
 /// One host, as a target group of Prometheus's HTTP service discovery.
 #[derive(Debug, Serialize, JsonSchema)]

@@ -1,5 +1,6 @@
 //! Computes the summary of one host from the store.
 
+use super::STALE_INTERVALS;
 use super::layout::Layout;
 use crate::forecast::{self, Trend, Window};
 use crate::graphs::figures;
@@ -9,9 +10,6 @@ use saltern_wire::api::statistics::{DISK_WARNING_PERIOD, FilesystemUsage, HostSu
 use saltern_wire::{LogicalTime, Ordinal, cast};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The number of intervals after which a host's newest sample is no longer current.
-const CURRENT_INTERVALS: u64 = 3;
 
 /// The windows of the forecast, each with the rows that it reads and the time in milliseconds
 /// after which its trends are computed again.
@@ -136,7 +134,7 @@ pub(super) fn urgency(usage: &FilesystemUsage) -> f64 {
 }
 
 fn is_current(time_ms: u64, interval_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(time_ms) <= CURRENT_INTERVALS * interval_ms
+    now_ms.saturating_sub(time_ms) <= u64::from(STALE_INTERVALS) * interval_ms
 }
 
 /// Adds the earliest forecast that one of `trends` gives to `usage`.
@@ -168,7 +166,7 @@ impl History<'_> {
         let (busy, total) = self.layout.cpu_seconds(&self.newest.values);
 
         let mut usage = None;
-        self.visit(CURRENT_INTERVALS * interval_ms, Resolution::Fine, |row, layout| {
+        self.visit(u64::from(STALE_INTERVALS) * interval_ms, Resolution::Fine, |row, layout| {
             let (earlier_busy, earlier_total) = layout.cpu_seconds(&row.values);
             let percent = figures::percent(busy - earlier_busy, total - earlier_total);
             usage = usage.or(Some(percent).filter(|percent| percent.is_finite()));

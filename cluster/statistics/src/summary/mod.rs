@@ -20,6 +20,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The number of a host's intervals after which its newest row is no longer current.
+pub const STALE_INTERVALS: u32 = 3;
+
 /// The time between two calls of [`Summaries::refresh`].
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
