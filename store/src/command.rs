@@ -101,6 +101,23 @@ pub enum Command {
     Event(EventCommand),
     /// A change to the webhooks, or an event that one of them sends.
     Webhook(crate::webhook::WebhookCommand),
+    /// A change to the saved commands, which are jobs that operators run by name.
+    Saved(SavedCommandChange),
+}
+
+/// A change to the saved commands.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum SavedCommandChange {
+    /// Saves a command. Refused if its name is taken, unless the request replaces that command.
+    Save {
+        /// The command's name, description and job.
+        request: Box<saltern_wire::saved_command::SaveCommandRequest>,
+    },
+    /// Deletes a saved command.
+    Delete {
+        /// The command's name.
+        name: String,
+    },
 }
 
 /// A command that changes minion keys.

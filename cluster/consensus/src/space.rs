@@ -166,6 +166,7 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         | Command::Access(AccessCommand::Revoke { .. } | AccessCommand::SignOut { .. })
         | Command::Pillar(_)
         | Command::Freeze(_)
+        | Command::Saved(_)
         | Command::Files(FilesCommand::Resume { .. })
         | Command::Audit(_)
         | Command::Secret(_) => SpaceLevel::Full,

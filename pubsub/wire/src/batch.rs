@@ -160,6 +160,20 @@ pub struct Batch {
     pub minions_min: u32,
 }
 
+impl fmt::Display for Batch {
+    /// Describes the options for an operator, as in `25% at a time, stopping at the first failure`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at a time", self.size)?;
+        if self.wait_ms > 0 {
+            write!(f, ", with a pause of {}", crate::time::human_millis(self.wait_ms))?;
+        }
+        if self.failhard {
+            f.write_str(", stopping at the first failure")?;
+        }
+        Ok(())
+    }
+}
+
 /// The rules by which a batch job is handed out to its minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchPolicy {

@@ -24,6 +24,7 @@
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
 //!   freeze              bans on state runs, for maintenance
+//!   saved_command       jobs that are stored under a name, to be run again
 //!   webhook             HTTP requests from other systems that become events
 //!   rollback            the selection of earlier revisions, and the hold after a rollback
 //!   state_result        the result of one state, in Salt's format
@@ -100,6 +101,7 @@ pub mod profile;
 pub mod rollback;
 pub mod run_report;
 pub mod sanitize;
+pub mod saved_command;
 pub mod schedule;
 pub mod session;
 pub mod settings;

@@ -1,6 +1,8 @@
 //! The request for a job, as operators and reaction files make it.
 
 use crate::batch::Batch;
+use crate::plan::{APPLY_PLAN, PLAN, PlanId};
+use crate::rollback::AT_KEYWORD;
 use crate::target::Target;
 use crate::{Map, Value};
 use schemars::JsonSchema;
@@ -44,4 +46,63 @@ pub struct SubmitJobRequest {
     /// The names of the returners that get the job's returns, like Salt's `--return`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returners: Vec<String>,
+}
+
+impl SubmitJobRequest {
+    /// Creates a request with unparsed arguments, the default lifetime and no batch.
+    pub fn from_words(target: Target, function: &str, raw_arguments: Vec<String>) -> Self {
+        Self {
+            target,
+            function: function.into(),
+            arguments: Vec::new(),
+            keywords: Map::new(),
+            raw_arguments,
+            ttl_ms: None,
+            batch: None,
+            subset: None,
+            follow: false,
+            returners: Vec::new(),
+        }
+    }
+
+    /// Creates the request for a state run with `function`. Each of `words` is an SLS name or an
+    /// option such as `saltenv=dev`. The names are joined into one comma-separated argument.
+    pub fn state_run(target: Target, function: &str, words: Vec<String>) -> Self {
+        let (mut arguments, names): (Vec<String>, Vec<String>) =
+            words.into_iter().partition(|word| word.contains('='));
+        if !names.is_empty() {
+            arguments.push(names.join(","));
+        }
+        Self::from_words(target, function, arguments)
+    }
+
+    /// Creates the request that makes a plan. `words` are those of [`Self::state_run`]. With
+    /// `leftovers`, the plan also lists what the states no longer mention. `at` selects an earlier
+    /// revision of the state tree.
+    pub fn plan(target: Target, words: Vec<String>, leftovers: bool, at: Option<&str>) -> Self {
+        let mut request = Self::state_run(target, PLAN, words);
+        request.raw_arguments.extend(leftovers.then(|| "leftovers=True".to_owned()));
+        request.raw_arguments.extend(at.map(|at| format!("{AT_KEYWORD}={at}")));
+        request
+    }
+
+    /// Creates the request that applies `plan` to those of its minions that match `target`.
+    pub fn apply_plan(target: Target, plan: PlanId) -> Self {
+        Self::from_words(target, APPLY_PLAN, vec![plan.to_string()])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_joins_its_sls_names_and_passes_its_options_as_keywords() {
+        let words = ["nginx", "saltenv=dev", "vpn"].map(str::to_owned).to_vec();
+
+        let request = SubmitJobRequest::plan(Target::glob("*"), words, true, Some("3"));
+
+        assert_eq!(request.function, PLAN);
+        assert_eq!(request.raw_arguments, ["saltenv=dev", "nginx,vpn", "leftovers=True", "at=3"]);
+    }
 }

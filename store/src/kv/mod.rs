@@ -91,8 +91,8 @@ pub enum Table {
     /// Tree (files or pillar), environment name → the environment and the git commits of it that
     /// jobs may use.
     Environments,
-    /// Minion ordinal (its number) → the minion's labels, secret name → the encrypted secret, and
-    /// freeze id → the freeze and its minions.
+    /// Minion ordinal (its number) → the minion's labels, secret name → the encrypted secret,
+    /// freeze id → the freeze and its minions, and name → a saved command.
     Pillar,
     /// Log index → the events of that log entry.
     Events,

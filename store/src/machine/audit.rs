@@ -132,7 +132,7 @@ fn is_routine(command: &Command) -> bool {
             matches!(command, AutomationCommand::Step(_) | AutomationCommand::MoveCursors(_))
         }
         Command::Files(_) => false,
-        Command::Pillar(_) | Command::Freeze(_) => false,
+        Command::Pillar(_) | Command::Freeze(_) | Command::Saved(_) => false,
         Command::Key(_)
         | Command::Job(_)
         | Command::Master(_)
@@ -249,6 +249,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         }
         Command::Webhook(command) => super::webhook::describe(command),
         Command::Automation(command) => super::automation::describe(command),
+        Command::Saved(change) => super::saved_command::describe(change),
         Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),

@@ -48,6 +48,7 @@ pub(crate) mod peer;
 mod pillar;
 mod record;
 mod retention;
+mod saved_command;
 pub(crate) mod scheduled_runs;
 mod scrub;
 mod secret;
@@ -263,6 +264,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Event(command) => event::apply(tx, command, proposal.actor.as_ref()),
         Command::Webhook(command) => webhook::apply(tx, command, proposal.actor.as_ref()),
         Command::Automation(command) => automation::apply(tx, command, proposal.actor.as_ref()),
+        Command::Saved(change) => saved_command::apply(tx, change, proposal.actor.as_ref()),
         Command::Freeze(command) => freeze::apply(tx, command, proposal.actor.as_ref()),
         Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
     }

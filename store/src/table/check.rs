@@ -89,6 +89,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Pillar if super::freeze::is_subject(key_subject) => {
             decode::<super::freeze::FreezeRow>(table, row).map(drop)
         }
+        Table::Pillar if super::saved_command::is_subject(key_subject) => {
+            decode::<saltern_wire::saved_command::SavedCommand>(table, row).map(drop)
+        }
         Table::Pillar if super::hold::is_subject(key_subject) => {
             decode::<super::hold::HoldRow>(table, row).map(drop)
         }

@@ -24,6 +24,7 @@ mod orchestrations;
 mod peers;
 mod pillar;
 mod rollouts;
+mod saved_commands;
 mod targets;
 mod webhooks;
 mod windows;

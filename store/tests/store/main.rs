@@ -35,6 +35,7 @@ mod retention;
 mod rollouts;
 mod rot;
 mod rot_cases;
+mod saved_commands;
 mod scheduled_runs;
 mod scripts;
 mod secrets;

@@ -59,6 +59,7 @@ pub mod pillar;
 mod remote_write;
 pub mod rollout;
 pub mod runner;
+pub mod saved_command;
 mod scrape;
 pub mod snapshot;
 pub mod statistics;

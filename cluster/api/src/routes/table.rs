@@ -4,8 +4,8 @@ use super::openapi::Route;
 use super::{
     audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
     event_history, files, forecast, freeze, history, host, inventory, job, job_control, key,
-    member, mine, minion, moves, orchestration, output, pillar, rollout, scrape, snapshot, token,
-    webhook,
+    member, mine, minion, moves, orchestration, output, pillar, rollout, saved_command, scrape,
+    snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -159,6 +159,10 @@ pub(super) fn routes() -> Vec<Route> {
         .role(Operator),
         Route::post("/v1/orchestrations/{jid}/kill", orchestration::kill, "Kill an orchestration")
             .role(Operator),
+        Route::get("/v1/commands", saved_command::list, "List the saved commands").role(Viewer),
+        Route::post("/v1/commands", saved_command::save, "Save a command"),
+        Route::get("/v1/commands/{name}", saved_command::show, "Get a saved command").role(Viewer),
+        Route::delete("/v1/commands/{name}", saved_command::delete, "Delete a saved command"),
         Route::get("/v1/freezes", freeze::list, "List the frozen minions").role(Viewer),
         Route::post("/v1/freezes", freeze::freeze, "Stop state runs on minions").role(Operator),
         Route::post("/v1/freezes/lift", freeze::unfreeze, "Allow state runs on minions again")

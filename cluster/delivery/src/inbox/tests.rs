@@ -100,6 +100,7 @@ impl InboxFixture {
                 | Command::Event(_)
                 | Command::Webhook(_)
                 | Command::Freeze(_)
+                | Command::Saved(_)
                 | Command::Automation(_)
                 | Command::Audit(_) => None,
             });

@@ -604,7 +604,9 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
 
 /// Builds the function call for a submission. This is the only place where a job's raw command-line
 /// arguments are split into positional and keyword arguments.
-fn invocation(submit: &SubmitJobRequest) -> Result<Invocation, ApiError> {
+///
+/// Fails with `Invalid` if a keyword is given twice, or if a list or mapping is too complex.
+pub fn invocation(submit: &SubmitJobRequest) -> Result<Invocation, ApiError> {
     let SubmitJobRequest { function, arguments, keywords, raw_arguments: words, .. } = submit;
     if words.is_empty() {
         return Ok(Invocation {

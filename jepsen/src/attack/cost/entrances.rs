@@ -160,6 +160,11 @@ mod tests {
         "GET /ui/rollouts/{jid}",
         "GET /ui/rollouts/{jid}/change",
         "POST /ui/rollouts/{jid}/change",
+        "GET /v1/commands",
+        // This route never matches its target, and compiles it within the small budget.
+        "POST /v1/commands",
+        "GET /v1/commands/{name}",
+        "DELETE /v1/commands/{name}",
         "GET /v1/freezes",
         "GET /ui/freezes",
         "GET /v1/holds",

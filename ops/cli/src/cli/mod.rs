@@ -51,6 +51,7 @@ pub mod progress;
 mod rollout;
 pub(crate) mod run;
 pub(crate) mod runner;
+mod saved_command;
 mod schema;
 mod secret;
 mod session;
@@ -200,6 +201,9 @@ enum ApiCommand {
     Enrolment(enrolment::EnrolmentCommand),
     /// Run a function on minions and print what they return
     Run(run::RunArguments),
+    /// Save jobs under a name, and run them again
+    #[command(subcommand, name = "command")]
+    Saved(saved_command::SavedCommandAction),
     /// Call a runner or wheel function on the masters
     Runner(runner::RunnerArguments),
     /// Start, follow, pause, resume and kill orchestrations
@@ -489,6 +493,7 @@ impl ApiCommand {
         match self {
             Self::Key(command) => key::run(command, session).await,
             Self::Run(arguments) => run::run(arguments, session).await,
+            Self::Saved(action) => saved_command::run(action, session).await,
             Self::Runner(arguments) => runner::run(arguments, session).await,
             Self::Orchestration(command) => orchestration::run(command, session).await,
             Self::Plan(command) => plan::run(command, session).await,

@@ -10,14 +10,12 @@ use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
 use crate::output::style::sanitize;
-use saltern_wire::Map;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::plan::{APPLY_PLAN, ChangeCause, DEPLOY, PLAN, PlanId};
-use saltern_wire::rollback::AT_KEYWORD;
+use saltern_wire::plan::{ChangeCause, DEPLOY, PlanId};
 use saltern_wire::target::Target;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -172,8 +170,10 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
             return show_changes(&command, apply.plan, session).await;
         }
         PlanCommand::Apply(apply) => (apply.to_request()?, apply.waiting),
-        PlanCommand::Plan(plan) => (plan.to_request()?, plan.check.selection.waiting),
-        PlanCommand::Drift(check) => (check.to_request()?, check.selection.waiting),
+        PlanCommand::Plan(plan) => {
+            (plan.check.to_request(plan.at.as_deref())?, plan.check.selection.waiting)
+        }
+        PlanCommand::Drift(check) => (check.to_request(None)?, check.selection.waiting),
         PlanCommand::Deploy(selection) => (selection.to_request(DEPLOY)?, selection.waiting),
     };
 
@@ -197,70 +197,43 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
 }
 
 impl StateSelection {
-    /// Builds the request that runs `function` on the selected minions. The SLS names are joined
-    /// into one comma-separated argument.
+    /// Builds the request that runs `function` on the selected minions.
     fn to_request(&self, function: &str) -> Result<SubmitJobRequest, CliError> {
-        let (mut arguments, names): (Vec<String>, Vec<String>) =
-            self.words.iter().cloned().partition(|word| word.contains('='));
-        if !names.is_empty() {
-            arguments.push(names.join(","));
-        }
-        arguments.extend(self.limit.argument());
-        Ok(job_request(self.target.target(self.expression.clone())?, function, arguments))
+        Ok(SubmitJobRequest::state_run(self.to_target()?, function, self.all_words()))
+    }
+
+    fn to_target(&self) -> Result<Target, CliError> {
+        self.target.target(self.expression.clone())
+    }
+
+    /// Returns the SLS names and the options, including the time limit.
+    fn all_words(&self) -> Vec<String> {
+        self.words.iter().cloned().chain(self.limit.argument()).collect()
     }
 }
 
 impl CheckArguments {
-    /// Builds the request that makes the plan.
-    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
-        let mut request = self.selection.to_request(PLAN)?;
-        request.raw_arguments.extend(self.leftovers.then(|| "leftovers=True".to_owned()));
-        Ok(request)
-    }
-}
-
-impl PlanArguments {
-    /// Builds the request that makes the plan.
-    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
-        let mut request = self.check.to_request()?;
-        request.raw_arguments.extend(self.at.iter().map(|at| format!("{AT_KEYWORD}={at}")));
-        Ok(request)
+    /// Builds the request that makes the plan, at the revision `at` or else at the current one.
+    fn to_request(&self, at: Option<&str>) -> Result<SubmitJobRequest, CliError> {
+        let target = self.selection.to_target()?;
+        Ok(SubmitJobRequest::plan(target, self.selection.all_words(), self.leftovers, at))
     }
 }
 
 impl ApplyArguments {
     /// Builds the request that applies the plan.
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
-        Ok(SubmitJobRequest {
-            ttl_ms: self.queue.map(cast::millis),
-            batch: self.batch.map(|size| Batch {
-                size,
-                wait_ms: 0,
-                failhard: self.failhard,
-                minions_min: 0,
-            }),
-            ..job_request(
-                self.target.target(self.expression.clone())?,
-                APPLY_PLAN,
-                [self.plan.to_string()].into_iter().chain(self.limit.argument()).collect(),
-            )
-        })
-    }
-}
-
-/// Builds a job request with unparsed arguments, the default lifetime and no batching.
-fn job_request(target: Target, function: &str, raw_arguments: Vec<String>) -> SubmitJobRequest {
-    SubmitJobRequest {
-        target,
-        function: function.into(),
-        arguments: Vec::new(),
-        keywords: Map::new(),
-        raw_arguments,
-        ttl_ms: None,
-        batch: None,
-        subset: None,
-        follow: false,
-        returners: Vec::new(),
+        let target = self.target.target(self.expression.clone())?;
+        let mut request = SubmitJobRequest::apply_plan(target, self.plan);
+        request.raw_arguments.extend(self.limit.argument());
+        request.ttl_ms = self.queue.map(cast::millis);
+        request.batch = self.batch.map(|size| Batch {
+            size,
+            wait_ms: 0,
+            failhard: self.failhard,
+            minions_min: 0,
+        });
+        Ok(request)
     }
 }
 
@@ -320,11 +293,9 @@ async fn show_changes(
     }
 
     // Suggest the next command: apply the plan, or inspect the job.
-    match (command, report.plan) {
-        (_, Some(plan)) if !report.changes.is_empty() => {
-            let changed: BTreeSet<_> =
-                report.changes.iter().flat_map(|change| &change.minions).collect();
-            if changed.len() >= ROLLOUT_HINT_MINIONS_MIN {
+    match (command, report.plan_with_changes()) {
+        (_, Some(plan)) => {
+            if report.changed_minions().len() >= ROLLOUT_HINT_MINIONS_MIN {
                 session.screen.note(&format!(
                     "To apply this plan in waves, run: saltern rollout start {plan}"
                 ))?;

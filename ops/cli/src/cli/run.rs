@@ -127,12 +127,17 @@ impl RunArguments {
         function: &str,
         argument: String,
     ) -> Result<Self, CliError> {
+        let defaults = Self::with_defaults(function)?;
+        Ok(Self { expression, target, arguments: vec![argument], ..defaults })
+    }
+
+    /// Returns the arguments of `saltern run '*' FUNCTION`.
+    fn with_defaults(function: &str) -> Result<Self, CliError> {
         let command = <Self as clap::Args>::augment_args(clap::Command::new("run"));
-        let defaults = command
+        command
             .try_get_matches_from(["run", "*", function])
             .and_then(|matches| <Self as clap::FromArgMatches>::from_arg_matches(&matches))
-            .map_err(|error| CliError::Usage(error.to_string()))?;
-        Ok(Self { expression, target, arguments: vec![argument], ..defaults })
+            .map_err(|error| CliError::Usage(error.to_string()))
     }
 
     /// Builds the request body that submits the job. Fails if the target is invalid.
@@ -185,7 +190,30 @@ pub async fn run(mut arguments: RunArguments, session: &mut Session) -> Result<u
     // Returns would be lost among the live output.
     arguments.at_end |= arguments.follow;
 
-    let submit = arguments.to_request()?;
+    submit_and_report(&arguments, arguments.to_request()?, session).await
+}
+
+/// Submits a prepared request, and goes on as [`run`] does with its default options. `no_wait` and
+/// `timeout`, in seconds, stand for `--async` and `--timeout`.
+pub(super) async fn run_request(
+    submit: SubmitJobRequest,
+    no_wait: bool,
+    timeout: u64,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let follow = submit.follow;
+    let defaults = RunArguments::with_defaults(&submit.function)?;
+    let arguments = RunArguments { no_wait, timeout, follow, at_end: follow, ..defaults };
+    submit_and_report(&arguments, submit, session).await
+}
+
+/// Submits the job, and waits for it and prints its results as `arguments` say. Returns the exit
+/// code.
+async fn submit_and_report(
+    arguments: &RunArguments,
+    submit: SubmitJobRequest,
+    session: &mut Session,
+) -> Result<u8, CliError> {
     session.client.set_deadline(Duration::from_secs(arguments.timeout));
 
     let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
@@ -206,7 +234,7 @@ pub async fn run(mut arguments: RunArguments, session: &mut Session) -> Result<u
     let submitted: SubmittedJob = session.unwrap_response(response)?;
     session.show_notices(&submitted.notices)?;
     let jid = submitted.jid;
-    let result = wait_and_report(&arguments, submitted, session).await;
+    let result = wait_and_report(arguments, submitted, session).await;
     result.inspect_err(|_| lookup::note_job_was_submitted(jid, "saltern job show", session))
 }
 

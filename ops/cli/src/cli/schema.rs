@@ -51,6 +51,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("cluster-join-token", single::<JoinTokenView>()),
         ("cluster-secrets", single::<SecretsView>()),
         ("cluster-status", single::<cluster::status::Status>()),
+        ("command-list", list::<saltern_wire::saved_command::SavedCommand>()),
         ("config-get", single::<Settings>()),
         ("debug-bundle", single::<debug::Bundled>()),
         ("doctor", list::<doctor::Finding>()),

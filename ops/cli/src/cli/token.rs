@@ -5,7 +5,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Printable, document, nested};
 use saltern_client::segment;
 use saltern_wire::Value;
-use saltern_wire::access::{ApiToken, CallPattern, Grant, Role, TokenRecord};
+use saltern_wire::access::{ApiToken, CallPattern, Role, TokenRecord};
 use saltern_wire::api::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::cast;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub enum TokenCommand {
         /// Allow an operator token to run a function only with matching arguments; may be repeated.
         /// Each pattern is a regular expression that must match an entire argument, as in
         /// '{function: cmd.run, args: ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'
-        #[arg(long = "call", value_name = "YAML", value_parser = parse_call_pattern)]
+        #[arg(long = "call", value_name = "YAML")]
         calls: Vec<CallPattern>,
         /// Allow the token to read the data of minions that match this glob, and an operator token
         /// to run jobs on them; may be repeated. Without this option, a viewer token can read all
@@ -156,22 +156,6 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
     Ok(0)
 }
 
-/// Formats the functions that `grant` may run, the environments that it may push to and its
-/// permissions on the masters, as one comma-separated table cell.
-fn format_permissions(grant: &Grant) -> String {
-    let pushes = grant.push.iter().map(|pattern| format!("push:{pattern}"));
-    let others = pushes.chain(grant.master_permissions());
-    grant.allowed_functions().into_iter().chain(others).collect::<Vec<_>>().join(",")
-}
-
-/// Parses the YAML value of a `--call` option.
-fn parse_call_pattern(text: &str) -> Result<CallPattern, String> {
-    let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
-    serde_saphyr::from_str(text).map_err(|error| {
-        format!("invalid call pattern: {}; use the form {form}", error.without_snippet())
-    })
-}
-
 /// The output of `token create`. The default format prints only the token, so that it can be piped.
 struct CreatedTokenOutput(NewToken);
 
@@ -218,7 +202,7 @@ impl Printable for Tokens {
         let mut table =
             Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "CREATED BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
-            let functions = format_permissions(grant);
+            let functions = grant.permissions().join(",");
             let targets = grant.targets.join(",");
             let role = grant.role.to_string();
             table.row([
@@ -256,7 +240,7 @@ impl Printable for WhoAmIOutput {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
         let WhoAmI { name, grant, token: _, expires } = &self.0;
         let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
-        let functions = format_permissions(grant);
+        let functions = grant.permissions().join(",");
         let targets = grant.targets.join(",");
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);
         table

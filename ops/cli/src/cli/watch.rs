@@ -61,6 +61,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
                 super::event::EventCommand::List(_) | super::event::EventCommand::Why { .. }
             )
             | ApiCommand::Webhook(super::webhook::WebhookCommand::List)
+            | ApiCommand::Saved(super::saved_command::SavedCommandAction::List)
             | ApiCommand::Audit(_)
             | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes)
             | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)

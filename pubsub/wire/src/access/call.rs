@@ -17,6 +17,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::str::FromStr;
 
 /// The maximum memory for one compiled argument pattern, in bytes. It is limited because the state
 /// machine compiles a function's patterns again for every job.
@@ -135,6 +136,23 @@ impl CallPattern {
         }
 
         Ok(true)
+    }
+}
+
+/// The error for a text that is not a [`CallPattern`] in YAML. It holds the parser's message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid call pattern: {0}; use the form {{function: GLOB, args: [REGEX, …], kwargs: {{NAME: \
+     REGEX}}}}"
+)]
+pub struct CallPatternError(String);
+
+impl FromStr for CallPattern {
+    type Err = CallPatternError;
+
+    fn from_str(yaml: &str) -> Result<Self, CallPatternError> {
+        serde_saphyr::from_str(yaml)
+            .map_err(|error| CallPatternError(error.without_snippet().to_string()))
     }
 }
 

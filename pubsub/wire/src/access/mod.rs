@@ -20,8 +20,8 @@ mod masters;
 pub mod proof;
 mod push;
 
-pub use call::CallPattern;
 pub(crate) use call::compile_anchored;
+pub use call::{CallPattern, CallPatternError};
 pub(crate) use masters::masked_url;
 pub use masters::site_of;
 
@@ -476,6 +476,17 @@ impl Grant {
     /// followed by the functions with argument patterns.
     pub fn allowed_functions(&self) -> Vec<String> {
         self.functions.iter().cloned().chain(self.calls.iter().map(ToString::to_string)).collect()
+    }
+
+    /// Lists the functions that this grant may run, the environments that it may push to and its
+    /// permissions on the masters, for display.
+    pub fn permissions(&self) -> Vec<String> {
+        let pushes = self.push.iter().map(|pattern| format!("push:{pattern}"));
+        self.allowed_functions()
+            .into_iter()
+            .chain(pushes)
+            .chain(self.master_permissions())
+            .collect()
     }
 
     /// Checks that this grant allows the function and arguments of `call`.

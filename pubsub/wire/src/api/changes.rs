@@ -8,7 +8,7 @@ use crate::stale::Staleness;
 use crate::{JobId, LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The changes that the states of one job made or would make, grouped across all minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -158,6 +158,18 @@ impl Drift {
     /// Returns whether any state is still drifted, whether or not it is listed.
     pub fn has_drift(&self) -> bool {
         !self.states.is_empty() || self.unlisted > 0
+    }
+}
+
+impl JobChanges {
+    /// Returns the id of the plan, or `None` unless the job is a plan that would change something.
+    pub fn plan_with_changes(&self) -> Option<PlanId> {
+        self.plan.filter(|_| !self.changes.is_empty())
+    }
+
+    /// Returns the minions that have at least one of the changes.
+    pub fn changed_minions(&self) -> BTreeSet<&MinionId> {
+        self.changes.iter().flat_map(|change| &change.minions).collect()
     }
 }
 

@@ -49,12 +49,7 @@ pub(super) fn describe_preview(preview: &RolloutPreview) -> String {
         text += &format!("In no wave, because they did not return for the plan: {unplanned}\n");
     }
 
-    let budget = plural(preview.budget, "failed minion");
-    let afterwards = match &preview.back_to {
-        Some(target) => sanitize(&format!("rolls back to {target}")),
-        None => "does not roll back".to_owned(),
-    };
-    text + &format!("The rollout stops at {budget}, and {afterwards}.\n")
+    text + &sanitize(&preview.stop_text()) + "\n"
 }
 
 impl Printable for RolloutPreview {

@@ -124,6 +124,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     run_expecting(env, 0, &["snapshot", "save", &archive])?;
     let data = env.cluster.fleet.masters[0].data().display().to_string();
     run_expecting(env, 0, &["enrolment", "token", "new-*"])?;
+    run_expecting(env, 0, &["command", "save", "ping", "*", "test.ping", "-b", "1"])?;
     let pillar = tempfile::tempdir()?;
     std::fs::write(pillar.path().join("top.sls"), "base: {'*': [web]}")?;
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
@@ -186,6 +187,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("minion-show", vec!["minion", "show", "minion-1"]),
         ("cluster-status", vec!["cluster", "status"]),
         ("cluster-forecast", vec!["cluster", "forecast", "--lose", "master-2"]),
+        ("command-list", vec!["command", "list"]),
         ("config-get", vec!["config", "get"]),
         ("pillar-explain", vec!["pillar", "explain", "minion-1", "port"]),
         ("secret-list", vec!["secret", "list"]),

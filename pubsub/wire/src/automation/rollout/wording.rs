@@ -1,10 +1,24 @@
 //! The sentences in which the command line, the web UI and `saltern doctor` describe a rollout.
 
 use super::RolloutControl;
-use super::view::{MinionState, RolloutMinion, RolloutStatus, RolloutSummary, WaveView};
+use super::view::{
+    MinionState, RolloutMinion, RolloutPreview, RolloutStatus, RolloutSummary, WaveView,
+};
 use crate::MinionId;
 use crate::freeze::name_some;
 use crate::text::plural;
+
+impl RolloutPreview {
+    /// Returns the sentence that says when the rollout would stop, and what would happen then.
+    pub fn stop_text(&self) -> String {
+        let budget = plural(self.budget, "failed minion");
+        let afterwards = match &self.back_to {
+            Some(target) => format!("rolls back to {target}"),
+            None => "does not roll back".to_owned(),
+        };
+        format!("The rollout stops at {budget}, and {afterwards}.")
+    }
+}
 
 impl RolloutSummary {
     /// Returns whether the rollout is in progress or still holds minions.

@@ -1,0 +1,105 @@
+//! Routes that save, list and delete saved commands. A client runs one through `POST /v1/jobs`.
+
+use super::extract::{ClientRequestId, Fresh};
+use super::{Api, ApiResult};
+use crate::http::{HttpError, JsonBody, Operator, PathPart};
+use axum::Extension;
+use axum::extract::State;
+use saltern_delivery::submit;
+use saltern_store::command::{Command, SavedCommandChange};
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::saved_command::{SaveCommandRequest, SavedCommand};
+use saltern_wire::target::{Budget, Target};
+use std::sync::Arc;
+
+/// Handles `GET /v1/commands`: returns the saved commands that the operator may read, sorted by
+/// name. Their number is limited, so the list has no pages.
+///
+/// Fails if the tables cannot be read.
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<Vec<SavedCommand>> {
+    let grant = api.pusher(&operator).grant;
+    api.read_unpinned(move |_, tables| {
+        let mut commands = tables.saved_commands()?;
+        commands.retain(|command| command.is_readable_with(&grant));
+        Ok(commands)
+    })
+    .await
+}
+
+/// Handles `GET /v1/commands/{name}`: returns one saved command.
+///
+/// Fails with `NotFound` unless it exists and the operator may read it.
+pub async fn show(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(name): PathPart,
+    _: Fresh,
+) -> ApiResult<SavedCommand> {
+    let grant = api.pusher(&operator).grant;
+    api.read(move |_, tables| {
+        let command = tables.saved_command(&name)?;
+        command.filter(|command| command.is_readable_with(&grant)).ok_or_else(|| {
+            let message = format!(
+                "saved command {name:.80} does not exist, or has a target that you may not read; \
+                 see `saltern command list`"
+            );
+            HttpError::new(ApiErrorCode::NotFound, message)
+        })
+    })
+    .await
+}
+
+/// Handles `POST /v1/commands`: saves or replaces a command, and returns its name.
+///
+/// Fails with `Invalid` if the command or its job is malformed, and with `Conflict` if the name is
+/// taken. Also fails if the change cannot be committed.
+pub async fn save(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<SaveCommandRequest>,
+) -> ApiResult<String> {
+    // Refuse a job that could never be submitted. The first check limits the work of the others.
+    request.check().map_err(invalid)?;
+    submit::check(&request.job, &operator.name)?;
+    submit::invocation(&request.job)?;
+    check_target(&api, request.job.target.clone()).await?;
+
+    let request_id = request_id.bind(&api, &operator, "command.save", &request)?;
+    let name = request.name.clone();
+    let change = SavedCommandChange::Save { request: Box::new(request) };
+    api.propose(&operator, Command::Saved(change), request_id).await?.applied?;
+    Ok(api.answer(name))
+}
+
+/// Handles `DELETE /v1/commands/{name}`: deletes a saved command, and returns its name.
+///
+/// Fails if there is no such command, or if the change cannot be committed.
+pub async fn delete(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
+    PathPart(name): PathPart,
+) -> ApiResult<String> {
+    let request_id = request_id.bind(&api, &operator, "command.delete", &name)?;
+    let change = SavedCommandChange::Delete { name: name.clone() };
+    api.propose(&operator, Command::Saved(change), request_id).await?.applied?;
+    Ok(api.answer(name))
+}
+
+/// Compiles `target` on a blocking thread, without matching it. Like other stored targets, it has
+/// to fit the small budget. Fails with `Invalid` otherwise.
+async fn check_target(api: &Arc<Api>, target: Target) -> Result<(), HttpError> {
+    let compiled = api.read_unpinned(move |_, _| {
+        target.precheck(&mut Budget::small()).map(drop).map_err(invalid)
+    });
+    compiled.await.map(drop)
+}
+
+fn invalid(cause: impl ToString) -> HttpError {
+    HttpError::new(ApiErrorCode::Invalid, cause.to_string())
+}

@@ -1,0 +1,81 @@
+//! Saves and deletes the commands that operators run by name.
+//!
+//! Only admins may change them, so an operator cannot make an admin run a command of their own.
+
+use super::{ApplyError, Transaction, event};
+use crate::command::{CommandError, Reply, SavedCommandChange};
+use crate::table::saved_command;
+use saltern_wire::access::Actor;
+use saltern_wire::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest, SavedCommand};
+use saltern_wire::value::check_depth;
+
+/// Applies a change to the saved commands.
+///
+/// Fails if the command is invalid, missing or already saved, or if there are too many.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    change: &SavedCommandChange,
+    actor: Option<&Actor>,
+) -> Result<Reply, ApplyError> {
+    match change {
+        SavedCommandChange::Save { request } => save(tx, request, actor)?,
+        SavedCommandChange::Delete { name } => {
+            if saved_command::get(&tx.overlay, name)?.is_none() {
+                return Err(CommandError::NotFound(format!(
+                    "saved command {name:.80} not found; see `saltern command list`"
+                ))
+                .into());
+            }
+            saved_command::delete(&mut tx.overlay, name);
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Returns the action and the target of `change` for the audit log. As for a job, the arguments
+/// are left out.
+pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, String) {
+    match change {
+        SavedCommandChange::Save { request } => {
+            let SaveCommandRequest { name, job, .. } = &**request;
+            ("command.save", format!("{name}: {} on {:?}", job.function, job.target.expression))
+        }
+        SavedCommandChange::Delete { name } => ("command.delete", name.clone()),
+    }
+}
+
+fn save(
+    tx: &mut Transaction<'_>,
+    request: &SaveCommandRequest,
+    actor: Option<&Actor>,
+) -> Result<(), ApplyError> {
+    let SaveCommandRequest { name, description, job, replace } = request;
+    check_depth(job.arguments.iter().chain(job.keywords.values()))
+        .map_err(|error| CommandError::Invalid(error.to_string()))?;
+    request.check().map_err(|error| CommandError::Invalid(error.to_string()))?;
+
+    let exists = saved_command::get(&tx.overlay, name)?.is_some();
+    if exists && !replace {
+        return Err(CommandError::Conflict(format!(
+            "a saved command is already called {name}; choose another name, or replace it"
+        ))
+        .into());
+    }
+    if !exists && saved_command::all(&tx.overlay)?.len() >= SAVED_COMMANDS_MAX {
+        return Err(CommandError::Conflict(format!(
+            "the cluster has reached the limit of {SAVED_COMMANDS_MAX} saved commands; delete \
+             unused ones with `saltern command delete`"
+        ))
+        .into());
+    }
+
+    let command = SavedCommand {
+        name: name.clone(),
+        description: description.clone(),
+        job: job.clone(),
+        saved: tx.time,
+        saved_by: event::sender_name(tx, actor),
+    };
+    saved_command::put(&mut tx.overlay, &command);
+    Ok(())
+}

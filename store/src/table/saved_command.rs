@@ -1,0 +1,43 @@
+//! The rows of saved commands, keyed by name. They share a table with the labels of minions, and
+//! their keys have their own tag byte. They stay until an admin deletes them.
+
+use crate::error::StoreError;
+use crate::kv::{Direction, Key, KeyRange, Table};
+use crate::table::overlay::{Overlay, Read};
+use saltern_wire::saved_command::SavedCommand;
+
+/// The byte that follows the shard prefix in the row key of a saved command.
+const KEY_TAG: u8 = b'j';
+
+/// Returns whether `subject`, a row key without its shard prefix, belongs to a saved command.
+pub(crate) fn is_subject(subject: &[u8]) -> bool {
+    matches!(subject, [KEY_TAG, _, ..])
+}
+
+/// Returns the saved command `name`, if it exists.
+///
+/// Fails if the row cannot be read or decoded.
+pub(crate) fn get(read: &impl Read, name: &str) -> Result<Option<SavedCommand>, StoreError> {
+    super::get(read, Table::Pillar, &key(name))
+}
+
+/// Returns all saved commands, sorted by name.
+///
+/// Fails if a row cannot be read or decoded.
+pub(crate) fn all(read: &impl Read) -> Result<Vec<SavedCommand>, StoreError> {
+    let range = KeyRange::prefix(key(""));
+    let rows = read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)?;
+    rows.iter().map(|(_, row)| super::decode(Table::Pillar, row)).collect()
+}
+
+pub(crate) fn put(overlay: &mut Overlay, command: &SavedCommand) {
+    overlay.put(Table::Pillar, key(&command.name), saltern_wire::encode(command));
+}
+
+pub(crate) fn delete(overlay: &mut Overlay, name: &str) {
+    overlay.delete(Table::Pillar, key(name));
+}
+
+fn key(name: &str) -> Key {
+    super::key(&[&[KEY_TAG], name.as_bytes()])
+}

@@ -1,0 +1,22 @@
+//! Reads the saved commands.
+
+use crate::error::StoreError;
+use crate::table::saved_command;
+use crate::tables::Tables;
+use saltern_wire::saved_command::SavedCommand;
+
+impl Tables {
+    /// Returns the saved command `name`, if it exists.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn saved_command(&self, name: &str) -> Result<Option<SavedCommand>, StoreError> {
+        self.read_checked(|live| saved_command::get(&live.kv, name))
+    }
+
+    /// Returns all saved commands, sorted by name.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn saved_commands(&self) -> Result<Vec<SavedCommand>, StoreError> {
+        self.read_checked(|live| saved_command::all(&live.kv))
+    }
+}
