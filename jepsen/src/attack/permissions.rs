@@ -55,7 +55,17 @@ const JOIN_ROUTE: &str = "/v1/cluster/join";
 const RUNNERS_ROUTE: &str = "/v1/runners";
 
 /// The routes that only admins may read.
-const ADMIN_ONLY_ROUTES: [&str; 4] = ["/v1/snapshot", "/v1/tokens", "/v1/audit", "/ui/keys/decide"];
+const ADMIN_ONLY_ROUTES: [&str; 9] = [
+    "/ui/audit",
+    "/ui/tokens",
+    "/ui/tokens/{id}/revoke",
+    "/ui/secrets",
+    "/ui/commands/{name}/delete",
+    "/v1/snapshot",
+    "/v1/tokens",
+    "/v1/audit",
+    "/ui/keys/decide",
+];
 
 /// The functions that the restricted operator may run on its own minion.
 const GRANTED_FUNCTIONS: [&str; 3] = ["test.ping", MINE_SEND, KILL_JOB];
@@ -239,7 +249,6 @@ impl PermissionAttack<'_> {
             "minion={VICTIM}&target=*&kind=glob&function=test.echo&operation=kill&from=1.0"
         );
 
-        let form = format!("form_key={}&{query}&request={}", restricted.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let delete_key = json!({"function": "key.delete", "arguments": [VICTIM]}).to_string();
         let mut revealing_requests = 0;
@@ -250,6 +259,10 @@ impl PermissionAttack<'_> {
                 route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
             let path = path.replace("{*path}", VICTIM);
+
+            // A request id that another form has used would be refused before any permission is.
+            let request = format!("{:032}", self.results.count);
+            let form = format!("form_key={}&{query}&request={request}", restricted.form_key);
             let body = if route.starts_with("/ui") { &form } else { &submit };
             let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
             for (method, query, body) in [

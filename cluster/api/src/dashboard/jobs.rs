@@ -297,6 +297,12 @@ pub(super) fn show_body(
         @if job.state == JobState::Open && viewer.has_role(Role::Operator) {
             (action_links(job))
         }
+        @if viewer.has_role(Role::Operator) {
+            p class="actions" {
+                @if let Some(changes) = changes { (super::plans::action_links(changes)) }
+                (super::run::repeat_links(job))
+            }
+        }
     };
 
     html! {

@@ -18,20 +18,25 @@
 //! The master keeps no list of signed-in users; see [`session`].
 
 mod asset;
+mod audit;
 mod automations;
 mod chart;
 mod cluster;
+mod commands;
 mod components;
 mod conditions;
 mod drills;
 mod events;
 mod files;
+mod forms;
 mod freezes;
+mod function_help;
 mod home;
 mod host;
 mod hosts;
 pub mod html;
 mod job_filter;
+mod job_form;
 mod jobs;
 mod json;
 mod keys;
@@ -40,14 +45,18 @@ mod login;
 mod mine;
 mod navigation;
 mod orchestrations;
+mod plans;
 mod rankings;
 mod reactor;
+mod rollout_start;
 mod rollouts;
 mod run;
+mod secrets;
 pub mod session;
 mod states;
 mod statistics;
 mod text;
+mod tokens;
 mod work;
 
 use crate::http::DeadlineState;
@@ -137,12 +146,16 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/returners", get(automations::returners))
         .route("/ui/peers", get(automations::peers))
         .route("/ui/automations/{id}", get(reactor::show))
+        .route("/ui/audit", get(audit::list))
         .route("/ui/drills", get(drills::list))
         .route("/ui/drills/{name}", get(drills::show));
 
     // A confirmation page needs the same role as the action that it confirms.
     let operator_pages = Router::new()
         .route("/ui/run", get(run::show).post(run::submit))
+        .route("/ui/plan", get(plans::show).post(plans::make))
+        .route("/ui/plans/{jid}/apply", get(plans::confirm).post(plans::apply))
+        .route("/ui/plans/{jid}/rollout", get(rollout_start::show).post(rollout_start::advance))
         .route(
             "/ui/orchestrations/{jid}/change",
             get(orchestrations::confirm).post(orchestrations::change),
@@ -152,6 +165,11 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()
         .route("/ui/minions/{id}/pillar", get(host::data::pillar))
+        .route("/ui/commands", post(commands::save))
+        .route("/ui/commands/{name}/delete", get(commands::confirm_deletion).post(commands::delete))
+        .route("/ui/tokens", get(tokens::list).post(tokens::create))
+        .route("/ui/tokens/{id}/revoke", get(tokens::confirm_revocation).post(tokens::revoke))
+        .route("/ui/secrets", get(secrets::list))
         .route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
         .route("/ui/automations/{id}/change", post(reactor::change));
 
@@ -312,6 +330,8 @@ fn error_body(error: &ApiError) -> Markup {
     }
 }
 
+#[cfg(test)]
+mod action_tests;
 #[cfg(test)]
 mod host_tests;
 #[cfg(test)]

@@ -1,93 +1,209 @@
 //! The pages that start a job: a form, then a preview of the matching minions, then the submission.
+//!
+//! An earlier job or a saved command can fill in the form. It then passes the same preview.
 
-use super::components::{
-    code, fact, form_key_field, hidden_field, job_path, labelled, select_field,
+use super::components::{Tone, badge, fact, job_path};
+use super::forms::{
+    TargetFields, change_fields, correctable, hidden_fields, invalid, new_request_id,
+    problem_alert, with_problem_status,
 };
 use super::html::Path;
+use super::job_form::JobForm;
 use super::layout::{Freshness, Page, Tab};
 use super::session::{PostedForm, Viewer, redirect};
-use crate::http::{HttpError, JsonBody, Operator, Query};
+use super::{commands, function_help};
+use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
-use crate::routes::{Api, job};
+use crate::routes::{Api, job, saved_command};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
-use saltern_wire::io::draw;
+use saltern_delivery::watch::Returns;
+use saltern_wire::access::Role;
+use saltern_wire::api::{JobState, JobSummary, SubmitJobRequest};
+use saltern_wire::batch::Batch;
+use saltern_wire::plan::{APPLY_PLAN, PLAN};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::text::plural;
-use saltern_wire::{Map, MinionId, Ordinal, RequestId};
+use saltern_wire::{JobId, MinionId, Ordinal, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The most minions that the preview lists by name. The rest are only counted.
+/// The most minions that a preview lists by name. The rest are only counted.
 const NAMED_MINIONS_MAX: usize = 50;
 
-/// The kinds of target that the form offers, each with its form value and its label.
-const TARGET_KINDS: [(&str, &str, TargetKind); 10] = [
-    ("glob", "Minion id glob: web-*", TargetKind::Glob),
-    ("list", "Minion id list: web-1,web-2", TargetKind::List),
-    ("grain", "Grain: os:Debian", TargetKind::Grain),
-    ("regex", "Regular expression: web-[0-9]+", TargetKind::Regex),
-    ("grain_regex", "Grain with a regular expression: os:(Debian|Ubuntu)", TargetKind::GrainRegex),
-    ("pillar", "Pillar: role:web", TargetKind::Pillar),
-    ("pillar_regex", "Pillar with a regular expression: role:web.*", TargetKind::PillarRegex),
-    ("subnet", "Subnet: 10.0.0.0/8", TargetKind::Subnet),
-    ("nodegroup", "Node group: web", TargetKind::NodeGroup),
-    ("compound", "Compound: G@os:Debian and web-*", TargetKind::Compound),
-];
-
-/// The value of the field `split` that passes the whole text as a single argument.
-const NO_SPLIT: &str = "none";
-
-/// The fields of the form, as query parameters.
-#[derive(Debug, Clone, Default, Deserialize)]
+/// The query parameters that are not fields of the form.
+#[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
-    /// The kind of target, as named in [`TARGET_KINDS`]. The default is a glob.
+    /// Whether to show the form even if it is filled in.
     #[serde(default)]
-    kind: String,
-    /// The target expression.
+    edit: bool,
+    /// The job from which to fill in the form.
+    again: Option<JobId>,
+    /// Whether to target only the minions on which the job `again` failed.
     #[serde(default)]
-    target: String,
-    /// The execution function, such as `test.ping`.
-    #[serde(default)]
-    function: String,
-    /// The function's arguments as text.
-    #[serde(default)]
-    arguments: String,
-    /// The way to split `arguments`: not at all for [`NO_SPLIT`], and by line otherwise.
-    #[serde(default)]
-    split: String,
+    failed: bool,
+    /// The name of the saved command from which to fill in the form.
+    saved: Option<String>,
 }
 
-/// Serves `GET /ui/run`. Shows the form, or the preview once target and function are filled in.
+/// The job that a filled-in form would start.
+pub(super) struct Preview {
+    /// The matching minions that the user may read, sorted.
+    pub(super) minions: Vec<MinionId>,
+    /// The batch options.
+    pub(super) batch: Option<Batch>,
+}
+
+/// Serves `GET /ui/run`. Shows the form, or the preview once target and function are filled in. An
+/// invalid form is shown again with the reason.
 ///
-/// Fails if the target is invalid or cannot be resolved.
+/// Fails if the job or the saved command that is to be repeated cannot be read.
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
     Extension(operator): Extension<Operator>,
     Query(parameters): Query<Parameters>,
-    _: Fresh,
+    Query(typed): Query<JobForm>,
+    fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let is_filled_in = !parameters.target.is_empty() && !parameters.function.is_empty();
+    let form = fill_in(&api, &operator, &parameters, typed).await?;
 
-    // The preview's form carries the request id, so submitting it twice starts only one job.
-    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+    let mut problem = None;
+    if form.is_filled_in() && !parameters.edit {
+        match preview(&api, &operator, &form).await {
+            Ok((freshness, preview)) => {
+                let request_ids = [new_request_id(&api), new_request_id(&api)];
+                let body = html! {
+                    (confirm_body(&viewer, &form, &preview, request_ids))
+                    (function_help::help(&form.function))
+                };
+                let freshness = Some(freshness);
+                let page =
+                    Page { title: "Run this job?", tab: Tab::Run, freshness, stream: None, body };
+                return Ok(page.respond(&api, &viewer));
+            }
+            Err(error) => problem = Some(correctable(error)?),
+        }
+    }
 
-    // Resolve the target to ordinals, the numbers by which the tables identify accepted minions.
-    // Then look up their ids.
-    let kind = parse_target_kind(&parameters.kind)?;
-    let target = Target::new(kind, parameters.target.clone());
-    let (ordinals, _) = if is_filled_in {
-        api.jobs.resolve(Some(&operator.actor()), &target).await?
-    } else {
-        Default::default()
+    let answer = saved_command::list(State(Arc::clone(&api)), Extension(operator), fresh).await?;
+    let (freshness, saved) = Freshness::split(answer);
+    let body = html! {
+        (problem_alert(problem.as_ref()))
+        div class="beside" {
+            (form_body(&form))
+            (function_help::help(&form.function))
+        }
+        (function_help::suggestions())
+        (commands::list_body(&viewer, &saved))
     };
 
-    let response = api
+    let page = Page { title: "Run", tab: Tab::Run, freshness: Some(freshness), stream: None, body };
+    Ok(with_problem_status(page.respond(&api, &viewer), problem.as_ref()))
+}
+
+/// Serves `POST /ui/run` by submitting the job and redirecting to its page.
+///
+/// Fails if the form is invalid, or if the API rejects the job.
+pub async fn submit(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Extension(form): Extension<PostedForm>,
+) -> Result<Response, HttpError> {
+    let mut job = form.parse::<JobForm>()?.normalized().to_request()?;
+
+    // The user goes to the job's page, which shows the live output.
+    job.follow = !saltern_wire::live::sources_of(&job.function).is_empty();
+    start_job(&api, operator, &form, job).await
+}
+
+/// Submits `job` under the request id in `form`, and redirects to the job's page.
+///
+/// Fails if the request id is malformed, or if the API rejects the job.
+pub(super) async fn start_job(
+    api: &Arc<Api>,
+    operator: Operator,
+    form: &PostedForm,
+    job: SubmitJobRequest,
+) -> Result<Response, HttpError> {
+    let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
+    let state = State(Arc::clone(api));
+    let answer =
+        job::submit(state, Extension(operator), request, HeaderMap::new(), JsonBody(job)).await?;
+    let (freshness, submitted) = Freshness::split(answer);
+
+    // With `revision`, the next page waits until its master knows the job.
+    Ok(redirect(&job_path(submitted.jid).query("revision", freshness.revision)))
+}
+
+/// Renders the links that repeat `job`, if it has ended. A plan is applied from its own page.
+pub(super) fn repeat_links(job: &JobSummary) -> Markup {
+    let path = Path::new("/ui/run").query("again", job.jid);
+    let verb = if job.function == PLAN { "Plan" } else { "Run" };
+
+    html! {
+        @if job.state == JobState::Done && job.function != APPLY_PLAN {
+            a id="again" class="button quiet" href=(path) { (verb) " again…" }
+            @if job.failed > 0 && job.failed < job.targeted {
+                " "
+                a id="again-failed" class="button quiet" href=(path.query("failed", true)) {
+                    (verb) " again where it failed…"
+                }
+            }
+        }
+    }
+}
+
+/// Returns the form for the page: that of the job or the saved command in `parameters`, or else
+/// the one that the user has `typed`.
+async fn fill_in(
+    api: &Arc<Api>,
+    operator: &Operator,
+    parameters: &Parameters,
+    typed: JobForm,
+) -> Result<JobForm, HttpError> {
+    let fresh = Fresh::already_checked();
+
+    if let Some(jid) = parameters.again {
+        let jid = jid.to_string();
+        let answer =
+            job::view(api, operator.clone(), &jid, Returns::Shortened(None), fresh).await?;
+        let (_, view) = Freshness::split(answer);
+
+        let mut form = JobForm::of_job(&view.summary)?;
+        if parameters.failed {
+            let failed = view.returns.iter().filter(|(_, result)| !result.success);
+            let ids: Vec<&str> = failed.map(|(minion, _)| minion.as_str()).collect();
+            form.target = TargetFields::of(&Target::new(TargetKind::List, ids.join(",")));
+        }
+        return Ok(form);
+    }
+
+    if let Some(name) = &parameters.saved {
+        let state = State(Arc::clone(api));
+        let name = PathPart(name.clone());
+        let answer = saved_command::show(state, Extension(operator.clone()), name, fresh).await?;
+        return JobForm::of_request(&answer.0.value.job);
+    }
+
+    Ok(typed.normalized())
+}
+
+/// Checks `form` and resolves its target. Fails if either is invalid.
+async fn preview(
+    api: &Arc<Api>,
+    operator: &Operator,
+    form: &JobForm,
+) -> Result<(Freshness, Preview), HttpError> {
+    let job = form.to_request()?;
+    saltern_wire::function::check_name(&job.function).map_err(invalid)?;
+    let (ordinals, _) = api.jobs.resolve(Some(&operator.actor()), &job.target).await?;
+
+    let operator = operator.clone();
+    let answer = api
         .read(move |_, tables| {
             let mut minions: Vec<MinionId> = ordinals
                 .iter()
@@ -100,195 +216,79 @@ pub async fn show(
             Ok(minions)
         })
         .await?;
-    let (freshness, minions) = Freshness::split(response);
-
-    let (title, body) = if is_filled_in {
-        ("Run this job?", confirm_body(&viewer, &parameters, &minions, request_id))
-    } else {
-        ("Run", form_body(&parameters))
-    };
-    let page = Page { title, tab: Tab::Run, freshness: Some(freshness), stream: None, body };
-    Ok(page.respond(&api, &viewer))
+    let (freshness, minions) = Freshness::split(answer);
+    Ok((freshness, Preview { minions, batch: job.batch }))
 }
 
-/// Parses the form's name for a kind of target. An empty name means a glob.
-///
-/// Fails with `Invalid` if the name is unknown.
-pub(super) fn parse_target_kind(kind_name: &str) -> Result<TargetKind, HttpError> {
-    if kind_name.is_empty() {
-        return Ok(TargetKind::Glob);
-    }
-    if let Some((_, _, kind)) = TARGET_KINDS.iter().find(|(name, ..)| *name == kind_name) {
-        return Ok(*kind);
-    }
-
-    let names = TARGET_KINDS.map(|(name, ..)| name);
-    let message =
-        format!("invalid target type {kind_name:?}; expected one of: {}", names.join(", "));
-    Err(HttpError::new(ApiErrorCode::Invalid, message))
-}
-
-/// Renders the form, filled in with `parameters`.
-pub(super) fn form_body(parameters: &Parameters) -> Markup {
-    let kinds = TARGET_KINDS.map(|(value, label, _)| (value, label));
-    let splits = [
-        ("lines", "One argument per line"),
-        (NO_SPLIT, "All text is one argument, such as a script"),
-    ];
-
-    let arguments = html! {
-        textarea name="arguments" id="arguments" rows="4" spellcheck="false"
-            aria-describedby="arguments-hint"
-        {
-            // Browsers drop a line break right after `<textarea>`. This one protects the user's.
-            "\n" (parameters.arguments)
-        }
-    };
-
+/// Renders the form with its buttons.
+pub(super) fn form_body(form: &JobForm) -> Markup {
     html! {
         form class="column" method="get" action="/ui/run" {
-            (select_field("kind", "Target type", &kinds, &parameters.kind))
-            (required_field("target", "Target", &parameters.target, "web-*"))
-            (required_field("function", "Function", &parameters.function, "test.ping"))
-            (labelled("arguments", "Arguments", arguments))
-            p class="hint" id="arguments-hint" {
-                "Write each argument as on the command line, but without shell quotes. "
-                "Use name=value for a keyword argument."
-            }
-            (select_field("split", "Argument format", &splits, &parameters.split))
-            p class="actions" { button { "Preview targets" } }
-        }
-    }
-}
-
-/// Renders a labelled text input that must be filled in.
-fn required_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Markup {
-    let control = html! {
-        input name=(name) id=(name) value=(value) placeholder=(placeholder) required
-            spellcheck="false" autocapitalize="off";
-    };
-    labelled(name, label, control)
-}
-
-/// Renders the preview: the job, the `minions` that it would run on, and the form that submits it.
-pub(super) fn confirm_body(
-    viewer: &Viewer,
-    parameters: &Parameters,
-    minions: &[MinionId],
-    request_id: RequestId,
-) -> Markup {
-    // The target is left empty because a complete form would lead straight back to this preview.
-    let edit_path = Path::new("/ui/run")
-        .query("kind", &parameters.kind)
-        .query("target", "")
-        .query("function", &parameters.function)
-        .query("arguments", &parameters.arguments)
-        .query("split", &parameters.split);
-    let edit_link = html! { a class="button quiet" href=(edit_path) { "Edit" } };
-
-    html! {
-        p class="call" { code { (parameters.function) } }
-        dl class="facts" {
-            (fact("Target", code(&parameters.target)))
-            (fact("Minions", minions.len()))
-            @if !parameters.arguments.trim().is_empty() {
-                // HTML drops the first newline in a `pre`, so add one to preserve the user's own.
-                (fact("Arguments", html! { pre { "\n" (parameters.arguments) } }))
-            }
-        }
-        @if minions.is_empty() {
-            p class="alert warn" { "No minions match the target, so the job cannot run. Edit the \
-                                    target and try again." }
-            p class="actions" { (edit_link) }
-        } @else {
-            (minion_names(minions))
-            form method="post" action="/ui/run" {
-                // The "form key" is the session's CSRF token.
-                (form_key_field(viewer))
-                (hidden_field("kind", &parameters.kind))
-                (hidden_field("target", &parameters.target))
-                (hidden_field("function", &parameters.function))
-                (hidden_field("arguments", &parameters.arguments))
-                (hidden_field("split", &parameters.split))
-                (hidden_field("request", request_id))
-                p class="actions" {
-                    button id="do" { "Run on " (plural(minions.len(), "minion")) }
-                    " "
-                    (edit_link)
+            (form.controls())
+            p class="actions" {
+                button id="preview" { "Preview targets" }
+                " "
+                button id="help" class="quiet" name="edit" value="true" formnovalidate {
+                    "Show help"
                 }
             }
         }
     }
 }
 
-/// Renders the ids of the first minions and the number of the remaining ones.
-fn minion_names(minions: &[MinionId]) -> Markup {
-    let names: Vec<&str> = minions.iter().take(NAMED_MINIONS_MAX).map(MinionId::as_str).collect();
-    let omitted = minions.len() - names.len();
+/// Renders the preview: the job, the minions that it would run on, the form that submits it and,
+/// for an admin, the form that saves it. Each form has its own request id.
+pub(super) fn confirm_body(
+    viewer: &Viewer,
+    form: &JobForm,
+    preview: &Preview,
+    [run_id, save_id]: [RequestId; 2],
+) -> Markup {
+    let minions = &preview.minions;
+    let edit_link = html! { a id="edit" class="button quiet" href=(form.edit_path()) { "Edit" } };
+    let verb = if form.is_dry_run() { "Dry run" } else { "Run" };
 
     html! {
-        p class="names" {
-            (names.join(", "))
-            @if omitted > 0 { " and " (plural(omitted, "more minion")) }
+        p class="call" {
+            code { (form.function) }
+            @if form.is_dry_run() { " " (badge(Tone::Busy, "dry run")) }
         }
+        dl class="facts" {
+            (form.target.fact())
+            (fact("Minions", minions.len()))
+            @if let Some(batch) = preview.batch { (fact("Batch", batch.to_string())) }
+            @if !form.returners.is_empty() { (fact("Returners", &form.returners)) }
+            @if !form.arguments.trim().is_empty() {
+                // HTML drops the first newline in a `pre`, so add one to preserve the user's own.
+                (fact("Arguments", html! { pre { "\n" (form.arguments) } }))
+            }
+        }
+        @if minions.is_empty() {
+            p class="alert warn" {
+                "No minions match the target, so the job cannot run. Edit the target and try again."
+            }
+            p class="actions" { (edit_link) }
+        } @else {
+            p class="names" { (minion_names(minions)) }
+            form method="post" action="/ui/run" {
+                (change_fields(viewer, run_id))
+                (hidden_fields(&form.fields()))
+                p class="actions" {
+                    button id="do" { (verb) " on " (plural(minions.len(), "minion")) }
+                    " "
+                    (edit_link)
+                }
+            }
+        }
+        @if viewer.has_role(Role::Admin) { (commands::save_form(viewer, form, save_id)) }
     }
 }
 
-/// Serves `POST /ui/run` by submitting the job and redirecting to its page.
-///
-/// Fails if the form is invalid, or if the API rejects the job.
-pub async fn submit(
-    state: State<Arc<Api>>,
-    operator: Extension<Operator>,
-    Extension(form): Extension<PostedForm>,
-) -> Result<Response, HttpError> {
-    let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
-    let kind = parse_target_kind(form.field("kind"))?;
-    let function = form.field("function").trim();
-    let job = SubmitJobRequest {
-        target: Target::new(kind, form.field("target").to_owned()),
-        function: function.to_owned(),
-        arguments: Vec::new(),
-        keywords: Map::new(),
-        raw_arguments: split_arguments(form.field("arguments"), form.field("split")),
-        ttl_ms: None,
-        batch: None,
-        subset: None,
-        // The user goes to the job's page, which shows the live output.
-        follow: !saltern_wire::live::sources_of(function).is_empty(),
-        returners: Vec::new(),
-    };
-
-    let answer = job::submit(state, operator, request, HeaderMap::new(), JsonBody(job)).await?;
-    let (freshness, submitted) = Freshness::split(answer);
-
-    // With `revision`, the next page waits until its master knows the job.
-    Ok(redirect(&job_path(submitted.jid).query("revision", freshness.revision)))
-}
-
-/// Splits the form's text into one argument for each line that is not blank, or keeps it whole if
-/// `split` is [`NO_SPLIT`].
-fn split_arguments(text: &str, split: &str) -> Vec<String> {
-    if split == NO_SPLIT {
-        // Browsers send each line break as CR LF.
-        return vec![text.replace("\r\n", "\n")];
-    }
-    text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_are_split_by_line_or_kept_whole() {
-        assert_eq!(split_arguments("uname -sr\r\n\r\n 5 \n", "lines"), ["uname -sr", " 5 "]);
-        assert_eq!(split_arguments("cd /\r\n\r\nls", NO_SPLIT), ["cd /\n\nls"]);
-    }
-
-    #[test]
-    fn the_kind_of_target_is_optional_but_must_be_known() {
-        assert!(parse_target_kind("").is_ok());
-        assert!(parse_target_kind("grains").is_err());
+/// Formats the ids of the first minions and the number of the remaining ones.
+pub(super) fn minion_names(minions: &[MinionId]) -> String {
+    let names: Vec<&str> = minions.iter().take(NAMED_MINIONS_MAX).map(MinionId::as_str).collect();
+    match minions.len() - names.len() {
+        0 => names.join(", "),
+        omitted => format!("{} and {}", names.join(", "), plural(omitted, "more minion")),
     }
 }

@@ -153,6 +153,14 @@ impl PostedForm {
         self.0.iter().find(|(field, _)| field == name).map_or("", |(_, value)| value.as_str())
     }
 
+    /// Reads the fields into `T`, a struct of strings. Fails with `Invalid` if they do not fit.
+    pub fn parse<T: serde::de::DeserializeOwned>(&self) -> Result<T, HttpError> {
+        // As in `field`, the first of several fields with one name counts.
+        let fields = self.0.iter().rev().map(|(name, value)| (name.clone(), value.clone()));
+        serde_json::from_value(fields.collect::<serde_json::Value>())
+            .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))
+    }
+
     /// Returns the values of all fields called `name`.
     pub fn fields<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(field, _)| field == name).map(|(_, value)| value.as_str())

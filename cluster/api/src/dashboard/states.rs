@@ -12,6 +12,7 @@ use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
 use saltern_delivery::watch::changes::parse_state_results;
+use saltern_wire::access::Role;
 use saltern_wire::api::changes::{Drift, JobChanges, Leftover, StateStatus, StateSummary};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::text::plural;
@@ -44,14 +45,15 @@ pub async fn drift(
     let answer = changes::drift(State(Arc::clone(&api)), operator, fresh).await?;
     let (freshness, checks) = Freshness::split(answer);
     let now = freshness.now(&api);
-
-    let page = Page {
-        title: "Drift",
-        tab: Tab::Drift,
-        freshness: Some(freshness),
-        stream: None,
-        body: drift_body(&checks, now),
+    let body = html! {
+        @if viewer.has_role(Role::Operator) {
+            (super::plans::check_form(&viewer, super::forms::new_request_id(&api)))
+        }
+        (drift_body(&checks, now))
     };
+
+    let page =
+        Page { title: "Drift", tab: Tab::Drift, freshness: Some(freshness), stream: None, body };
     Ok(page.respond(&api, &viewer))
 }
 
@@ -65,7 +67,7 @@ pub(super) fn returns_state_results(function: &str) -> bool {
 pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
     // A plan is a dry run whose changes can be applied later. Offer it only if it changes
     // something.
-    let plan = job.plan.filter(|_| !job.changes.is_empty());
+    let plan = job.plan_with_changes();
 
     html! {
         @for notice in &job.notices { p class="alert warn" { (notice) } }
@@ -73,7 +75,7 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
         dl class="facts small" {
             (fact("Revisions", code(job.format_revisions())))
             @if let Some(plan) = plan {
-                (fact("To apply this plan", html! { code { "saltern apply " (plan) } }))
+                (fact("On the command line", html! { code { "saltern apply " (plan) } }))
             }
         }
 
@@ -165,7 +167,7 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
         p {
             "Drift is a change made on a host after its states were applied. This page shows the \
              latest check of each minion. "
-            "To check again, run " code { "saltern drift '*'" } ". "
+            "On the command line, check again with " code { "saltern drift '*'" } ". "
             "Add " code { "--leftovers" } " to find what the state tree no longer mentions."
         }
         dl class="facts" {

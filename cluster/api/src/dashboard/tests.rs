@@ -408,10 +408,6 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let (rule, reaction, event) = reactor_views(text);
     let job = job_view(text);
     let job_list = JobPage { jobs: vec![job_summary(text)], next: None, omits_scheduled: false };
-    let run_form: run::Parameters = serde_json::from_value(serde_json::json!({
-        "target": text, "function": text, "arguments": format!("{text}.")
-    }))
-    .expect("a form");
 
     let orchestration = orchestration_view(text);
     let orchestration_list =
@@ -427,8 +423,6 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("jobs", jobs::list_body(&user, &job_list, &Default::default(), NOW)),
         ("job", jobs::show_body(&user, &job, None, &Default::default(), NOW)),
         ("result", jobs::result_body(&job, &minion("web-1"), &job_history(text))),
-        ("run", run::form_body(&run_form)),
-        ("run?", run::confirm_body(&user, &run_form, &[minion("web-1")], request_id)),
         ("mine", mine::body(&Default::default(), Some(&mine_entries))),
         ("rules", reactor::list_body(std::slice::from_ref(&rule), NOW)),
         ("rule", reactor::show_body(&user, &rule, &[reaction], &|| request_id, NOW)),
@@ -464,7 +458,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         Freshness { master: text.to_owned(), as_of: NOW, revision: 1, stale_ms: Some(5) };
 
     let mut pages = Vec::new();
-    for (name, body) in bodies(text) {
+    for (name, body) in bodies(text).into_iter().chain(action_tests::bodies(text)) {
         let freshness = Some(freshness.clone());
         let page = Page { title: text, tab: Tab::Jobs, freshness, stream: None, body };
         pages.push((name, page.render(Some(&user), &others).into_string()));
@@ -653,7 +647,7 @@ fn invalid_requests_are_explained() {
             "invalid key operation \"burn\"; expected accept, reject or delete",
         ),
         (keys::parse_form_value("web-1").err(), "invalid key selection"),
-        (run::parse_target_kind("moon").err(), "invalid target type \"moon\"; expected one of: "),
+        (forms::parse_target_kind("moon").err(), "invalid target type \"moon\"; expected one of: "),
     ] {
         let HttpError(error) = error.expect(expected);
         assert!(error.message.contains(expected), "{}", error.message);

@@ -135,7 +135,7 @@ pub async fn revoke(
 }
 
 /// Returns the token with the given id or name, or fails with `NotFound`.
-fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, HttpError> {
+pub(crate) fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, HttpError> {
     let id = id_or_name.parse::<TokenId>().ok();
     let found = tables
         .tokens()

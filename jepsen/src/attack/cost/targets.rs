@@ -130,10 +130,8 @@ async fn send_target(
     // Send it through the web UI's form, which needs the anti-CSRF form key and a unique request
     // id.
     let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
-    let request =
-        RequestId::from_bytes(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes());
-    let form = format!("form_key={}&request={request}&{query}", attack.login.form_key);
-    post(attack, "POST /ui/run", description, expected, &form).await?;
+    post(attack, "POST /ui/run", description, expected, &ui_form(attack, &query)).await?;
+    post(attack, "POST /ui/plan", description, expected, &ui_form(attack, &query)).await?;
 
     // GET requests carry the target in the URL, where long ones do not fit.
     if target.expression.len() <= QUERY_BYTES_MAX {
@@ -206,6 +204,7 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             ("GET /v1/jobs", "function"),
             ("GET /v1/audit", "action"),
             ("GET /v1/event-history", "tag"),
+            ("GET /ui/audit", "action"),
             ("GET /ui/events", "tags"),
             ("GET /ui/keys", "id"),
             ("GET /ui/mine", "function=f&target"),
@@ -273,6 +272,10 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         });
         post(attack, "POST /v1/tokens", description, expected, &token.to_string()).await?;
 
+        let targets = escaped(&globs(count).join("\n"));
+        let fields = format!("name=form-{count}&role=viewer&ttl=1m&targets={targets}");
+        post(attack, "POST /ui/tokens", description, expected, &ui_form(attack, &fields)).await?;
+
         let secret = json!({
             "name": "globs",
             "value": "a secret value",
@@ -325,6 +328,13 @@ fn largest_target(term: &str, is_accepted: impl Fn(&Target) -> bool) -> Target {
         term,
         counts.partition_point(|count| is_accepted(&repeated_target(term, *count))),
     )
+}
+
+/// Returns a form of the web UI with `fields`, the CSRF token and an unused request id.
+fn ui_form(attack: &CostAttack<'_>, fields: &str) -> String {
+    let number = attack.requests.load(Ordering::Relaxed);
+    let request = RequestId::from_bytes(u128::from(number).to_be_bytes());
+    format!("form_key={}&request={request}&{fields}", attack.login.form_key)
 }
 
 /// Percent-encodes every byte of `text`.
