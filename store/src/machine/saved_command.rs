@@ -1,6 +1,6 @@
 //! Saves and deletes the commands that operators run by name.
 //!
-//! Only admins may change them, so an operator cannot make an admin run a command of their own.
+//! Only admins may change them, so an operator cannot plant a command that an admin would then run.
 
 use super::{ApplyError, Transaction, event};
 use crate::command::{CommandError, Reply, SavedCommandChange};

@@ -13,4 +13,5 @@ mod salt_differences;
 mod salt_workflows;
 mod targets;
 mod unix_socket;
+mod web_actions;
 mod web_ui;
