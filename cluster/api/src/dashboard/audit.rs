@@ -145,7 +145,8 @@ pub(super) fn list_body(
             p { a rel="next" href=(parameters.older_path(before)) { "Older entries" } }
         }
         p class="hint" {
-            "To check that no entry was changed or removed, run " (code("saltern audit --verify")) "."
+            "To check that no entry was changed or removed, run "
+            (code("saltern audit --verify")) "."
         }
     }
 }

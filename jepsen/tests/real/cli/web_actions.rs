@@ -1,7 +1,7 @@
 //! Tests the actions of the web UI in a real browser: plans, rollouts, checks for drift, jobs,
 //! saved commands and tokens. Each step checks its effect on the hosts or through the command line.
 //!
-//! With `SALTERN_SCREENSHOTS=DIR`, the test saves its pages in both colour schemes and at two widths.
+//! With `SALTERN_SCREENSHOTS=DIR`, the test saves its pages in both colour schemes, at two widths.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
