@@ -15,3 +15,4 @@ mod targets;
 mod unix_socket;
 mod web_actions;
 mod web_ui;
+mod web_ui_hosts;

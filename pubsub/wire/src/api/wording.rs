@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_record_says_what_ran_and_what_was_left_out() {
-        let record = |more: crate::Value| {
+        let record = |more: Value| {
             let mut record = json!({
                 "rule": "a", "event": "7.0", "tag": "", "time": 0,
                 "occurrences": {"due_ms": 1500, "until_ms": 9000, "count": 3, "busy_minions": 2},

@@ -1,0 +1,279 @@
+//! Tests the pages about hosts in a real browser, using only the keyboard. An operator finds the
+//! host whose state run has failed, reads why, makes a plan and applies it.
+//!
+//! With `SALTERN_SCREENSHOTS=DIR`, the test saves a screenshot of each step in both colour schemes
+//! and at two widths.
+
+use crate::support::shell::Shell;
+use anyhow::ensure;
+use saltern_jepsen::real::browser::Browser;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions};
+use saltern_wire::api::KeyView;
+use std::path::PathBuf;
+
+/// The number of minions. The state run fails on the second one, and the third one drifts.
+const MINIONS: usize = 4;
+
+/// The SLS file of all minions. Its second file needs a directory that the state does not create.
+const SHOP: &str = "\
+/motd:
+  file.managed: [contents: Welcome]
+/shop/shop.conf:
+  file.managed: [contents: 'workers = 4']
+";
+
+/// The value of a secret in every minion's pillar.
+const SECRET: &str = "correct-horse-battery";
+
+/// A browser that is signed in to the web UI of a test cluster.
+struct Visit {
+    browser: Browser,
+    shell: Shell,
+    /// The URL of the master, without a path.
+    site: String,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_finds_the_failed_host_reads_why_plans_and_applies() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
+        masters: 1,
+        minions: MINIONS,
+        ..RealClusterOptions::default()
+    })
+    .await?;
+    let shell = Shell::of(&test_cluster)?;
+    start_minions(&mut test_cluster, &shell).await?;
+
+    let dir = test_cluster.dir.path();
+    for (name, text) in [
+        ("salt/top.sls", "base: {'*': [shop]}"),
+        ("salt/shop.sls", SHOP),
+        ("pillar/top.sls", "base: {'*': [shop]}"),
+        ("pillar/shop.sls", "password: {{ secret('shop/password') | json }}"),
+    ] {
+        std::fs::write(dir.join(name), text)?;
+    }
+
+    let fleet = &test_cluster.cluster.fleet;
+    let site = format!("https://{}:{}", fleet.masters[0].address, fleet.ports().api);
+
+    // The browser's calls block, so run them outside the async runtime.
+    tokio::task::block_in_place(|| {
+        let mut visit = Visit { browser: Browser::start()?, shell, site };
+        visit.break_two_hosts()?;
+        visit.sign_in()?;
+        visit.find_the_failed_host()?;
+        visit.read_why()?;
+        visit.plan_and_apply()?;
+        visit.look_at_the_host()?;
+        visit.filter_and_export()?;
+
+        let complaints = visit.browser.take_page_errors();
+        ensure!(complaints.is_empty(), "the browser complains:\n{}", complaints.join("\n"));
+        Ok(())
+    })
+}
+
+/// Starts and accepts the minions. Each manages the files in its own directory, and takes a sample
+/// every ten seconds.
+async fn start_minions(test_cluster: &mut RealCluster, shell: &Shell) -> anyhow::Result<()> {
+    let cluster = &mut test_cluster.cluster;
+    for number in 0..MINIONS {
+        cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
+        let minion = &mut cluster.fleet.minions[number];
+        let root = minion.dir.to_string_lossy().into_owned();
+        for (name, value) in
+            [("STATE_ROOT", root.as_str()), ("STATISTICS", "true"), ("STATISTICS_INTERVAL", "10s")]
+        {
+            minion.environment.insert(format!("SALTERN_MINION_{name}"), value.into());
+        }
+        cluster.fleet.start_minion(number)?;
+    }
+
+    let all_are_known = |keys: &Vec<KeyView>| keys.len() == MINIONS;
+    cluster.wait(0, "all keys", "/v1/keys", all_are_known).await?;
+    cluster.accept_all(0).await?;
+    cluster.wait_for_connected(0, MINIONS).await?;
+    shell.run("mkdir $LAB/salt $LAB/pillar").map(drop)
+}
+
+impl Visit {
+    /// Applies the states, which fails on minion-2, and lets minion-3 drift.
+    fn break_two_hosts(&self) -> anyhow::Result<()> {
+        let set_secret = format!("printf {SECRET} | saltern secret set shop/password --minion '*'");
+        self.shell.retry(&set_secret)?;
+        self.shell.retry("saltern files push $LAB/pillar --pillar")?;
+        self.shell.retry("saltern files push $LAB/salt")?;
+
+        for command in [
+            "saltern minion label minion-2 role=shop",
+            "mkdir minion-{1,3,4}/shop",
+            "! saltern run '*' state.apply -t 120",
+            "echo edited > minion-3/motd",
+            "! saltern drift minion-3 -t 120",
+        ] {
+            self.shell.run(&format!("cd $LAB && {command}"))?;
+        }
+        Ok(())
+    }
+
+    fn sign_in(&mut self) -> anyhow::Result<()> {
+        let token = self.shell.run("cat $LAB/master-1/data/api.token")?;
+        self.open("/ui/")?;
+        self.browser.tab_to("#token")?;
+        self.browser.type_in(token.trim())?;
+        self.browser.press("Enter")?;
+        self.browser.wait_for("Signed in as")
+    }
+
+    /// Goes from the count on the home page through the list to the page of the failed host.
+    fn find_the_failed_host(&mut self) -> anyhow::Result<()> {
+        self.wait_for_count("failed", 1)?;
+        self.wait_for_count("drifted", 1)?;
+        self.browser.wait("a ranking", "!!document.querySelector('.rankings meter')")?;
+        let text = self.browser.text()?;
+        ensure!(!text.contains("No problems found"), "{text}");
+        self.check_layout("home")?;
+
+        self.follow(".tiles a[href$='condition=failed']", "Hosts")?;
+        self.browser.wait_for("1 to 1 of 1 host")?;
+        self.follow("main th a[href='/ui/minions/minion-2']", "minion-2")?;
+        self.browser.wait_for("1 of 2 states failed")?;
+        self.browser.wait("a graph", "!!document.querySelector('[data-graph=cpu] .plot')")?;
+        self.check_layout("host")
+    }
+
+    /// Opens the results of the failed run, which name the state and the cause.
+    fn read_why(&mut self) -> anyhow::Result<()> {
+        self.follow(".troubles a[href$='/states']", "minion-2")?;
+        self.browser.wait_for("Failed state run")?;
+
+        let first = self.browser.evaluate("document.querySelector('main .change').innerText")?;
+        let first = first.as_str().unwrap_or_default();
+        ensure!(first.contains("failed") && first.contains("/shop/shop.conf"), "{first}");
+        ensure!(first.contains("Parent directory not present"), "{first}");
+        self.check_layout("host-states")
+    }
+
+    /// Removes the cause, plans from the host's page and applies the plan. The host is then no
+    /// longer counted as failed.
+    fn plan_and_apply(&mut self) -> anyhow::Result<()> {
+        self.shell.run("mkdir $LAB/minion-2/shop")?;
+
+        self.follow("main a[href^='/ui/plan']", "Plan")?;
+        self.follow("#do", "Job ")?;
+        self.browser.wait("the finished plan", "!!document.querySelector('#apply')")?;
+        self.browser.wait_for("/shop/shop.conf")?;
+        self.check_layout("plan")?;
+        self.shell.run("test ! -e $LAB/minion-2/shop/shop.conf")?;
+
+        self.follow("#apply", "Apply this plan?")?;
+        self.follow("#do", "Job ")?;
+        self.shell.retry("grep 'workers = 4' $LAB/minion-2/shop/shop.conf")?;
+
+        self.open("/ui/")?;
+        self.wait_for_count("failed", 0)?;
+        self.wait_for_count("drifted", 1)
+    }
+
+    /// Opens the other pages of the host, and checks that no page shows the secret.
+    fn look_at_the_host(&mut self) -> anyhow::Result<()> {
+        self.shell.run("saltern run minion-2 grains.setval rack r12 -t 120")?;
+        self.shell.run("saltern beacon list minion-2")?;
+
+        for (page, expected) in [
+            ("jobs", "state.apply_plan"),
+            ("grains", "Changes of grains, newest first"),
+            ("pillar", "(secret)"),
+            ("schedules", "The minion had none"),
+            ("mine", "mine data"),
+            ("connection", "Round trip"),
+        ] {
+            self.open(&format!("/ui/minions/minion-2/{page}"))?;
+            self.browser.wait_for(expected)?;
+            ensure!(!self.browser.text()?.contains(SECRET), "{page} shows the secret");
+            self.check_layout(&format!("host-{page}"))?;
+        }
+        Ok(())
+    }
+
+    /// Filters the list by a grain, exports it, and opens the graphs of all hosts.
+    fn filter_and_export(&mut self) -> anyhow::Result<()> {
+        self.open("/ui/minions")?;
+        self.browser.wait_for("1 to 4 of 4 hosts")?;
+        self.check_layout("hosts")?;
+
+        self.browser.tab_to("#target")?;
+        self.browser.type_in("G@rack:r12")?;
+        self.browser.press("Enter")?;
+        self.browser.wait_for("1 to 1 of 1 host")?;
+
+        // Request what the export form would, because a download is not a page.
+        let csv = self.browser.evaluate(
+            "(() => {
+                const form = document.querySelector('form[action=\"/ui/inventory\"]');
+                form.elements.grains.value = 'rack';
+                const request = new XMLHttpRequest();
+                const query = new URLSearchParams(new FormData(form));
+                request.open('GET', form.action + '?' + query, false);
+                request.send();
+                return request.responseText;
+            })()",
+        )?;
+        let lines: Vec<&str> = csv.as_str().unwrap_or_default().lines().collect();
+        ensure!(lines.len() == 2 && lines[1].contains("minion-2"), "{csv}");
+        ensure!(lines[1].contains("r12"), "{csv}");
+
+        // An invalid target is explained next to the form.
+        self.open("/ui/minions?target=web-1+and")?;
+        self.browser.wait("an error", "!!document.querySelector('main form + .alert')")?;
+
+        self.open("/ui/statistics")?;
+        self.browser.wait_for("Average and maximum of")?;
+        self.check_layout("statistics")
+    }
+
+    fn open(&mut self, path: &str) -> anyhow::Result<()> {
+        self.browser.open(&format!("{}{path}", self.site))
+    }
+
+    /// Activates the link or button `selector`, and waits for a page whose title begins with
+    /// `title`.
+    fn follow(&mut self, selector: &str, title: &str) -> anyhow::Result<()> {
+        // The mark tells the old page from a new one with the same title.
+        self.browser.evaluate("window.isOldPage = true")?;
+        self.browser.tab_to(selector)?;
+        self.browser.press("Enter")?;
+
+        let has_arrived = format!(
+            "!window.isOldPage && document.readyState === 'complete' && \
+             document.title.startsWith({title:?})"
+        );
+        self.browser.wait(&format!("the page {title:?}"), &has_arrived)
+    }
+
+    /// Waits until the home page counts `count` hosts with `condition`.
+    fn wait_for_count(&mut self, condition: &str, count: u32) -> anyhow::Result<()> {
+        let tile = format!("document.querySelector('.tiles a[href$=\"={condition}\"] b')");
+        self.browser.wait(&format!("{count} {condition}"), &format!("{tile}.innerText == {count}"))
+    }
+
+    /// Checks that the open page fits a phone and a laptop. With `SALTERN_SCREENSHOTS`, also saves
+    /// screenshots whose names contain `name`.
+    fn check_layout(&mut self, name: &str) -> anyhow::Result<()> {
+        let screenshot_dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
+
+        for (is_dark, width) in [(true, 390), (false, 390), (true, 1280), (false, 1280)] {
+            self.browser.emulate_screen(is_dark, width)?;
+            let fits = format!("document.documentElement.scrollWidth <= {width}");
+            self.browser.wait(&format!("{name} to fit {width} pixels"), &fits)?;
+
+            if let Some(dir) = &screenshot_dir {
+                let scheme = if is_dark { "dark" } else { "light" };
+                std::fs::create_dir_all(dir)?;
+                self.browser.screenshot(&dir.join(format!("hosts-{name}-{width}-{scheme}.png")))?;
+            }
+        }
+        Ok(())
+    }
+}
