@@ -17,6 +17,9 @@ const VALUE_MAX: f64 = 1e30;
 /// The smallest range of a value axis, in its unit. Values below it are rounding noise.
 const RANGE_MIN: f64 = 1e-3;
 
+/// The smallest range of an axis in seconds. A check over the local network takes microseconds.
+const RANGE_SECONDS_MIN: f64 = 1e-6;
+
 /// The factor by which the value axis exceeds the values, so that no line runs along its edge.
 const HEADROOM: f64 = 1.05;
 
@@ -95,7 +98,8 @@ impl ValueAxis {
             Some(ceiling) if highest <= ceiling * HEADROOM => ceiling,
             _ => highest * HEADROOM,
         };
-        if top - bottom < RANGE_MIN {
+        let range_min = if unit == Unit::Seconds { RANGE_SECONDS_MIN } else { RANGE_MIN };
+        if top - bottom < range_min {
             top = 1.0;
         }
 
@@ -173,6 +177,13 @@ mod tests {
         let axis = ValueAxis::new([7.0 * gibibyte].into_iter(), None, Unit::Bytes, 100);
 
         assert_eq!(labels(axis.ticks(5)), ["0", "2 GiB", "4 GiB", "6 GiB"]);
+    }
+
+    #[test]
+    fn a_fraction_of_a_millisecond_fills_the_axis() {
+        let axis = ValueAxis::new([0.0003].into_iter(), None, Unit::Seconds, 100);
+
+        assert!(axis.position(0.0003) < 10);
     }
 
     #[test]

@@ -1,12 +1,17 @@
 //! Delivers one batch of rows to the receiver.
 //!
-//! Prometheus refuses a whole request for one bad sample. A refused batch is therefore split by
-//! host, and a refused host by row, so that only the rows at fault are dropped.
+//! Prometheus refuses a whole request for one bad sample. A refused batch is therefore split into
+//! groups of hosts, a refused group by host, and a refused host by row, so that only the rows at
+//! fault are dropped.
 
 use super::protocol::{HostRow, Reply, Verdict, encode};
 use saltern_wire::statistics::remote_write::DropReason;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// The number of hosts of a refused batch that are tried together. One host at fault then costs a
+/// full batch about 40 requests instead of 300.
+const GROUP_HOSTS_MAX: usize = 16;
 
 /// A server that accepts remote write.
 pub trait Receiver: Send + Sync {
@@ -34,9 +39,11 @@ pub(super) struct Outcome {
     pub dropped: BTreeMap<DropReason, u64>,
     /// The last row that the receiver has refused, and its response.
     pub last_refusal: Option<(HostRow, Reply)>,
+    /// The time of the newest row that was too old for the receiver, in Unix milliseconds.
+    too_old_ms: Option<u64>,
 }
 
-/// Sends `rows` with the label `job`. That takes one request, or up to two for each row if the
+/// Sends `rows` with the label `job`. That takes one request, or about two for each row if the
 /// receiver refuses some of them.
 ///
 /// Fails if the receiver is unavailable. It may have stored a part of the rows by then.
@@ -69,37 +76,58 @@ pub(super) async fn deliver(
     let mut hosts: Vec<&[HostRow]> =
         rows.chunk_by(|one, other| one.minion == other.minion).collect();
     hosts.sort_by_key(|rows| Reverse(rows.last().map(|row| row.time_ms)));
-    let mut too_old_ms = None;
 
-    for rows in hosts {
-        let (too_old, rows) =
-            rows.split_at(rows.partition_point(|row| Some(row.time_ms) <= too_old_ms));
-        outcome.count_dropped(DropReason::Late, too_old.len());
-
-        if rows.len() > 1 && post(receiver, rows, job).await?.verdict() == Verdict::Accepted {
-            outcome.sent += rows.len() as u64;
+    for group in hosts.chunks(GROUP_HOSTS_MAX) {
+        let together: Vec<HostRow> = group.concat();
+        let may_pass = group.len() > 1
+            && together.len() < rows.len()
+            && together.iter().all(|row| Some(row.time_ms) > outcome.too_old_ms);
+        if may_pass && post(receiver, &together, job).await?.verdict() == Verdict::Accepted {
+            outcome.sent += together.len() as u64;
             continue;
         }
 
-        for row in rows {
-            let reply = post(receiver, std::slice::from_ref(row), job).await?;
-            let reason = match reply.verdict() {
-                Verdict::Accepted => {
-                    outcome.sent += 1;
-                    continue;
-                }
-                Verdict::Refused(reason) => reason,
-                Verdict::TooOld => {
-                    too_old_ms = Some(row.time_ms);
-                    DropReason::Late
-                }
-                Verdict::Unavailable => return Err(DeliveryError::Status(reply)),
-            };
-            outcome.count_dropped(reason, 1);
-            outcome.last_refusal = Some((row.clone(), reply));
+        for host in group {
+            deliver_host(receiver, host, job, &mut outcome).await?;
         }
     }
     Ok(outcome)
+}
+
+/// Sends the `rows` of one host, oldest first, and one by one if they are refused together.
+async fn deliver_host(
+    receiver: &impl Receiver,
+    rows: &[HostRow],
+    job: &str,
+    outcome: &mut Outcome,
+) -> Result<(), DeliveryError> {
+    let too_old = rows.partition_point(|row| Some(row.time_ms) <= outcome.too_old_ms);
+    outcome.count_dropped(DropReason::Late, too_old);
+    let rows = &rows[too_old..];
+
+    if rows.len() > 1 && post(receiver, rows, job).await?.verdict() == Verdict::Accepted {
+        outcome.sent += rows.len() as u64;
+        return Ok(());
+    }
+
+    for row in rows {
+        let reply = post(receiver, std::slice::from_ref(row), job).await?;
+        let reason = match reply.verdict() {
+            Verdict::Accepted => {
+                outcome.sent += 1;
+                continue;
+            }
+            Verdict::Refused(reason) => reason,
+            Verdict::TooOld => {
+                outcome.too_old_ms = Some(row.time_ms);
+                DropReason::Late
+            }
+            Verdict::Unavailable => return Err(DeliveryError::Status(reply)),
+        };
+        outcome.count_dropped(reason, 1);
+        outcome.last_refusal = Some((row.clone(), reply));
+    }
+    Ok(())
 }
 
 /// Sends `rows` in one request, and returns the acceptance or the refusal.

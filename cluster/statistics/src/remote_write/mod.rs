@@ -235,7 +235,7 @@ impl<R: Receiver> Sender<R> {
         let read = move |statistics: &Statistics| with_schemas(statistics, entries);
         let rows = self.statistics.run_blocking(read).await?;
         let expired = (count - rows.len()) as u64;
-        let Outcome { sent, dropped, last_refusal } =
+        let Outcome { sent, dropped, last_refusal, .. } =
             batch::deliver(&self.receiver, rows, &self.job).await?;
 
         let now = self.clock.monotonic();

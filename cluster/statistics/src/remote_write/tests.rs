@@ -239,7 +239,18 @@ async fn rows_that_are_too_old_for_prometheus_cost_few_requests_and_block_nothin
 
     assert_eq!(master.round(&[]).await, samples(&[(51, 60)]));
     assert_eq!(master.dropped(), [(DropReason::Late, 50)]);
-    assert_eq!(master.server.lock().requests, 3);
+    assert_eq!(master.server.lock().requests, 4);
+}
+
+#[tokio::test]
+async fn one_host_at_fault_does_not_cost_a_request_for_each_other_host() {
+    let mut master = Master::start().await;
+    master.server.lock().objection = Some(|host, _| (host == "web-7").then_some((400, "no")));
+    (1..=250).for_each(|number| master.receive(number, 60));
+
+    assert_eq!(master.round(&[]).await.len(), 249);
+    assert_eq!(master.dropped(), [(DropReason::Refused, 1)]);
+    assert!(master.server.lock().requests < 40);
 }
 
 #[test]

@@ -172,7 +172,8 @@ async fn check_outage(server: &Server) -> anyhow::Result<()> {
     shell.retry("saltern doctor --no-local | grep 'remote write fails'")?;
 
     test_cluster.kill_master(dying)?;
-    let after_death = next_row(&test_cluster, &shell, living, before_death)?;
+    let at_death = next_row(&test_cluster, &shell, living, 0)?;
+    let after_death = next_row(&test_cluster, &shell, living, at_death)?;
 
     let _process = server.start()?;
     server.wait_for_sample(&shell, before_death)?;
