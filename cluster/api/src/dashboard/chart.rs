@@ -61,7 +61,10 @@ pub fn chart(graph: &Graph, marks: &[Mark]) -> Markup {
             @if plot.lines.iter().all(Vec::is_empty) {
                 p.empty { "No samples in this period." }
             } @else {
-                svg.plot role="img" tabindex="0" aria-label={ "Graph: " (graph.title) } {
+                // The id lets the script restore the focus after a refresh.
+                svg.plot id={ "graph-" (graph.name) } role="img" tabindex="0"
+                    aria-label={ "Graph: " (graph.title) }
+                {
                     (axes(&plot))
                     (lines(&plot, graph.stacked))
                     @for mark in &plot.marks { (mark_line(mark)) }

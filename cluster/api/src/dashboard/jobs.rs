@@ -43,7 +43,9 @@ const ROWS_MAX: usize = 200;
 /// The most characters of a job's command line or target that the list shows.
 const CELL_CHARS_MAX: usize = 80;
 
-/// Serves `GET /ui/jobs`. Fails if a filter is invalid, or if the API cannot list the jobs.
+/// Serves `GET /ui/jobs`. An invalid outcome or time is explained below the form.
+///
+/// Fails if the API cannot list the jobs.
 pub async fn list(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -51,7 +53,14 @@ pub async fn list(
     Query(parameters): Query<ListParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let query = parameters.to_query(JOBS_PER_PAGE, api.consensus.now())?;
+    let query = match parameters.to_query(JOBS_PER_PAGE, api.consensus.now()) {
+        Ok(query) => query,
+        Err(error) => {
+            let body = parameters.controls();
+            let page = Page { title: "Jobs", tab: Tab::Jobs, freshness: None, stream: None, body };
+            return page.explain_invalid(&api, &viewer, error);
+        }
+    };
     let response = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
     let (freshness, jobs) = Freshness::split(response);
     let now = freshness.now(&api);

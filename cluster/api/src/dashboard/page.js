@@ -83,6 +83,8 @@
     }
   });
   onPlot("focusout", (figure) => showValues(figure, null));
+  // A finger that scrolls the page gives the graph no focus, so nothing else would end the reading.
+  onPlot("pointercancel", (figure) => showValues(figure, null));
 
   onPlot("keydown", (figure, plot, event) => {
     const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];

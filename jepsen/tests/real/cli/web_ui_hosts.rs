@@ -1,4 +1,4 @@
-//! Tests the pages about hosts in a real browser, using only the keyboard. An operator finds the
+//! Tests the pages about hosts in a real browser. Using only the keyboard, an operator finds the
 //! host whose state run has failed, reads why, makes a plan and applies it.
 //!
 //! With `SALTERN_SCREENSHOTS=DIR`, the test saves a screenshot of each step in both colour schemes
@@ -63,6 +63,7 @@ async fn an_operator_finds_the_failed_host_reads_why_plans_and_applies() -> anyh
         visit.break_two_hosts()?;
         visit.sign_in()?;
         visit.find_the_failed_host()?;
+        visit.point_at_a_graph()?;
         visit.read_why()?;
         visit.plan_and_apply()?;
         visit.look_at_the_host()?;
@@ -141,6 +142,27 @@ impl Visit {
         self.browser.wait_for("1 of 2 states failed")?;
         self.browser.wait("a graph", "!!document.querySelector('[data-graph=cpu] .plot')")?;
         self.check_layout("host")
+    }
+
+    /// Points at the graph of memory, which then shows a time, and moves the pointer away again.
+    fn point_at_a_graph(&mut self) -> anyhow::Result<()> {
+        let figure = "document.querySelector('[data-graph=memory]')";
+        let mut pointer = self.browser.evaluate(&format!(
+            "(() => {{
+                const plot = {figure}.querySelector('.plot');
+                plot.scrollIntoView({{block: 'center'}});
+                const box = plot.getBoundingClientRect();
+                return {{type: 'mouseMoved', x: box.right - 2, y: box.top + box.height / 2}};
+            }})()"
+        ))?;
+        let readout = format!("{figure}.querySelector('.readout').textContent");
+
+        self.browser.call("Input.dispatchMouseEvent", pointer.clone())?;
+        self.browser.wait("the time at the pointer", &format!("{readout}.includes(' UTC')"))?;
+
+        pointer["x"] = 0.into();
+        self.browser.call("Input.dispatchMouseEvent", pointer)?;
+        self.browser.wait("the newest values", &format!("{readout} === ''"))
     }
 
     /// Opens the results of the failed run, which name the state and the cause.
