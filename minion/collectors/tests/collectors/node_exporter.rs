@@ -3,6 +3,7 @@
 use crate::support::{Sources, collectors, value, wait_until};
 use saltern_collectors::CollectorConfig;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 use tokio::process::{Child, Command};
@@ -48,14 +49,16 @@ async fn start_node_exporter(sources: &Sources) -> (Child, SocketAddr) {
 }
 
 /// Returns node_exporter's values by the text of their series, with the processors summed.
-async fn scrape(address: SocketAddr) -> BTreeMap<String, f64> {
-    let mut curl = Command::new("curl");
-    curl.args(["-sSf", "--noproxy", "*"]).arg(format!("http://{address}/metrics"));
-    let output = curl.output().await.expect("curl runs");
-    assert!(output.status.success(), "{output:?}");
+///
+/// A program such as curl would not do, because its memory and its files would be in the values.
+fn scrape(mut connection: TcpStream) -> BTreeMap<String, f64> {
+    connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("a request");
+    let mut response = String::new();
+    connection.read_to_string(&mut response).expect("a response");
+    let (head, text) = response.split_once("\r\n\r\n").expect("a body");
+    assert!(head.starts_with("HTTP/1.0 200 "), "{response}");
 
     let mut values = BTreeMap::new();
-    let text = String::from_utf8(output.stdout).expect("UTF-8");
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let (series, value) = line.rsplit_once(' ').expect("a value");
         let series = match series.split_once(",mode=") {
@@ -80,9 +83,14 @@ async fn each_series_has_the_name_the_labels_and_the_value_of_node_exporter() {
     let mut agreed = BTreeSet::new();
     let mut differing = Vec::new();
     for _ in 0..ROUNDS_MAX {
-        let before = scrape(address).await;
+        // node_exporter counts the sockets of its own scrape, so they are open for the sample too.
+        let before = scrape(TcpStream::connect(address).unwrap());
+        let connection = TcpStream::connect(address).unwrap();
         let sample = collectors.sample().await;
-        let after = scrape(address).await;
+        let after = scrape(connection);
+
+        let is_unparsed = sample.problems.iter().any(|it| it.message.contains("cannot parse"));
+        assert!(!is_unparsed, "{:#?}", sample.problems);
 
         differing.clear();
         for (series, value) in &sample.values {
