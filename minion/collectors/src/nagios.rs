@@ -12,6 +12,7 @@
 use crate::plugin::Plugin;
 use crate::program::{Account, Group, Output, ProgramError, TIME_LIMIT};
 use crate::sample::{Reading, quote};
+use std::collections::BTreeMap;
 
 /// The names of the exit codes 0 to 3.
 const STATUS_NAMES: [&str; 4] = ["OK", "WARNING", "CRITICAL", "UNKNOWN"];
@@ -78,7 +79,7 @@ impl NagiosCheck {
 
     async fn execute(&self) -> Result<Output, ProgramError> {
         let account = Account::find(self.user.as_deref(), &self.groups).await?;
-        let mut command = account.command(&self.program);
+        let mut command = account.command(&self.program, &BTreeMap::new());
         command.args(&self.arguments);
         account.run(command, TIME_LIMIT).await
     }

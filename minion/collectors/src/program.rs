@@ -8,6 +8,7 @@
 
 use crate::sample::quote;
 use saltern_host::process::{PATH, ProcessGroupGuard, account_entry};
+use std::collections::BTreeMap;
 use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -25,6 +26,11 @@ const DEFAULT_USER: &str = "nobody";
 
 /// The program of util-linux that sets supplementary groups, which the standard library cannot.
 const SETPRIV: &str = "/usr/bin/setpriv";
+
+/// The beginnings of the variables that tell the C library where to load code or data from.
+/// [`SETPRIV`] starts as root and must not get them, because they often name a directory that the
+/// plugin's user can write to.
+const LOADER_VARIABLES: [&str; 4] = ["LD_", "GCONV_PATH", "LOCPATH", "NLSPATH"];
 
 /// The reason why a plugin has no output.
 #[derive(Debug, thiserror::Error)]
@@ -141,9 +147,10 @@ impl Account {
         })
     }
 
-    /// Returns a command that starts `program` with this account, and with none of the minion's
-    /// environment.
-    pub fn command(&self, program: &str) -> Command {
+    /// Returns a command that starts `program` with this account and with `variables`, but with
+    /// none of the minion's environment.
+    pub fn command(&self, program: &str, variables: &BTreeMap<String, String>) -> Command {
+        let mut variables = variables.clone();
         let mut command;
         if self.groups.is_empty() {
             command = Command::new(program);
@@ -155,11 +162,23 @@ impl Account {
             let groups: Vec<String> = self.groups.iter().map(u32::to_string).collect();
             command = Command::new(SETPRIV);
             command.arg(format!("--reuid={}", self.uid)).arg(format!("--regid={}", self.gid));
-            command.arg(format!("--groups={}", groups.join(","))).args(["--", program]);
+            command.arg(format!("--groups={}", groups.join(","))).arg("--");
+
+            // The other variables stay out of the arguments, where every user could read them.
+            command.arg("/usr/bin/env");
+            variables.retain(|name, value| {
+                let is_for_loader = LOADER_VARIABLES.iter().any(|start| name.starts_with(*start));
+                if is_for_loader {
+                    command.arg(format!("{name}={value}"));
+                }
+                !is_for_loader
+            });
+            command.arg(program);
         }
 
         command.current_dir("/").env_clear().env("PATH", PATH).env("LC_ALL", "C");
         command.env("HOME", &self.home).env("USER", &self.name).env("LOGNAME", &self.name);
+        command.envs(variables);
         command
     }
 
@@ -224,4 +243,30 @@ async fn read_bounded(stream: Option<impl AsyncRead + Unpin>) -> Result<String, 
         return Err(ProgramError::Flooded);
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_library_path_of_a_plugin_is_set_only_after_root_has_been_given_up() {
+        let mut account = Account::parse("db:x:7:8::/home/db:/bin/sh").unwrap();
+        account.groups.push(9);
+        let variables = BTreeMap::from([
+            ("LD_LIBRARY_PATH".to_owned(), "/home/db/lib".to_owned()),
+            ("password".to_owned(), "hunter2".to_owned()),
+        ]);
+
+        let command = account.command("/plugin", &variables);
+
+        let arguments: Vec<_> =
+            command.as_std().get_args().map(|it| it.to_str().unwrap()).collect();
+        assert_eq!(
+            arguments.join(" "),
+            "--reuid=7 --regid=8 --groups=9 -- /usr/bin/env LD_LIBRARY_PATH=/home/db/lib /plugin"
+        );
+        let names: Vec<_> = command.as_std().get_envs().map(|it| it.0.to_str().unwrap()).collect();
+        assert!(names.contains(&"password") && !names.contains(&"LD_LIBRARY_PATH"), "{names:?}");
+    }
 }

@@ -206,11 +206,16 @@ impl MuninPlugin {
             }
         }
 
+        let mut variables =
+            BTreeMap::from(ENVIRONMENT.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let state_dir = state_dir.to_string_lossy().into_owned();
+        variables.insert("MUNIN_STATEFILE".into(), format!("{state_dir}/{}-", self.name));
+        variables.insert("MUNIN_PLUGSTATE".into(), state_dir);
+        variables.extend(self.settings.environment.clone());
+
         // The settings do not accept an empty command.
-        let mut command = account.command(&words[0]);
-        command.args(&words[1..]).envs(ENVIRONMENT);
-        command.env("MUNIN_STATEFILE", state_dir.join(format!("{}-", self.name)));
-        command.env("MUNIN_PLUGSTATE", &state_dir).envs(&self.settings.environment);
+        let mut command = account.command(&words[0], &variables);
+        command.args(&words[1..]);
 
         let time_limit = self.settings.timeout.unwrap_or(TIME_LIMIT).min(TIME_LIMIT);
         let output = account.run(command, time_limit).await?;
