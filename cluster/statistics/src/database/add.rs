@@ -133,7 +133,7 @@ impl Database {
                 needed_until_ms = row.time_ms.saturating_add(cast::millis(resolution.retention()));
             }
         }
-        schemas::extend(&mut batch, row.schema, usage, needed_until_ms);
+        schemas::extend(&mut batch, row.schema, usage, row.time_ms, needed_until_ms);
 
         let sampled_ms_max = sampled_ms_max.max(row.sampled_ms);
         let record = match host {

@@ -39,14 +39,17 @@ impl Database {
         }
         let entries = self.trim_feed(cast::millis(Resolution::Fine.retention()))?;
         deleted.extend(entries.map(|range| (Table::StatisticsFeed, range)));
-        self.expire_schemas(now_ms)?;
+        if self.expire_schemas(now_ms)? {
+            deleted.push((Table::StatisticsSchemas, KeyRange::all()));
+        }
 
         drop(writer);
         self.reclaim(&deleted)
     }
 
     /// Deletes the period that ends first, whether it is an hour of fine rows or a day of coarse
-    /// rows, and frees its disk space. Returns `false` if no period has ended by `now_ms`.
+    /// rows, with the schemas that only deleted rows had, and frees their disk space. Returns
+    /// `false` if no period has ended by `now_ms`.
     pub(crate) fn evict_oldest(&self, now_ms: u64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
         let mut end_ms = u64::MAX;
@@ -66,6 +69,9 @@ impl Database {
         }
         let entries = self.trim_feed(now_ms - end_ms)?;
         deleted.extend(entries.map(|range| (Table::StatisticsFeed, range)));
+        if self.evict_schemas()? {
+            deleted.push((Table::StatisticsSchemas, KeyRange::all()));
+        }
 
         drop(writer);
         self.reclaim(&deleted)?;

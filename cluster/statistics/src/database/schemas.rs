@@ -33,6 +33,8 @@ pub(super) struct Usage {
     pub(super) series: usize,
     /// The time at which the last row with this schema will have expired.
     expires_ms: u64,
+    /// The end of the day of the last row with this schema.
+    rows_end_ms: u64,
 }
 
 impl Encoded for Usage {
@@ -100,9 +102,22 @@ impl Database {
         value.map(|value| decode_record(&value)).transpose()
     }
 
-    /// Deletes the schemas that no row needs at the time `now_ms`. The caller holds the writer's
-    /// lock.
-    pub(super) fn expire_schemas(&self, now_ms: u64) -> Result<(), StoreError> {
+    /// Deletes the schemas that have expired at the time `now_ms`. Returns whether there were any.
+    /// The caller holds the writer's lock.
+    pub(super) fn expire_schemas(&self, now_ms: u64) -> Result<bool, StoreError> {
+        self.delete_schemas(|usage| usage.expires_ms < now_ms)
+    }
+
+    /// Deletes the schemas whose rows have all been deleted to make room. Returns whether there
+    /// were any. The caller holds the writer's lock.
+    pub(super) fn evict_schemas(&self) -> Result<bool, StoreError> {
+        let oldest_ms = self.oldest_ms()?.unwrap_or(u64::MAX);
+        self.delete_schemas(|usage| usage.rows_end_ms <= oldest_ms)
+    }
+
+    /// Deletes each schema that `is_unused` selects, unless a host's newest row has it. Returns
+    /// whether there were any.
+    fn delete_schemas(&self, is_unused: impl Fn(Usage) -> bool) -> Result<bool, StoreError> {
         let of_newest_rows: BTreeSet<SchemaId> =
             self.hosts.read().values().map(|host| host.schema).collect();
 
@@ -111,32 +126,37 @@ impl Database {
         for_each(&*self.kv, Table::StatisticsSchemas, &usages, |usage_key, value| {
             let id = usage_key.get(1..).and_then(|mut id| take_array(&mut id)).map(SchemaId);
             let id = id.ok_or_else(|| damaged("the key of a schema"))?;
-            if decode_record::<Usage>(value)?.expires_ms < now_ms && !of_newest_rows.contains(&id) {
+            if is_unused(decode_record::<Usage>(value)?) && !of_newest_rows.contains(&id) {
                 batch.delete(Table::StatisticsSchemas, usage_key);
                 batch.delete(Table::StatisticsSchemas, key(SERIES_PREFIX, id));
             }
             Ok(())
         })?;
 
-        if !batch.is_empty() {
-            self.kv.write(batch)?;
-            *self.schemas.lock() = SchemaCache::default();
+        if batch.is_empty() {
+            return Ok(false);
         }
-        Ok(())
+        self.kv.write(batch)?;
+        *self.schemas.lock() = SchemaCache::default();
+        Ok(true)
     }
 }
 
 /// Adds the new schema `id` to `batch`, and returns its usage, which still has to be extended.
 pub(super) fn put(batch: &mut Batch, id: SchemaId, schema: &Schema) -> Usage {
     batch.put(Table::StatisticsSchemas, key(SERIES_PREFIX, id), encode_as::<StoredSchema>(schema));
-    Usage { series: schema.series.len(), expires_ms: 0 }
+    Usage { series: schema.series.len(), expires_ms: 0, rows_end_ms: 0 }
 }
 
-/// Adds to `batch` that the schema `id` is needed until `until_ms`, unless `usage` says so already.
-pub(super) fn extend(batch: &mut Batch, id: SchemaId, usage: Usage, until_ms: u64) {
-    if usage.expires_ms < until_ms {
+/// Adds to `batch` that a row at `time_ms` needs the schema `id` until `until_ms`, unless `usage`
+/// says so already.
+pub(super) fn extend(batch: &mut Batch, id: SchemaId, usage: Usage, time_ms: u64, until_ms: u64) {
+    if usage.expires_ms < until_ms || usage.rows_end_ms <= time_ms {
         // The extra day spares the next rows this write.
-        let extended = Usage { expires_ms: until_ms.saturating_add(DAY_MS), ..usage };
+        let expires_ms = usage.expires_ms.max(until_ms.saturating_add(DAY_MS));
+        let day_end_ms = (time_ms - time_ms % DAY_MS).saturating_add(DAY_MS);
+        let rows_end_ms = usage.rows_end_ms.max(day_end_ms);
+        let extended = Usage { expires_ms, rows_end_ms, ..usage };
         batch.put(Table::StatisticsSchemas, key(USAGE_PREFIX, id), encode(&extended));
     }
 }

@@ -105,6 +105,23 @@ async fn a_short_disk_costs_the_oldest_rows_which_are_not_taken_again() {
     assert_eq!(master.store.status().evictions, 2);
 }
 
+#[test]
+fn making_room_also_deletes_the_schemas_of_the_deleted_rows() {
+    let master = Master::in_memory(1, &TestClock::start());
+    let interval = Duration::from_millis(MINUTE_MS);
+    for (name, days) in [("gone", 9), ("kept", 9), ("kept", 8), ("newest", 0)] {
+        let offset_ms = if name == "kept" { HOUR_MS } else { 0 };
+        let rows = [(START - days * DAY_MS + offset_ms, vec![1.0])];
+        master.store.insert(WEB, &minion(WEB), &schema(name), interval, &rows, &[]).unwrap();
+    }
+
+    master.cluster.conditions.lock().short_measurements = 1;
+    master.store.keep_up().unwrap();
+
+    let is_stored = |name: &str| master.store.schema(schema(name).id()).unwrap().is_some();
+    assert_eq!(["gone", "kept", "newest"].map(is_stored), [false, true, true]);
+}
+
 #[tokio::test]
 async fn without_room_new_rows_stay_on_the_minion_until_there_is_room() {
     let master = Master::in_memory(1, &TestClock::start());
