@@ -184,13 +184,16 @@ fn add_run(row: &mut HealthRow, selection: Selection, run: &StateRun, states: &[
     if !row.failures.is_empty() {
         let in_order = states.iter().filter(|state| state.is_in_order());
         let in_order: BTreeSet<u64> = in_order.map(|state| fingerprint(state.tag)).collect();
+        let predicted = states.iter().filter(|state| state.status == StateStatus::WouldChange);
+        let predicted: BTreeSet<u64> = predicted.map(|state| fingerprint(state.tag)).collect();
         row.failures.retain_mut(|failure| {
             failure.states.fingerprints.retain(|state| !in_order.contains(state));
             if failure.run.failed > 0 && failure.states.count() == 0 {
                 return false;
             }
-            (is_inconclusive && failure.run.failed > 0)
-                || !is_superseded(failure, selection, run.success)
+            let may_be_unapplied = failure.states.untracked > 0
+                || failure.states.fingerprints.iter().any(|state| predicted.contains(state));
+            (is_inconclusive && may_be_unapplied) || !is_superseded(failure, selection, run.success)
         });
     }
 

@@ -4,6 +4,9 @@
 //! They share the table of facts, where a byte after the ordinal tells them apart. They have the
 //! record kinds 240 to 242, and are deleted together with their minion's key. No timer is needed,
 //! because a new state run overwrites an old one and the other rows have a limited size.
+//!
+//! The summaries of all minions lie together, under the unused ordinal 0. Between the grains, each
+//! would be in a block of its own, and a list of a large fleet would not fit into the block cache.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
@@ -117,7 +120,10 @@ impl StateSet {
 
 /// Returns whether `subject`, a key of the table of facts, belongs to a row of this module.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
-    matches!(subject, [_, _, _, _, HEALTH | GRAIN_CHANGES] | [_, _, _, _, RUN, _])
+    matches!(
+        subject,
+        [0, 0, 0, 0, HEALTH, _, _, _, _] | [_, _, _, _, GRAIN_CHANGES] | [_, _, _, _, RUN, _]
+    )
 }
 
 /// Checks that `row` is a valid value for `subject`.
@@ -136,6 +142,10 @@ fn key(ordinal: Ordinal, suffix: &[u8]) -> Key {
     super::key(&[&ordinal.0.to_be_bytes(), suffix])
 }
 
+fn summary_key(ordinal: Ordinal) -> Key {
+    super::key(&[&[0, 0, 0, 0, HEALTH], &ordinal.0.to_be_bytes()])
+}
+
 fn run_key(ordinal: Ordinal, slot: u64) -> Key {
     key(ordinal, &[RUN, cast::saturating::<u8>(slot)])
 }
@@ -144,11 +154,11 @@ fn run_key(ordinal: Ordinal, slot: u64) -> Key {
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, ordinal: Ordinal) -> Result<HealthRow, StoreError> {
-    Ok(super::get(read, Table::Facts, &key(ordinal, &[HEALTH]))?.unwrap_or_default())
+    Ok(super::get(read, Table::Facts, &summary_key(ordinal))?.unwrap_or_default())
 }
 
 pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &HealthRow) {
-    overlay.put(Table::Facts, key(ordinal, &[HEALTH]), saltern_wire::encode(row));
+    overlay.put(Table::Facts, summary_key(ordinal), saltern_wire::encode(row));
 }
 
 /// Stores `run` in place of the oldest run of its kind. The caller must then store `row`.
@@ -194,11 +204,12 @@ pub(crate) fn put_grain_changes(overlay: &mut Overlay, ordinal: Ordinal, all: Ve
 ///
 /// Fails if the rows cannot be read.
 pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) -> Result<(), StoreError> {
-    let span = KeyRange::prefix(key(ordinal, &[]));
+    overlay.delete(Table::Facts, summary_key(ordinal));
+    overlay.delete(Table::Facts, key(ordinal, &[GRAIN_CHANGES]));
+
+    let span = KeyRange::prefix(key(ordinal, &[RUN]));
     for (row_key, _) in overlay.scan(Table::Facts, &span, Direction::Forward, usize::MAX)? {
-        if is_subject(super::subject(&row_key)) {
-            overlay.delete(Table::Facts, Key::from(row_key.as_slice()));
-        }
+        overlay.delete(Table::Facts, Key::from(row_key.as_slice()));
     }
     Ok(())
 }

@@ -12,10 +12,9 @@
 //! job status, 68 mine, 69 master, 70 join token, 71 request, 72 CA, 73 settings, 74 snapshot
 //! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
-//! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 206 hold, 246 saved command,
-//! 140 events, 141 deleted events, 142 webhook, 150 to 154 automations with their memory and
-//! history, 240
-//! to 242 the health of minions.
+//! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
+//! 142 webhook, 150 to 154 automations with their memory and history, 206 hold, 240 to 242 the
+//! health of minions, 246 saved command.
 
 pub(crate) mod access;
 pub(crate) mod audit;

@@ -125,6 +125,17 @@ fn any_success_fixes_a_mistyped_sls_but_not_a_broken_highstate() {
 }
 
 #[test]
+fn a_state_in_test_mode_does_not_keep_the_failure_of_a_deleted_state() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let failed = run(&mut replica, "state.apply", &states("a=failed b=predicted"));
+    assert_eq!(failed_job(&replica), Some(failed));
+
+    run(&mut replica, "state.apply", &states("b=predicted"));
+    assert_eq!(failed_job(&replica), None);
+}
+
+#[test]
 fn drift_counts_once_and_until_a_later_run_finds_its_state_in_order() {
     let storage = TestStorage::memory();
     let mut replica = enrolled(&storage);
