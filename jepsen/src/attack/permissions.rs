@@ -54,8 +54,17 @@ const JOIN_ROUTE: &str = "/v1/cluster/join";
 /// body names.
 const RUNNERS_ROUTE: &str = "/v1/runners";
 
-/// The routes that only admins may read.
-const ADMIN_ONLY_ROUTES: [&str; 9] = [
+/// The route that Prometheus scrapes. Until the victim's first sample arrives, it responds with the
+/// status of a busy master.
+const SCRAPE_ROUTE: &str = "/metrics/hosts/{id}";
+
+/// The parts of a path that make a route show one minion. Such a route must be refused even if it
+/// would not show the secret, as is the case with statistics.
+const MINION_ROUTES: [&str; 2] = ["/minions/{id}", "/hosts/{id}"];
+
+/// The routes that the restricted operator may not read. Most are only for admins.
+const PRIVILEGED_ROUTES: [&str; 10] = [
+    "/v1/secrets",
     "/ui/audit",
     "/ui/tokens",
     "/ui/tokens/{id}/revoke",
@@ -294,7 +303,9 @@ impl PermissionAttack<'_> {
                 // The restricted operator may only read. It must see neither the secret nor the
                 // victim's id, unless the request itself contained that id.
                 let (status, response) = self.request_as(restricted, &line, body).await?;
-                let is_allowed = method == "GET" && !ADMIN_ONLY_ROUTES.contains(&route);
+                let is_about_victim = MINION_ROUTES.iter().any(|part| route.contains(part));
+                let is_allowed =
+                    method == "GET" && !PRIVILEGED_ROUTES.contains(&route) && !is_about_victim;
                 let leaks_victim_id =
                     status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
 
@@ -308,7 +319,7 @@ impl PermissionAttack<'_> {
                 );
 
                 // Count the requests that reveal the secret to a user who may see it.
-                if method == "GET" {
+                if method == "GET" && route != SCRAPE_ROUTE {
                     let (_, response) = self.request_as(viewer, &line, body).await?;
                     revealing_requests += usize::from(leaks_secret(&response));
                 }

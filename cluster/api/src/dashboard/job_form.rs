@@ -99,8 +99,9 @@ impl JobForm {
         });
 
         // Internal keywords say how the earlier job came about, which is not true of the new one.
+        // Only `__env__` is part of the call: it selects the environment of `salt://` files.
         request.keywords.clone_from(&job.keywords);
-        request.keywords.retain(|name, _| !name.starts_with("__"));
+        request.keywords.retain(|name, _| !name.starts_with("__") || name == "__env__");
         Self::of_request(&request)
     }
 
