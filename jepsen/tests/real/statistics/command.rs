@@ -17,7 +17,7 @@ async fn stats_shows_hosts_groups_and_rankings_within_the_scope_of_a_token() -> 
     let test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 1,
         minions: 2,
-        minion_extra: "statistics: true\nstatistics_interval: 10s\n".into(),
+        minion_extra: "statistics: true\nstatistics_interval: 10\n".into(),
         ..RealClusterOptions::default()
     })
     .await?;

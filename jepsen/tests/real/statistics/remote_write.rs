@@ -104,7 +104,7 @@ impl Server {
             master_extra: format!(
                 "{SLOW_ELECTIONS}\nstatistics_remote_write: {{url: '{url}{path}', {options}}}\n"
             ),
-            minion_extra: "statistics: true\nstatistics_interval: 10s\n".into(),
+            minion_extra: "statistics: true\nstatistics_interval: 10\n".into(),
             ..RealClusterOptions::default()
         })
         .await

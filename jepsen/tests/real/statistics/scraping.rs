@@ -16,7 +16,7 @@ async fn start_cluster() -> anyhow::Result<RealCluster> {
     RealCluster::start_with(RealClusterOptions {
         masters: 1,
         minions: 2,
-        minion_extra: "statistics: true\nstatistics_interval: 10s\n".into(),
+        minion_extra: "statistics: true\nstatistics_interval: 10\n".into(),
         ..RealClusterOptions::default()
     })
     .await
