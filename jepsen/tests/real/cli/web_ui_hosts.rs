@@ -84,7 +84,7 @@ async fn start_minions(test_cluster: &mut RealCluster, shell: &Shell) -> anyhow:
         let minion = &mut cluster.fleet.minions[number];
         let root = minion.dir.to_string_lossy().into_owned();
         for (name, value) in
-            [("STATE_ROOT", root.as_str()), ("STATISTICS", "true"), ("STATISTICS_INTERVAL", "10s")]
+            [("STATE_ROOT", root.as_str()), ("STATISTICS", "true"), ("STATISTICS_INTERVAL", "10")]
         {
             minion.environment.insert(format!("SALTERN_MINION_{name}"), value.into());
         }

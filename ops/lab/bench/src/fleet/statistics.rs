@@ -213,7 +213,7 @@ async fn start_hosts(dir: &Path) -> anyhow::Result<Cluster> {
         let mut set = |name: &str, value: String| minion.environment.insert(name.into(), value);
         set("SALTERN_MINION_STATISTICS", (number < HOSTS).to_string());
         if number < HOSTS {
-            set("SALTERN_MINION_STATISTICS_INTERVAL", format!("{}s", HOST_INTERVAL.as_secs()));
+            set("SALTERN_MINION_STATISTICS_INTERVAL", HOST_INTERVAL.as_secs().to_string());
         }
 
         minion.process = None;
