@@ -38,12 +38,29 @@ pub struct Size {
     pub rows: usize,
 }
 
-/// Draws `graph` with its title, its axes, a legend and `marks`. The text ends with a line feed.
+/// Draws `graphs` of the same period below each other, with a blank line between them. Each has a
+/// title, axes, a legend and `marks`, which are explained once at the end. Every line of the text
+/// ends with a line feed.
 ///
-/// The legend gives each line's newest, average and highest value. With `colour`, the text has ANSI
+/// A legend gives each line's newest, average and highest value. With `colour`, the text has ANSI
 /// escape sequences. A `size` that is too small or too large is adjusted.
-pub fn draw(graph: &Graph, marks: &[Mark], size: Size, colour: bool) -> String {
-    let painter = Painter { colour };
+pub fn draw(graphs: &[&Graph], marks: &[Mark], size: Size, colour: bool) -> String {
+    let mut texts = Vec::new();
+    for (index, graph) in graphs.iter().enumerate() {
+        let is_last = index + 1 == graphs.len();
+        texts.push(draw_graph(graph, marks, size, Painter { colour }, is_last));
+    }
+    texts.join("\n")
+}
+
+/// Draws one graph, and explains the `marks` below it if it `is_last`.
+fn draw_graph(
+    graph: &Graph,
+    marks: &[Mark],
+    size: Size,
+    painter: Painter,
+    is_last: bool,
+) -> String {
     let stacked = if graph.stacked { " (stacked)" } else { "" };
     let title = painter.paint(Style::new().bold(), &printable(&graph.title));
     let mut lines = vec![format!("{title}{stacked}")];
@@ -66,7 +83,9 @@ pub fn draw(graph: &Graph, marks: &[Mark], size: Size, colour: bool) -> String {
     lines.extend(canvas.rows_with_labels(&plot.value_ticks, painter));
     lines.extend(time_axis(&plot, columns, painter));
     lines.extend(legend(graph, painter));
-    lines.extend(mark_list(&plot.marks, painter));
+    if is_last {
+        lines.extend(mark_list(&plot.marks, painter));
+    }
     lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
@@ -153,7 +172,8 @@ impl Canvas {
                 Some(tick) => format!("{:>LABEL_COLUMNS$} ┤", tick.label),
                 None => format!("{:LABEL_COLUMNS$} │", ""),
             };
-            for run in row.chunk_by(|one, next| one.line == next.line) {
+            let used = row.iter().rposition(|cell| cell.dots != 0).map_or(0, |last| last + 1);
+            for run in row[..used].chunk_by(|one, next| one.line == next.line) {
                 let patterns: String = run.iter().map(|cell| braille(cell.dots)).collect();
                 text.push_str(&painter.paint_line(run[0].line, &patterns));
             }
@@ -256,7 +276,7 @@ mod tests {
     fn a_graph_has_axes_a_gap_a_mark_and_a_legend() {
         let graph = graph(&[&[100.0, 100.0, f64::NAN, 0.0, 0.0]]);
 
-        let text = draw(&graph, &[mark(&graph, 2)], SIZE, false);
+        let text = draw(&[&graph], &[mark(&graph, 2)], SIZE, false);
 
         let expected = [
             "Processor",
@@ -272,8 +292,17 @@ mod tests {
     }
 
     #[test]
+    fn marks_are_shown_on_every_graph_and_explained_once() {
+        let graph = graph(&[&[1.0; 5]]);
+
+        let text = draw(&[&graph, &graph], &[mark(&graph, 2)], SIZE, false);
+
+        assert_eq!((text.matches('✗').count(), text.matches("1 failed").count()), (3, 1));
+    }
+
+    #[test]
     fn a_graph_without_values_says_so() {
-        let text = draw(&graph(&[&[f64::NAN]]), &[], SIZE, false);
+        let text = draw(&[&graph(&[&[f64::NAN]])], &[], SIZE, false);
 
         assert_eq!(text, "Processor\n  No samples in this period.\n");
     }
@@ -284,7 +313,7 @@ mod tests {
         graph.title = "\u{1b}[2J".to_owned();
         graph.lines[0].label = "a\rb\u{202e}".to_owned();
 
-        let text = draw(&graph, &[], SIZE, false);
+        let text = draw(&[&graph], &[], SIZE, false);
 
         assert!(!text.contains(['\u{1b}', '\r', '\u{202e}']), "{text:?}");
     }

@@ -196,11 +196,11 @@ fn main_figures(summary: &HostSummary) -> [String; 3] {
 
 /// Draws `graphs` below each other, each after a blank line.
 fn draw<'a>(graphs: impl IntoIterator<Item = &'a Graph>, marks: &[Mark], columns: usize) -> String {
-    let size = Size { columns, rows: PLOT_ROWS };
-    graphs
-        .into_iter()
-        .map(|graph| format!("\n{}", terminal::draw(graph, marks, size, true)))
-        .collect()
+    let graphs: Vec<&Graph> = graphs.into_iter().collect();
+    if graphs.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", terminal::draw(&graphs, marks, Size { columns, rows: PLOT_ROWS }, true))
 }
 
 /// Returns a table with a row for each line of `graphs`.
