@@ -30,5 +30,6 @@ scrape_configs:
     http_sd_configs:
       - url: https://m1.example.org:4511/v1/discovery
         refresh_interval: 30s
-        authorization: { credentials_file: saltern.token }
+        # Prometheus 2.42 has no default for `type` here.
+        authorization: { type: Bearer, credentials_file: saltern.token }
         tls_config: { ca_file: saltern-ca.pem }

@@ -20,7 +20,9 @@ pub fn start_prometheus(
 
     let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?;
     config = config.replace("15s", "1s").replace("30s", "2s");
-    for (number, master) in (1..).zip(&fleet.masters) {
+
+    // A smaller cluster repeats its masters, so that no example name is looked up.
+    for (number, master) in (1..=3).zip(fleet.masters.iter().cycle()) {
         config = config.replace(
             &format!("m{number}.example.org:4511"),
             &format!("{}:{}", master.address, fleet.ports().api),
