@@ -122,7 +122,7 @@ pub(super) fn list_body(
         choices.push((parameters.via.as_str(), parameters.via.as_str()));
     }
 
-    let columns = ["Time", "Actor", "Action", "Outcome", "~Master", "~Number"];
+    let columns = ["~Time", "~Actor", "Action", "Outcome", "~Master", "~Number"];
     html! {
         form class="row" method="get" action="/ui/audit" {
             (text_field("actor", "Actor", &parameters.actor, "any"))
@@ -151,14 +151,19 @@ pub(super) fn list_body(
     }
 }
 
+/// Renders one entry. On a narrow screen, the action's cell stands in for the time and the actor.
 fn entry_row(entry: &AuditEntry, masters: &MasterNames) -> Markup {
     let via = entry.via.0.to_string();
 
     html! {
         tr {
-            th scope="row" { (timestamp(entry.time)) }
-            td { (entry.actor) div class="hint" { (entry.role) } }
-            td class="names tag" { (code(&entry.action)) div { (entry.target) } }
+            th scope="row" class="wide" { (timestamp(entry.time)) }
+            td class="wide" { (entry.actor) div class="hint" { (entry.role) } }
+            td class="names tag" {
+                (code(&entry.action))
+                div { (entry.target) }
+                p class="job-origin hint" { (entry.actor) ", " (timestamp(entry.time)) }
+            }
             td class="names" {
                 @if entry.outcome == DONE {
                     (badge(Tone::Plain, "carried out"))
@@ -166,7 +171,7 @@ fn entry_row(entry: &AuditEntry, masters: &MasterNames) -> Markup {
                     (badge(Tone::Bad, "refused")) div { (entry.outcome) }
                 }
             }
-            td class="wide" { (masters.get(&via).unwrap_or(&via)) }
+            td class="wide nowrap" { (masters.get(&via).unwrap_or(&via)) }
             td class="wide" { (entry.number) }
         }
     }

@@ -42,7 +42,9 @@ pub fn help(function: &str) -> Markup {
         section class="help" {
             h2 { "Help on " code { (function) } }
             @if let Some(section) = section {
-                @if !has_dry_run(function) { p class="hint" { "This function has no dry run." } }
+                @if !has_dry_run(function) {
+                    p class="hint" { "The switch Dry run does not work for this function." }
+                }
                 @for block in parse_blocks(section.text) { (render_block(&block)) }
             } @else if similar.is_empty() {
                 p {
@@ -71,7 +73,12 @@ fn parse_blocks(markdown: &str) -> Vec<Block> {
         }
         if first.trim_start().starts_with("```") {
             let code = lines.by_ref().take_while(|line| line.trim() != "```");
-            blocks.push(Block::Verbatim(code.collect::<Vec<_>>().join("\n")));
+            let code = code.collect::<Vec<_>>().join("\n");
+
+            // A signature is wrapped for a wider page, so let the browser wrap it instead.
+            let is_signature = blocks.is_empty();
+            let code = if is_signature { code.replace(",\n    ", ", ") } else { code };
+            blocks.push(Block::Verbatim(code));
             continue;
         }
 
