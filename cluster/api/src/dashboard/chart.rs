@@ -56,7 +56,7 @@ pub fn chart(graph: &Graph, marks: &[Mark]) -> Markup {
         figure.chart data-graph=(graph.name) data-start=(start_ms) data-step=(graph.step_ms)
             data-count=(count)
         {
-            figcaption { span title=(graph.title) { (graph.title) } span.readout {} }
+            figcaption { (graph.title) span.readout {} }
 
             @if plot.lines.iter().all(Vec::is_empty) {
                 p.empty { "No samples in this period." }

@@ -104,7 +104,9 @@ pub(super) fn body(home: &Home, now: LogicalTime) -> Markup {
     html! {
         (live_section("home-now", html! {
             (count_tiles(home.hosts.counts))
-            (offline_caveat(home.hosts.coverage))
+            @if home.hosts.counts.of(Condition::Offline) > 0 {
+                (offline_caveat(home.hosts.coverage))
+            }
             (problem_list(home))
         }))
         (live_section("home-hosts", troubled_hosts(&home.hosts, now)))

@@ -57,8 +57,8 @@
     const marks = Array.from(figure.querySelectorAll(".mark"))
       .filter((mark) => Math.abs(parseFloat(mark.getAttribute("x1")) / 100 - share) <= reach)
       .map((mark) => mark.textContent);
-    const timeText = time.toISOString().slice(5, 19).replace("T", " ") + " UTC";
-    readout.textContent = [timeText, ...marks.slice(-2)].join(" · ");
+    const timeText = time.toISOString().slice(0, 19).replace("T", " ") + " UTC";
+    readout.textContent = [...marks.slice(-3), timeText].join("\n");
   };
 
   // The listeners are on the document, because a refresh replaces the graphs.

@@ -166,7 +166,7 @@ fn memory(columns: &Columns) -> Lines {
     let available = columns.plain(MEMORY_AVAILABLE);
     let used = combine(columns.plain(MEMORY_TOTAL), available, difference);
     let cache = combine(available, columns.plain("node_memory_MemFree_bytes"), difference);
-    vec![("used".into(), used), ("reclaimable cache".into(), cache)]
+    vec![("used".into(), used), ("cache".into(), cache)]
 }
 
 fn swap(columns: &Columns) -> Lines {

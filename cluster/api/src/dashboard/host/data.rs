@@ -48,7 +48,7 @@ pub(in crate::dashboard) fn grains_body(host: &Host, changes: &[GrainChange]) ->
         @for (name, value) in grains {
             tr {
                 th scope="row" { (name) }
-                td { (json::preview(value)) }
+                td { (grain_preview(value)) }
                 td class="soft" {
                     @if let Some(change) = changes.iter().find(|change| change.grain == *name) {
                         (age(change.time, host.now))
@@ -77,7 +77,17 @@ fn grain_value(value: &Value) -> Markup {
     if value.is_null() {
         return html! { span class="soft" { "not set" } };
     }
-    json::preview(value)
+    grain_preview(value)
+}
+
+/// Renders the value of a grain. A list of words runs on like text, because one with a line for
+/// each item, such as `cpu_flags`, would fill the screen.
+fn grain_preview(value: &Value) -> Markup {
+    let Some(items) = value.as_array().filter(|items| items.iter().all(Value::is_string)) else {
+        return json::preview(value);
+    };
+    let words: Vec<String> = items.iter().map(ToString::to_string).collect();
+    json::preview(&Value::String(format!("[{}]", words.join(", "))))
 }
 
 /// Serves `GET /ui/minions/{id}/pillar`, which only admins may open. If the pillar cannot be
