@@ -98,6 +98,11 @@ impl HealthScenario {
 
         let exported: Vec<HostView> = serde_json::from_str(&self.get("/v1/inventory.json")?)?;
         assert_eq!(exported.len(), 3);
+
+        let refusal = self.get("/v1/hosts?limit=1001")?;
+        ensure!(refusal.contains("hosts per page, and use `offset`"), "{refusal}");
+        let two_formats = "saltern minion inventory --csv -o json";
+        self.shell.check_output(two_formats, 64, &["--csv is an output format of its own"])?;
         Ok(())
     }
 
