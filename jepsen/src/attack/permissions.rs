@@ -310,7 +310,14 @@ impl PermissionAttack<'_> {
                     status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
 
                 // A webhook has its own secret, so an API token does not even authenticate there.
-                let refusal = if route.starts_with("/hook/") { 401 } else { 403 };
+                // The victim's job is not an orchestration, so those routes do not find it.
+                let refusal = if route.starts_with("/hook/") {
+                    401
+                } else if route.contains("/orchestrations/{jid}") {
+                    404
+                } else {
+                    403
+                };
                 self.record(
                     (is_allowed || status == refusal)
                         && !leaks_secret(&response)
