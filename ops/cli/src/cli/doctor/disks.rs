@@ -35,6 +35,12 @@ pub fn judge(ranking: &Ranking) -> Vec<Finding> {
     findings
 }
 
+/// Returns the warning that the forecast could not be read because of `error`.
+pub fn unchecked(error: &impl std::fmt::Display) -> Finding {
+    let text = format!("the disks of the hosts were not checked: {error}");
+    Finding::warning(CHECK, "cluster", text, "try `saltern stats --top forecast`")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

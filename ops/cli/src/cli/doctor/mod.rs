@@ -184,10 +184,11 @@ pub(super) async fn examine(
     findings.extend(minion_events::judge(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
 
-    // An error is ignored, because an older master has no statistics.
+    // The cluster works without statistics, so their failure must not end the examination.
     let query = format!("by=forecast&limit={}", disks::WARNINGS_MAX);
-    if let Ok(ranking) = client.get("/v1/statistics/top", &query).await {
-        findings.extend(disks::judge(&ranking.value));
+    match client.get("/v1/statistics/top", &query).await {
+        Ok(ranking) => findings.extend(disks::judge(&ranking.value)),
+        Err(error) => findings.push(disks::unchecked(&error)),
     }
 
     let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;
