@@ -251,10 +251,10 @@ mod tests {
 
     #[test]
     fn the_library_path_of_a_plugin_is_set_only_after_root_has_been_given_up() {
-        let mut account = Account::parse("db:x:7:8::/home/db:/bin/sh").unwrap();
+        let mut account = Account::parse("db:x:7:8::/srv/db:/bin/sh").unwrap();
         account.groups.push(9);
         let variables = BTreeMap::from([
-            ("LD_LIBRARY_PATH".to_owned(), "/home/db/lib".to_owned()),
+            ("LD_LIBRARY_PATH".to_owned(), "/srv/db/lib".to_owned()),
             ("password".to_owned(), "hunter2".to_owned()),
         ]);
 
@@ -264,7 +264,7 @@ mod tests {
             command.as_std().get_args().map(|it| it.to_str().unwrap()).collect();
         assert_eq!(
             arguments.join(" "),
-            "--reuid=7 --regid=8 --groups=9 -- /usr/bin/env LD_LIBRARY_PATH=/home/db/lib /plugin"
+            "--reuid=7 --regid=8 --groups=9 -- /usr/bin/env LD_LIBRARY_PATH=/srv/db/lib /plugin"
         );
         let names: Vec<_> = command.as_std().get_envs().map(|it| it.0.to_str().unwrap()).collect();
         assert!(names.contains(&"password") && !names.contains(&"LD_LIBRARY_PATH"), "{names:?}");
