@@ -27,8 +27,22 @@ const METRIC_LIST_HEADER: &str = "\
 /// The allowed metric labels. Each has a bounded set of values, so none is a minion id, a jid, a
 /// user or a path.
 const LABELS: [&str; 16] = [
-    "class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le",
-    "result", "rule", "schedule", "returner", "status", "condition",
+    "class",
+    "peer",
+    "reason",
+    "queue",
+    "lane",
+    "database",
+    "event",
+    "version",
+    "tree",
+    "le",
+    "result",
+    "rule",
+    "schedule",
+    "returner",
+    "status",
+    "condition",
 ];
 
 /// Suffixes that a metric's name must not have, because Prometheus conventions call for base units
