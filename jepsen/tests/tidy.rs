@@ -29,6 +29,8 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-states", "minion/states", 4),
     ("saltern-repository", "store/repository", 2),
     ("saltern-pubsub", "pubsub", 2),
+    ("saltern-tunnel", "pubsub/tunnel", 3),
+    ("saltern-ssh", "ops/ssh", 4),
     ("saltern-host", "minion/host", 2),
     ("saltern-reference", "ops/reference", 1),
     ("saltern-modules", "minion/modules", 3),

@@ -1,0 +1,1 @@
+//! Runs the minion on hosts that have no agent, through `ssh`.
