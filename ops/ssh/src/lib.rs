@@ -1,1 +1,3 @@
 //! Runs the minion on hosts that have no agent, through `ssh`.
+
+pub mod roster;

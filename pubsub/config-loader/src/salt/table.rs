@@ -707,13 +707,14 @@ pub static ROWS: &[Row] = &[
         Unsupported,
         "ssh_* roster roster_file roster_defaults enable_ssh_minions detect_remote_minions \
          remote_minions_port min_extra_mods regen_thin thin_*",
-        "hosts without a minion cannot be managed; keep Salt's `salt-ssh` for them",
+        "masters start no ssh; keep Salt's file, from which `salt-ssh` and `saltern ssh attach` \
+         read the roster's settings",
     ),
     row(
         MINION,
         Unsupported,
         "ssh_merge_pillar",
-        "hosts without a minion cannot be managed; keep Salt's `salt-ssh` for them",
+        "`salt-ssh` gives a host only the pillar that it renders itself; remove the key",
     ),
     row(
         BOTH,

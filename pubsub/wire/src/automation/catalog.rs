@@ -396,7 +396,7 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("queue.", "a queue on one master's disk would be lost at a failover; send events instead"),
     ("net.", "Saltern has no proxy minions; read the mine with mine.get"),
     ("resource.", "Saltern has no resources; target minions instead"),
-    ("ssh.", "Saltern has no salt-ssh; install saltern-minion on the host instead"),
+    ("ssh.", "masters start no ssh; make the hosts minions with `saltern ssh attach`"),
     ("winrepo.", "Saltern has no Windows minions; remove the call"),
 ];
 

@@ -30,7 +30,7 @@ const PARALLEL_RUNNERS: &[Parameter] = parameters!("name, runners");
 const WAIT_FOR_EVENT: &[Parameter] =
     parameters!("name, id_list, event_id=None, timeout=None, node=None");
 
-const NO_SSH: &str = "Saltern has no salt-ssh, so install saltern-minion on the host instead";
+const NO_SSH: &str = "masters start no ssh, so make the host a minion with `saltern ssh attach`";
 const SECOND_RETURNER: &str = "define a second returner, and name it with `ret`";
 
 /// Salt's arguments for a job that cannot work here, each with the alternative.

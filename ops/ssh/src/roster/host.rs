@@ -1,0 +1,109 @@
+//! One host of a roster, with everything that is needed to log in to it.
+
+use saltern_wire::{Map, MinionId};
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The time that a login may take unless the roster sets `timeout`. It equals Salt's `ssh_timeout`.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+
+/// A host that is reached with `ssh`, after all defaults have been applied.
+///
+/// A roster guarantees that `host`, `user` and `sudo_user` do not begin with `-`, and contain
+/// neither white space nor characters that a shell interprets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Host {
+    /// The key in the roster, which is also the minion id.
+    pub id: MinionId,
+    /// The name, the address, or the alias in the configuration of `ssh`.
+    pub host: String,
+    /// The user to log in as. `None` leaves the choice to the configuration of `ssh`.
+    pub user: Option<String>,
+    /// The port of the SSH server. `None` leaves the choice to the configuration of `ssh`.
+    pub port: Option<u16>,
+    /// The file with the private key, which the roster calls `priv`.
+    pub priv_key: Option<PathBuf>,
+    /// The user's password.
+    pub passwd: Option<Password>,
+    /// The passphrase of the private key.
+    pub priv_passwd: Option<Password>,
+    /// Whether the minion is started with `sudo`.
+    pub sudo: bool,
+    /// The user that `sudo` switches to instead of root. It is set only together with `sudo`.
+    pub sudo_user: Option<String>,
+    /// The time that connecting and authenticating may take.
+    pub timeout: Duration,
+    /// Whether `ssh` offers only the configured keys, and not all keys of the agent.
+    pub identities_only: bool,
+    /// The values for `ssh -o`. The first value of an option wins, as in `ssh`.
+    pub ssh_options: Vec<String>,
+    /// The file for `ssh -F`. `None` stands for the usual configuration files of `ssh`.
+    pub ssh_config_file: Option<PathBuf>,
+    /// The treatment of a host key that `known_hosts` lacks.
+    pub host_keys: HostKeys,
+    /// The absolute path of the directory for the program on the host, if it is not the default.
+    /// It contains no control characters.
+    pub thin_dir: Option<String>,
+    /// The minion's configuration, under Salt's option names.
+    pub minion_opts: Map,
+    /// The grains that override those of the host.
+    pub grains: Map,
+}
+
+/// The treatment of a host key that `known_hosts` lacks. A changed key is always refused.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum HostKeys {
+    /// The login fails.
+    #[default]
+    Known,
+    /// The key is accepted and added to `known_hosts`.
+    AcceptNew,
+}
+
+/// A password or passphrase. Its `Debug` output hides it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(String);
+
+impl Host {
+    /// Creates a host for which nothing but the address is set.
+    pub fn new(id: MinionId, host: impl Into<String>) -> Self {
+        Self {
+            id,
+            host: host.into(),
+            user: None,
+            port: None,
+            priv_key: None,
+            passwd: None,
+            priv_passwd: None,
+            sudo: false,
+            sudo_user: None,
+            timeout: TIMEOUT_DEFAULT,
+            identities_only: false,
+            ssh_options: Vec::new(),
+            ssh_config_file: None,
+            host_keys: HostKeys::Known,
+            thin_dir: None,
+            minion_opts: Map::new(),
+            grains: Map::new(),
+        }
+    }
+}
+
+impl Password {
+    /// Wraps `text`.
+    pub fn new(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+
+    /// Returns the password in clear text.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(..)")
+    }
+}
