@@ -1,21 +1,31 @@
 //! The command `saltern enrolment`, which manages the secrets with which new minions get their keys
 //! accepted automatically. The masters receive only a public key derived from each secret.
+//!
+//! The commands that enrol hosts over SSH use [`MinionToken`] and [`needs_token`].
 
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
-use saltern_wire::Value;
+use saltern_client::Client;
 use saltern_wire::access::TokenId;
+use saltern_wire::api::{ApiErrorCode, KeyView};
 use saltern_wire::cast;
+use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::{
     Enrolment, EnrolmentRequest, EnrolmentSecret, SECRETS_PER_REQUEST_MAX, secret_id_of,
 };
+use saltern_wire::key::KeyState;
+use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const PATH: &str = "/v1/enrolments";
+
+/// The lifetime of a [`MinionToken`]. It is issued just before its minion starts, and this limits
+/// the harm if the command is killed before it can revoke the token.
+const MINION_TOKEN_TTL: Duration = Duration::from_secs(15 * 60);
 
 /// The subcommands of `saltern enrolment`.
 #[derive(Debug, clap::Subcommand)]
@@ -75,13 +85,7 @@ pub enum EnrolmentCommand {
 pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         EnrolmentCommand::Token { minions, uses, ttl } => {
-            // Generate the secret here, and register only its public key with the masters.
-            let token = EnrolmentSecret::from_random(session.client.random_bytes());
-            let keys = vec![token.public_key()];
-            let ttl_ms = Some(cast::millis(ttl));
-            let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
-            session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
-
+            let token = create_token(minions, uses, ttl, &mut session.client).await?;
             session.screen.show(&EnrolmentTokenPage(token))?;
             session.screen.note(
                 "This token is shown only once. Set it as enrolment_token in the minion's \
@@ -127,6 +131,88 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
     }
 
     Ok(0)
+}
+
+/// An enrolment token that admits one key, and only for one minion id.
+pub(super) struct MinionToken(EnrolmentSecret);
+
+impl MinionToken {
+    /// Registers a new token for `minion`. Fails if the caller may not enrol minions, or if the
+    /// request fails.
+    pub(super) async fn issue(minion: &MinionId, client: &mut Client) -> Result<Self, CliError> {
+        // An id has no wildcards, so as a glob it matches only itself.
+        create_token(minion.to_string(), 1, MINION_TOKEN_TTL, client).await.map(Self)
+    }
+
+    /// Returns the value for the minion's key `enrolment_token`. It must not be printed or logged.
+    pub(super) fn text(&self) -> &str {
+        self.0.text()
+    }
+
+    /// Revokes the token, unless it has been used or has expired. Fails if the request fails.
+    pub(super) async fn revoke_if_unused(&self, client: &mut Client) -> Result<(), CliError> {
+        let path = format!("{PATH}/{}", secret_id_of(&self.0.public_key()));
+        match client.delete::<TokenId>(&path).await.map_err(CliError::from) {
+            Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Ok(()),
+            other => other.map(drop),
+        }
+    }
+}
+
+/// The reason why no enrolment token can get a host's key accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum KeyConflict {
+    /// An operator has rejected the host's key.
+    #[error(
+        "the key of minion {0} was rejected; to allow it again, run `saltern key delete {0}` and \
+         repeat this command"
+    )]
+    Rejected(MinionId),
+    /// The cluster knows the id under a key that the host does not have.
+    #[error(
+        "the cluster has another key for minion {0}; if this host replaces that minion, run \
+         `saltern key delete {0}` and repeat this command"
+    )]
+    OtherKey(MinionId),
+}
+
+/// Returns whether a host that runs as `minion` needs a token, given all `keys` of the cluster.
+/// `fingerprint` is that of the host's key, or `None` if the host has no key yet.
+///
+/// Fails if a token would not help.
+pub(super) fn needs_token(
+    minion: &MinionId,
+    fingerprint: Option<Fingerprint>,
+    keys: &[KeyView],
+) -> Result<bool, KeyConflict> {
+    // An id has at most one key that is not denied.
+    let owner = keys.iter().find(|key| key.minion == *minion && key.state != KeyState::Denied);
+    let Some(owner) = owner else { return Ok(true) };
+    if Some(owner.fingerprint) != fingerprint {
+        return Err(KeyConflict::OtherKey(minion.clone()));
+    }
+
+    match owner.state {
+        KeyState::Accepted => Ok(false),
+        KeyState::Pending | KeyState::Denied => Ok(true),
+        KeyState::Rejected => Err(KeyConflict::Rejected(minion.clone())),
+    }
+}
+
+/// Generates a token for the ids that match the glob `minions`, and registers only its public key
+/// with the masters.
+async fn create_token(
+    minions: String,
+    uses: u32,
+    ttl: Duration,
+    client: &mut Client,
+) -> Result<EnrolmentSecret, CliError> {
+    let token = EnrolmentSecret::from_random(client.random_bytes());
+    let keys = vec![token.public_key()];
+    let ttl_ms = Some(cast::millis(ttl));
+    let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
+    client.post::<_, Vec<TokenId>>(PATH, &request).await?;
+    Ok(token)
 }
 
 async fn list(session: &mut Session) -> Result<Enrolments, CliError> {
@@ -201,5 +287,39 @@ impl Printable for Enrolments {
         }
 
         table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::LogicalTime;
+
+    #[test]
+    fn a_token_is_needed_only_if_it_can_get_the_key_accepted() {
+        let id = MinionId::new("web-1").expect("an id");
+        let own = Fingerprint([1; 32]);
+        let other = Fingerprint([2; 32]);
+        let key = |state, fingerprint| KeyView {
+            minion: id.clone(),
+            state,
+            fingerprint,
+            ordinal: None,
+            submitted: LogicalTime::from_unix_micros(0),
+            source: None,
+            decided: None,
+            decided_by: None,
+        };
+        let check = |keys: &[KeyView]| needs_token(&id, Some(own), keys);
+
+        assert_eq!(check(&[]), Ok(true));
+        assert_eq!(check(&[key(KeyState::Pending, own)]), Ok(true));
+        assert_eq!(check(&[key(KeyState::Denied, other), key(KeyState::Accepted, own)]), Ok(false));
+
+        let rejected = check(&[key(KeyState::Rejected, own)]).expect_err("rejected").to_string();
+        assert!(rejected.contains("was rejected; to allow it again, run `saltern key delete"));
+
+        let taken = needs_token(&id, None, &[key(KeyState::Accepted, other)]).expect_err("taken");
+        assert!(taken.to_string().starts_with("the cluster has another key for minion web-1; "));
     }
 }
