@@ -6,6 +6,7 @@ mod call;
 mod check_config;
 mod import;
 mod salt_call;
+mod stdio;
 mod tree;
 mod watchdog;
 
@@ -21,7 +22,7 @@ use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::{self, StopSignals};
-use saltern_pubsub::stdio::{self, StderrLog};
+use saltern_pubsub::stdio::{StderrLog, log_panics_as_errors, print_error, print_line};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::exit_code::{self, ExitCodes};
@@ -128,6 +129,9 @@ enum Command {
         #[command(flatten)]
         settings: SettingsArgs,
     },
+    /// Serve requests on standard input and output (used internally by `salt-ssh` and `saltern`)
+    #[command(hide = true)]
+    Stdio,
     /// Run one job that is read from standard input (used internally by the minion)
     #[command(hide = true)]
     Supervise {
@@ -217,7 +221,7 @@ impl MinionCliError {
     /// Prints each line of the message after `prefix`, and returns the exit code.
     fn report(self, prefix: &str) -> ExitCode {
         for line in self.message.lines() {
-            stdio::print_error(format_args!("{prefix}: {line}"));
+            print_error(format_args!("{prefix}: {line}"));
         }
         self.code.into()
     }
@@ -254,6 +258,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Fingerprint { settings } => {
             settings.load().and_then(|config| print_fingerprint(&config))
         }
+        Command::Stdio => stdio::run(),
         Command::Supervise { data_dir } => run_supervisor(data_dir),
     };
 
@@ -288,7 +293,7 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
 
     let filter = log_filter(level)?;
-    stdio::log_panics_as_errors();
+    log_panics_as_errors();
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrLog);
     let subscriber = subscriber.with_target(false);
     if log_is_json(format)? {
@@ -462,7 +467,7 @@ fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     let _lock =
         if has_key { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
     let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
-    stdio::print_line(identity.public_key().fingerprint()).map_err(MinionCliError::other)?;
+    print_line(identity.public_key().fingerprint()).map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

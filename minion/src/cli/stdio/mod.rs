@@ -1,0 +1,66 @@
+//! `saltern-minion stdio`, the program that `salt-ssh` and `saltern` start on a host through `ssh`.
+//!
+//! Standard input and output carry a tunnel, so nothing here may print to standard output. The
+//! first message says what to do. An error goes to standard error, which the caller shows.
+
+mod attach;
+mod call;
+mod install;
+
+use super::{MinionCliError, run_once};
+use rustix::fs::Mode;
+use rustix::io::FdFlags;
+use saltern_tunnel::{End, START_BYTES_MAX, Start, Tunnel};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::process::ExitCode;
+use tokio::net::unix::pipe;
+
+/// Does the task that the caller sends, and closes the tunnel.
+pub(super) fn run() -> Result<ExitCode, MinionCliError> {
+    // Run as the service does, whatever the login has set. Each command of a function gets its own
+    // working directory, umask and PATH.
+    std::env::set_current_dir("/").map_err(MinionCliError::other)?;
+    rustix::process::umask(Mode::from_raw_mode(0o077));
+
+    run_once(async {
+        let tunnel = open_tunnel().map_err(|error| {
+            MinionCliError::other(format!(
+                "cannot use standard input and output as a tunnel: {error}; this command is only \
+                 for salt-ssh and saltern"
+            ))
+        })?;
+
+        let result = serve(&tunnel).await;
+        tunnel.close().await;
+        result
+    })?
+}
+
+/// Reads the first message and does its task.
+async fn serve(tunnel: &Tunnel) -> Result<ExitCode, MinionCliError> {
+    let mut stream = tunnel.accept().await.map_err(MinionCliError::other)?;
+    let start: Start = stream.receive(START_BYTES_MAX).await.map_err(MinionCliError::other)?;
+
+    match start {
+        Start::Call(start) => call::run(*start, stream, tunnel).await,
+        Start::Attach(start) => attach::run(*start, stream, tunnel).await,
+        Start::Install(start) => install::run(*start, stream, tunnel).await,
+    }
+}
+
+/// Starts the tunnel on standard input and output, which are pipes or sockets.
+fn open_tunnel() -> io::Result<Tunnel> {
+    // Tokio's own standard input reads in a thread, which would delay the exit.
+    let reader = pipe::Receiver::from_owned_fd_unchecked(take(io::stdin().as_fd())?)?;
+    let writer = pipe::Sender::from_owned_fd_unchecked(take(io::stdout().as_fd())?)?;
+    Ok(Tunnel::new(reader, writer, End::Host))
+}
+
+/// Returns a non-blocking copy of `descriptor`. No child process inherits either of them, so it can
+/// neither disturb the tunnel nor keep the SSH session open.
+fn take(descriptor: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    rustix::io::fcntl_setfd(descriptor, FdFlags::CLOEXEC)?;
+    rustix::io::ioctl_fionbio(descriptor, true)?;
+    descriptor.try_clone_to_owned()
+}
