@@ -11,6 +11,7 @@ mod long;
 mod members;
 mod minions;
 mod security;
+mod ssh;
 mod states;
 mod statistics;
 mod support;

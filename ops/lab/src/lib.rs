@@ -5,7 +5,8 @@
 //! regions between them. [`measure`] computes gaps and percentiles, [`probe`] observes a cluster
 //! during a fault, and [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML
 //! reports share. [`net`] gives each process its own virtual host, within the Linux namespaces that
-//! [`namespaces`] creates. [`postgres`] starts a database for returners.
+//! [`namespaces`] creates. [`postgres`] starts a database for returners, and [`ssh`] starts
+//! hosts with an OpenSSH server.
 //!
 //! This crate does not link the master or the minion. It runs their programs and uses the API.
 
@@ -17,4 +18,5 @@ pub mod net;
 pub mod postgres;
 pub mod probe;
 pub mod relay;
+pub mod ssh;
 pub mod timeline;

@@ -7,9 +7,10 @@ use super::namespace;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_jepsen::real::{describe_output, eventually};
+use saltern_lab::ssh::SshAccess;
 use std::cell::Cell;
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
@@ -36,6 +37,8 @@ pub fn master_addresses(count: u8) -> Vec<Ipv4Addr> {
 
 /// A running machine. Dropping it destroys the machine.
 pub struct Machine {
+    name: String,
+    address: Ipv4Addr,
     process: Child,
     /// The directory through which the machine receives scripts and returns their output.
     requests: TempDir,
@@ -57,7 +60,9 @@ impl Machine {
             .stdin(Stdio::null())
             .spawn()?;
 
-        let machine = Self { process, requests, request_count: Cell::new(0) };
+        let name = name.to_owned();
+        let address = Ipv4Addr::new(10, 78, 0, host);
+        let machine = Self { name, address, process, requests, request_count: Cell::new(0) };
         machine.run("true").await?;
         Ok(machine)
     }
@@ -75,6 +80,25 @@ impl Machine {
         let output = read("out")?;
         ensure!(code.trim() == "0", "$ {lines}\nexited with {code}{output}");
         Ok(output.trim().to_owned())
+    }
+
+    /// Installs and starts an OpenSSH server that lets root log in, and returns the access to it.
+    /// The package `openssh-server` must have been given to [`run_in_network`].
+    pub async fn start_sshd(&self) -> anyhow::Result<SshAccess> {
+        let access = SshAccess::generate(&self.name, SocketAddrV4::new(self.address, 22))?;
+        let host_key = fs::read_to_string(access.host_key())?;
+        let client_key = fs::read_to_string(access.client_key().with_extension("pub"))?;
+
+        let script = format!(
+            "mkdir -p /etc/ssh/sshd_config.d ~/.ssh
+            (umask 077; printf %s '{host_key}' > /etc/ssh/test_key)
+            echo 'HostKey /etc/ssh/test_key' > /etc/ssh/sshd_config.d/test.conf
+            printf %s '{client_key}' > ~/.ssh/authorized_keys
+            apt-get install -qq --no-install-recommends openssh-server
+            systemctl start ssh"
+        );
+        self.run(&script).await?;
+        Ok(access)
     }
 
     /// Reboots the machine, and returns when it is up again.

@@ -1,0 +1,3 @@
+//! Hosts without an agent, which are reached through a real OpenSSH server in a throwaway root.
+
+pub mod caller;
