@@ -115,11 +115,12 @@ impl BatchProgress {
 }
 
 impl OpenJob {
-    /// Returns the git commits of files and pillar that `job` refers to.
+    /// Returns the git commits of files, pillar and minion binaries that `job` refers to.
     pub(crate) fn revisions_of(job: &Job) -> Vec<ObjectId> {
         job.revisions
             .iter()
-            .flat_map(|named| named.files.values().chain(named.pillar.values()))
+            .flat_map(|named| [&named.files, &named.pillar, &named.binaries])
+            .flat_map(|commits| commits.values())
             .copied()
             .collect()
     }

@@ -34,6 +34,7 @@ fn table(tree: TreeKind) -> &'static str {
         TreeKind::Files => "files.pack",
         TreeKind::Pillar => "pillar.pack",
         TreeKind::Reactor => "reactor.pack",
+        TreeKind::Binaries => "binaries.pack",
     }
 }
 
@@ -47,7 +48,7 @@ pub fn tree_of(name: &str) -> Option<TreeKind> {
 /// garbage-collected from the git repositories while this value exists. All methods block.
 pub struct Export<'a> {
     files: &'a Files,
-    _no_release: [RwLockReadGuard<'a, ()>; 3],
+    _no_release: [RwLockReadGuard<'a, ()>; TreeKind::ALL.len()],
 }
 
 impl<'a> Export<'a> {

@@ -57,7 +57,7 @@ impl From<RevisionUnavailable> for ApiError {
 pub struct Files {
     consensus: Consensus,
     /// The repositories of the trees, in the order of [`TreeKind::ALL`].
-    trees: [Arc<LocalTree>; 3],
+    trees: [Arc<LocalTree>; TreeKind::ALL.len()],
     packs: Arc<Packs>,
 }
 
@@ -319,11 +319,12 @@ impl Files {
 
     /// Returns this master's repository and bookkeeping for `tree`.
     pub(crate) fn local(&self, tree: TreeKind) -> &Arc<LocalTree> {
-        let [files, pillar, reactor] = &self.trees;
+        let [files, pillar, reactor, binaries] = &self.trees;
         match tree {
             TreeKind::Files => files,
             TreeKind::Pillar => pillar,
             TreeKind::Reactor => reactor,
+            TreeKind::Binaries => binaries,
         }
     }
 

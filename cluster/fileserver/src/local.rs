@@ -31,6 +31,8 @@ pub struct Repositories {
     pub pillar: Arc<dyn Repository>,
     /// The repository of the reactor tree.
     pub reactor: Arc<dyn Repository>,
+    /// The repository of the minion binaries.
+    pub binaries: Arc<dyn Repository>,
 }
 
 impl Repositories {
@@ -44,6 +46,7 @@ impl Repositories {
             files: open(TreeKind::Files),
             pillar: open(TreeKind::Pillar),
             reactor: open(TreeKind::Reactor),
+            binaries: open(TreeKind::Binaries),
         }
     }
 
@@ -58,6 +61,7 @@ impl Repositories {
             TreeKind::Files => &self.files,
             TreeKind::Pillar => &self.pillar,
             TreeKind::Reactor => &self.reactor,
+            TreeKind::Binaries => &self.binaries,
         }
     }
 }

@@ -24,6 +24,7 @@ pub struct TestCluster {
     files_repository: Arc<MemoryRepository>,
     pillar_repository: Arc<MemoryRepository>,
     reactor_repository: Arc<MemoryRepository>,
+    binaries_repository: Arc<MemoryRepository>,
 }
 
 impl TestCluster {
@@ -35,16 +36,26 @@ impl TestCluster {
         let files_repository = Arc::new(MemoryRepository::default());
         let pillar_repository = Arc::new(MemoryRepository::default());
         let reactor_repository = Arc::new(MemoryRepository::default());
+        let binaries_repository = Arc::new(MemoryRepository::default());
         let repositories = Repositories {
             files: files_repository.clone(),
             pillar: pillar_repository.clone(),
             reactor: reactor_repository.clone(),
+            binaries: binaries_repository.clone(),
         };
 
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let files = Files::start(&master.consensus, &repositories, data_dir.path(), &tasks, &stop);
-        Self { master, files, data_dir, files_repository, pillar_repository, reactor_repository }
+        Self {
+            master,
+            files,
+            data_dir,
+            files_repository,
+            pillar_repository,
+            reactor_repository,
+            binaries_repository,
+        }
     }
 
     /// Returns the repository of `tree`, so that a test can inspect or damage it.
@@ -53,6 +64,7 @@ impl TestCluster {
             TreeKind::Files => &self.files_repository,
             TreeKind::Pillar => &self.pillar_repository,
             TreeKind::Reactor => &self.reactor_repository,
+            TreeKind::Binaries => &self.binaries_repository,
         }
     }
 

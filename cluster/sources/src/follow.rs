@@ -73,7 +73,7 @@ impl Followers {
         // Create a watcher for each environment with directories, and for each tree with remotes.
         let mut watched = Vec::new();
         let mut remotes = Vec::new();
-        for tree in TreeKind::ALL {
+        for tree in TreeKind::WITH_SOURCES {
             for (environment, paths) in config.roots(tree) {
                 let dirs = paths.iter().map(|path| dir(tree, path)).collect();
                 watched.push(Mutex::new(RootsWatcher::new(
@@ -218,7 +218,7 @@ impl Followers {
         let mut suspects = BTreeSet::new();
         loop {
             let records = consensus.tables().environments();
-            for tree in TreeKind::ALL {
+            for tree in TreeKind::WITH_SOURCES {
                 let mut failures = Vec::new();
                 for record in &records {
                     if record.tree == tree {

@@ -328,7 +328,8 @@ pub(crate) fn removal_command(
 /// Returns the key of the master's configuration that lists the watched directories of `tree`.
 pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
     match tree {
-        TreeKind::Files => "file_roots",
+        // No directory of binaries is ever watched.
+        TreeKind::Files | TreeKind::Binaries => "file_roots",
         TreeKind::Pillar => "pillar_roots",
         TreeKind::Reactor => "reactor_roots",
     }

@@ -431,10 +431,11 @@ pub const EVENT_TYPES: &[EventType] = &[
         tag: "salt/fileserver/<tree>/update",
         salt_tag: Some("salt/fileserver/<backend>/update"),
         source: Source::Log,
-        description: "An environment of files or pillar changed or was removed.",
+        description: "An environment of files or pillar changed or was removed, or a minion \
+                      binary was uploaded or removed.",
         fields: &[
-            ("tree", "`files`, `pillar` or `reactor`."),
-            ("saltenv", "The name of the environment."),
+            ("tree", "`files`, `pillar`, `reactor` or `binaries`."),
+            ("saltenv", "The name of the environment, or the SHA-256 of the binary."),
             (
                 "commit",
                 "The git commit of the current revision, or null if the environment was removed.",

@@ -27,6 +27,9 @@ pub struct Revisions {
     /// The revision of each environment of the pillar tree.
     #[serde(default)]
     pub pillar: BTreeMap<Environment, ObjectId>,
+    /// The revision that holds the minion binary of an upgrade, by the binary's SHA-256.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub binaries: BTreeMap<Environment, ObjectId>,
     /// The environments that were stale when the revisions were chosen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<Staleness>,
@@ -51,6 +54,7 @@ impl Revisions {
             TreeKind::Files => &self.files,
             TreeKind::Pillar => &self.pillar,
             TreeKind::Reactor => &NONE,
+            TreeKind::Binaries => &self.binaries,
         }
     }
 
@@ -78,7 +82,7 @@ pub enum FileRequest {
     Push(FileUploadPart),
 }
 
-/// A minion's request for git objects of one revision of the state tree.
+/// A minion's request for git objects of one revision of the state tree or of a minion binary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectReadRequest {
     /// The commit id of the revision.

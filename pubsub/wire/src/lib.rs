@@ -23,6 +23,7 @@
 //!   api                 requests and responses between an operator and a master
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
+//!   binary              the minion binaries that admins upload for upgrades
 //!   freeze              bans on state runs, for maintenance
 //!   saved_command       jobs that are stored under a name, to be run again
 //!   webhook             HTTP requests from other systems that become events
@@ -61,6 +62,7 @@ pub mod args;
 pub mod audit;
 pub mod automation;
 pub mod batch;
+pub mod binary;
 pub mod cast;
 pub mod catalog;
 pub mod codec;

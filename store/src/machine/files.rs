@@ -11,6 +11,8 @@
 //!   source can undo the rollback (ADR 71).
 //! - A token may add an environment only while it has added fewer than are still free. The last
 //!   environments are reserved for admins (ADR 50).
+//! - Only admins add or remove a minion binary, and only the newest [`BINARIES_KEPT`] are kept
+//!   (ADR 92).
 
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply};
@@ -20,6 +22,7 @@ use crate::table::environment::{self, EnvironmentRow};
 use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::audit::truncate_audit_text;
+use saltern_wire::binary::{Architecture, BINARIES_KEPT, BinaryError, BinaryId};
 use saltern_wire::environment::{
     Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
     SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind, StaleSource,
@@ -49,6 +52,7 @@ pub(super) fn apply(
             let mut row =
                 require_unchanged(tx.index, advance.tree, &advance.environment, advance.previous)?;
             check_limits(tx.index, advance)?;
+            check_binary(advance)?;
             match advance.restores {
                 Some(version) => require_restorable(&row, version, advance)?,
                 None => require_not_held(&row)?,
@@ -93,6 +97,7 @@ pub(super) fn apply(
             row.hidden = advance.hidden.iter().take(HIDDEN_FILES_MAX).cloned().collect();
             row.revisions.insert(0, revision);
             store_and_announce(tx, EnvironmentRow { removed: false, ..row });
+            remove_oldest_binaries(tx);
         }
         FilesCommand::Remove { tree, environment, previous } => {
             let row = require_unchanged(tx.index, *tree, environment, Some(*previous))?;
@@ -182,6 +187,7 @@ pub(crate) fn current_revisions(index: &Index) -> Revisions {
     Revisions {
         files: commits_of(TreeKind::Files),
         pillar: commits_of(TreeKind::Pillar),
+        binaries: BTreeMap::new(),
         stale: TreeKind::ALL.map(stale_of).concat(),
         nodegroups: index.settings.nodegroups.clone(),
         options: saltern_wire::master_options::of(&index.settings),
@@ -208,6 +214,14 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
                     commit.short()
                 )));
             }
+        }
+    }
+
+    for name in revisions.binaries.keys() {
+        let row = index.environments.get(&(TreeKind::Binaries, name.clone()));
+        if row.is_none_or(|row| row.removed) {
+            let error = name.as_str().parse().map_or_else(|error| error, BinaryError::NotFound);
+            return Err(CommandError::NotFound(error.to_string()));
         }
     }
 
@@ -246,6 +260,12 @@ pub(super) fn authorize(
 /// Returns the action and the target of `command` for the audit log.
 pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, String) {
     match command {
+        FilesCommand::Advance { advance, .. } if advance.tree == TreeKind::Binaries => {
+            ("binary.upload", advance.environment.to_string())
+        }
+        FilesCommand::Remove { tree: TreeKind::Binaries, environment, .. } => {
+            ("binary.remove", environment.to_string())
+        }
         FilesCommand::Advance { advance, .. } if advance.restores.is_some() => {
             ("files.rollback", describe_advance(index, advance))
         }
@@ -395,6 +415,41 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     }
 
     Ok(())
+}
+
+/// Checks that a new revision of the tree of binaries has the form that readers of that tree
+/// expect. Revisions of other trees always pass.
+fn check_binary(advance: &Advance) -> Result<(), CommandError> {
+    if advance.tree != TreeKind::Binaries {
+        return Ok(());
+    }
+
+    let is_upload = advance.restores.is_none()
+        && advance.environment.as_str().parse::<BinaryId>().is_ok()
+        && Architecture::of_sources(&advance.sources).is_some();
+    if is_upload {
+        return Ok(());
+    }
+
+    Err(CommandError::Invalid(
+        "minion binaries cannot be pushed or rolled back like files; use `saltern minion upgrade` \
+         and `saltern minion binaries`"
+            .into(),
+    ))
+}
+
+/// Removes the minion binaries that are not among the newest [`BINARIES_KEPT`]. An open job keeps
+/// its binary usable nevertheless.
+fn remove_oldest_binaries(tx: &mut Transaction<'_>) {
+    let rows = tx.index.environments.values();
+    let mut binaries: Vec<_> =
+        rows.filter(|row| row.tree == TreeKind::Binaries && !row.removed).cloned().collect();
+    binaries.sort_by_key(|row| row.current().map(|current| current.version));
+
+    let excess = binaries.len().saturating_sub(BINARIES_KEPT);
+    for row in binaries.into_iter().take(excess) {
+        store_and_announce(tx, EnvironmentRow { removed: true, ..row });
+    }
 }
 
 /// Checks that `actor` may add the Salt environment that `advance` names to its tree (the files or

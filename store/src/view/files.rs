@@ -3,6 +3,7 @@
 use crate::machine::files::{current_revisions, revisions_in_use};
 use crate::table::environment::EnvironmentRow;
 use crate::tables::Tables;
+use saltern_wire::binary::{BinaryId, BinaryRecord};
 use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -17,6 +18,18 @@ impl Tables {
     /// Returns the environment `name` of the file or pillar tree, if it exists.
     pub fn environment(&self, tree: TreeKind, name: &Environment) -> Option<EnvironmentRecord> {
         self.live().index.environments.get(&(tree, name.clone())).and_then(environment_record)
+    }
+
+    /// Returns the minion binaries that admins have uploaded, newest first.
+    pub fn binaries(&self) -> Vec<BinaryRecord> {
+        let mut records = self.environments();
+        records.sort_by_key(|record| std::cmp::Reverse(record.current.version));
+        records.iter().filter_map(BinaryRecord::of).collect()
+    }
+
+    /// Returns the minion binary with the SHA-256 `id`, or `None` if it is not uploaded.
+    pub fn binary(&self, id: &BinaryId) -> Option<BinaryRecord> {
+        BinaryRecord::of(&self.environment(TreeKind::Binaries, id.environment())?)
     }
 
     /// Returns the current git commit of every file and pillar environment, with the node groups

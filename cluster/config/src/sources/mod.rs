@@ -110,7 +110,7 @@ impl SourcesConfig {
 
         // Link targets are the places outside a watched directory that its symbolic links may point
         // to. They must be absolute, and need a watched directory to have any effect.
-        for tree in TreeKind::ALL {
+        for tree in TreeKind::WITH_SOURCES {
             let LinkPolicy { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
                 return Err(format!(
@@ -141,10 +141,12 @@ impl SourcesConfig {
 
     /// Returns the watched directories of `tree`, by environment.
     pub fn roots(&self, tree: TreeKind) -> &Roots {
+        static NONE: Roots = Roots::new();
         match tree {
             TreeKind::Files => &self.file_roots,
             TreeKind::Pillar => &self.pillar_roots,
             TreeKind::Reactor => &self.reactor_roots,
+            TreeKind::Binaries => &NONE,
         }
     }
 
@@ -159,6 +161,7 @@ impl SourcesConfig {
             TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
             TreeKind::Pillar => (&self.pillar_link_targets, "pillar_link_targets"),
             TreeKind::Reactor => (&self.reactor_link_targets, "reactor_link_targets"),
+            TreeKind::Binaries => (&Vec::new(), ""),
         };
         LinkPolicy {
             roots: self.roots(tree).values().flatten().cloned().collect(),
@@ -172,14 +175,14 @@ impl SourcesConfig {
         match tree {
             TreeKind::Files => &self.gitfs_remotes,
             TreeKind::Pillar => &self.git_pillar,
-            TreeKind::Reactor => &[],
+            TreeKind::Reactor | TreeKind::Binaries => &[],
         }
     }
 
     /// Returns the interval at which the leader polls the git remotes of `tree`.
     pub fn interval(&self, tree: TreeKind) -> Duration {
         match tree {
-            TreeKind::Files | TreeKind::Reactor => self.update_interval,
+            TreeKind::Files | TreeKind::Reactor | TreeKind::Binaries => self.update_interval,
             TreeKind::Pillar => self.pillar_update_interval,
         }
     }

@@ -36,6 +36,7 @@ use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_wire::automation::returner;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
+use saltern_wire::binary::{BinaryError, BinaryId};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
@@ -340,6 +341,11 @@ impl Jobs {
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
         let selected = plan::selected_revisions(tables, &call)?;
         let revisions = planned.map(|plan| plan.revisions).or(selected);
+        let mut revisions =
+            revisions.or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions()));
+        if let Some(revisions) = &mut revisions {
+            name_binary(tables, &call, revisions)?;
+        }
 
         // A minion may start a batch job hours later, when the pillar has changed.
         let pillar_version = self.pillar.as_ref().and_then(saltern_pillar::Pillars::version);
@@ -351,8 +357,7 @@ impl Jobs {
             jid: JobId::mint(LogicalTime::ZERO, 0),
             master: self.replica.id(),
             nested: call.nested(),
-            revisions: revisions
-                .or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions())),
+            revisions,
             pillar_version,
             function: call.function,
             arguments: call.arguments,
@@ -521,6 +526,25 @@ impl Jobs {
 
         Err(api_error)
     }
+}
+
+/// Adds the revision of the minion binary to `revisions` if `call` is an upgrade.
+///
+/// Fails with `Invalid` if the call names no SHA-256, and with `NotFound` if no binary has it.
+fn name_binary(
+    tables: &Tables,
+    call: &Invocation,
+    revisions: &mut Revisions,
+) -> Result<(), ApiError> {
+    let needed = BinaryId::needed_by(call)
+        .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
+    let Some(id) = needed else { return Ok(()) };
+
+    let Some(binary) = tables.binary(&id) else {
+        return Err(ApiError::new(ApiErrorCode::NotFound, BinaryError::NotFound(id).to_string()));
+    };
+    revisions.binaries.insert(id.environment().clone(), binary.commit);
+    Ok(())
 }
 
 /// Builds the API response for the opened job `jid`, with an explanation for each listed id that

@@ -68,8 +68,9 @@ impl Jobs {
         // A job that applies a plan takes its arguments and its revisions from the plan.
         if job.function != APPLY_PLAN {
             job.by_admin = grant.role == Role::Admin;
-            if job.revisions.is_some() && revisions.is_some() {
-                job.revisions = revisions.cloned();
+            if let (Some(own), Some(revisions)) = (&mut job.revisions, revisions) {
+                // Only the job itself knows which minion binary it needs.
+                *own = Revisions { binaries: own.binaries.clone(), ..revisions.clone() };
             }
         }
         job.cause = Some(workflow.cause(step_name));

@@ -80,18 +80,19 @@ impl LargeFiles {
         }
     }
 
-    /// Returns the bytes in `range` of the blob `id`, whose total size is `size`. Starts extracting
-    /// the blob if it is not cached, and waits until the range has been written.
+    /// Returns the bytes in `range` of the blob `id` of `tree`, whose total size is `size`. Starts
+    /// extracting the blob if it is not cached, and waits until the range has been written.
     ///
     /// Fails if the disk is too full or the extraction fails.
     pub(super) async fn read(
         &self,
+        tree: TreeKind,
         id: ObjectId,
         size: u64,
         range: Range<u64>,
     ) -> Result<Vec<u8>, RepositoryError> {
         let ExtractedFile { file, mut written } =
-            self.extracted.get(id).map_or_else(|| self.start_extraction(id, size), Ok)?;
+            self.extracted.get(id).map_or_else(|| self.start_extraction(tree, id, size), Ok)?;
         written
             .wait_for(|written| *written >= range.end)
             .await
@@ -99,7 +100,7 @@ impl LargeFiles {
 
         let mut body = vec![0; (range.end - range.start) as usize];
         self.files
-            .with_repository(TreeKind::Files, move |_| {
+            .with_repository(tree, move |_| {
                 Ok(file.read_exact_at(&mut body, range.start).map(|()| body)?)
             })
             .await
@@ -107,7 +108,12 @@ impl LargeFiles {
 
     /// Starts extracting the blob `id` in a background task, and adds the file to the cache. Fails
     /// if that would use the disk's reserve.
-    fn start_extraction(&self, id: ObjectId, size: u64) -> io::Result<ExtractedFile> {
+    fn start_extraction(
+        &self,
+        tree: TreeKind,
+        id: ObjectId,
+        size: u64,
+    ) -> io::Result<ExtractedFile> {
         // The reserve is for the Raft log, which is on the same disk.
         let disk = self.files.consensus().space().disk_space();
         if disk.free_bytes.saturating_sub(size) < disk.reserve_bytes {
@@ -128,22 +134,21 @@ impl LargeFiles {
             ExtractedFile { file, written },
             size.max(BYTES_MAX / FILES_MAX),
         );
-        self.tasks
-            .spawn(self.stop.clone().run_until_cancelled_owned(self.clone().extract(id, writer)));
+        self.tasks.spawn(
+            self.stop.clone().run_until_cancelled_owned(self.clone().extract(tree, id, writer)),
+        );
         Ok(extracted)
     }
 
     /// Extracts the blob `id` through `writer`, and removes it from the cache after the retention
     /// time or a failure. Returns early if the file is evicted and has no readers.
-    async fn extract(self, id: ObjectId, mut writer: ExtractionWriter) {
+    async fn extract(self, tree: TreeKind, id: ObjectId, mut writer: ExtractionWriter) {
         let readers = writer.written.clone();
         let write_and_keep = async {
             let permit = self.writers.acquire().await;
             let copied = self
                 .files
-                .with_repository(TreeKind::Files, move |repository| {
-                    repository.copy(id, &mut writer)
-                })
+                .with_repository(tree, move |repository| repository.copy(id, &mut writer))
                 .await;
             drop(permit);
 

@@ -5,9 +5,9 @@
 //!                                               └─ larger ──────▶ extracted to a plain file
 //! ```
 //!
-//! A minion can only read a path in a usable revision of the file tree. It cannot read pillar data,
-//! git history, or an object by its id. Reads leave no state for each minion, and every cache has a
-//! size limit.
+//! A minion can only read a path in a usable revision of the file tree or of a minion binary. It
+//! cannot read pillar data, git history, or an object by its id. Reads leave no state for each
+//! minion, and every cache has a size limit.
 
 mod large;
 mod received;
@@ -171,7 +171,7 @@ impl FileServer {
             )));
         }
 
-        self.files.require(TreeKind::Files, read.revision).await?;
+        let tree = self.require_served(read.revision).await?;
 
         // Look up as many objects as fit into the response.
         let mut offset = read.offset;
@@ -182,14 +182,12 @@ impl FileServer {
             if remaining_bytes == 0 {
                 return Ok(self
                     .files
-                    .with_repository(TreeKind::Files, move |repository| {
-                        objects.sizes(repository, &read)
-                    })
+                    .with_repository(tree, move |repository| objects.sizes(repository, &read))
                     .await?);
             }
 
             self.files
-                .with_repository(TreeKind::Files, move |repository| {
+                .with_repository(tree, move |repository| {
                     objects.find(repository, &read, remaining_bytes)
                 })
                 .await?
@@ -203,13 +201,30 @@ impl FileServer {
             let end = size.min(start + remaining_bytes);
             let body = match content {
                 CachedObject::Small(bytes) => bytes[start as usize..end as usize].to_vec(),
-                CachedObject::Large { id, size } => self.large.read(id, size, start..end).await?,
+                CachedObject::Large { id, size } => {
+                    self.large.read(tree, id, size, start..end).await?
+                }
             };
             remaining_bytes -= end - start;
             parts.push(ObjectPart { size, body });
         }
 
         Ok(parts)
+    }
+
+    /// Checks that minions may read `revision` and that this master holds it. Returns its tree.
+    async fn require_served(&self, revision: ObjectId) -> Result<TreeKind, RevisionUnavailable> {
+        let is_binary = || self.files.consensus().tables().is_usable(TreeKind::Binaries, revision);
+        if !is_binary() {
+            match self.files.require(TreeKind::Files, revision).await {
+                // This master has just caught up with the log, and may have learned of a binary.
+                Err(RevisionUnavailable::Unusable(_)) if is_binary() => {}
+                checked => return checked.map(|()| TreeKind::Files),
+            }
+        }
+
+        self.files.require(TreeKind::Binaries, revision).await?;
+        Ok(TreeKind::Binaries)
     }
 
     /// Stores one part of a file that `minion` uploads with `cp.push`, and returns how many bytes

@@ -393,6 +393,8 @@ impl Master {
                 files: self.files.clone(),
                 pillar: self.pillar.clone(),
                 reactor: self.reactor.clone(),
+                // No simulated operator uploads a binary, so none has to survive a restart.
+                binaries: Arc::new(MemoryRepository::default()),
             },
             flush: FlushBy::Caller,
             disk_work: DiskWork::InPlace,

@@ -25,6 +25,7 @@ use cache::ObjectCache;
 use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_sls::BASE;
+use saltern_wire::binary::{self, BinaryId};
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
 use saltern_wire::files::TreeKind;
 use saltern_wire::master_options::top_file_path;
@@ -131,7 +132,7 @@ impl RemoteFiles {
         Staleness::of_used(&revisions.stale, |tree, name| match tree {
             TreeKind::Files => used.contains(name.as_str()),
             TreeKind::Pillar => pillar.iter().any(|used| used == name.as_str()),
-            TreeKind::Reactor => false,
+            TreeKind::Reactor | TreeKind::Binaries => false,
         })
     }
 
@@ -157,6 +158,20 @@ impl RemoteFiles {
             self.mark_used(environment);
         }
         self.revision(environment)?.map_or(Ok(None), |revision| revision.file(path))
+    }
+
+    /// Fetches the minion binary `id` if necessary, and returns the path of its content in the
+    /// local cache. The path stays valid as long as `self` lives. Returns `None` unless the call
+    /// is a job that the masters have opened for an upgrade to this binary.
+    ///
+    /// The content matches the commit in the job, but the caller must verify its SHA-256. Fails if
+    /// the binary cannot be fetched or cached.
+    pub fn binary(&self, id: &BinaryId) -> io::Result<Option<PathBuf>> {
+        let Some(commit) = self.revisions()?.binaries.get(id.environment()) else {
+            return Ok(None);
+        };
+        RemoteRevision::new(*commit, self.masters.clone(), self.cache.clone())
+            .file(binary::FILE_NAME)
     }
 
     /// Lists all files and directories under `dir`, recursively. Returns `None` if there is no such

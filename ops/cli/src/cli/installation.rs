@@ -103,7 +103,7 @@ pub(super) async fn read_master(
                 served.pillar_roots = overlay(sources, tree, &checkouts);
                 served.pillar_sources = pillar_sources(sources, &checkouts);
             }
-            TreeKind::Reactor => {}
+            TreeKind::Reactor | TreeKind::Binaries => {}
         }
     }
     Ok(Some(served))

@@ -45,7 +45,9 @@ impl Grant {
         let forced = true;
         match tree {
             TreeKind::Files => self.may_push(caller, tree, environment, forced),
-            TreeKind::Pillar | TreeKind::Reactor => self.require(caller, Role::Admin),
+            TreeKind::Pillar | TreeKind::Reactor | TreeKind::Binaries => {
+                self.require(caller, Role::Admin)
+            }
         }
     }
 
@@ -61,8 +63,9 @@ impl Grant {
         environment: &Environment,
         force: bool,
     ) -> Result<(), Denied> {
-        // A reaction acts with its rule's permissions, so its author gains those.
-        if tree == TreeKind::Reactor {
+        // A reaction acts with its rule's permissions, so its author gains those. A binary
+        // replaces the program that enforces every other permission on a minion.
+        if matches!(tree, TreeKind::Reactor | TreeKind::Binaries) {
             return self.require(caller, Role::Admin);
         }
 

@@ -168,6 +168,7 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
+        agent.upgrade
         publish.full_data publish.publish publish.runner
         schedule.copy schedule.move
         cp.get_template git.config_set slsutil.renderer state.high state.single state.template

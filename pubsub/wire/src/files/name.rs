@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// One of the file trees: state files, pillar or reaction files. Each has its own repository, so a
-/// pillar file cannot be fetched by its id as if it were a state file.
+/// One of the file trees: state files, pillar, reaction files or minion binaries. Each has its own
+/// repository, so a pillar file cannot be fetched by its id as if it were a state file.
 #[derive(
     Debug,
     Clone,
@@ -33,24 +33,30 @@ pub enum TreeKind {
     Pillar,
     /// The reaction files that are not under `salt://`. Only masters and admins read them.
     Reactor,
+    /// The minion binaries for upgrades. They are uploaded and removed under `/v1/binaries`.
+    Binaries,
 }
 
 impl TreeKind {
     /// All kinds of tree.
-    pub const ALL: [Self; 3] = [Self::Files, Self::Pillar, Self::Reactor];
+    pub const ALL: [Self; 4] = [Self::Files, Self::Pillar, Self::Reactor, Self::Binaries];
 
-    /// Returns the tree's name: `files`, `pillar` or `reactor`.
+    /// The trees whose files come from pushes, watched directories and git remotes.
+    pub const WITH_SOURCES: [Self; 3] = [Self::Files, Self::Pillar, Self::Reactor];
+
+    /// Returns the tree's name: `files`, `pillar`, `reactor` or `binaries`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Files => "files",
             Self::Pillar => "pillar",
             Self::Reactor => "reactor",
+            Self::Binaries => "binaries",
         }
     }
 
     /// Returns whether the tree may hold passwords, so that minions and viewers must not read it.
     pub fn is_confidential(self) -> bool {
-        self != Self::Files
+        matches!(self, Self::Pillar | Self::Reactor)
     }
 }
 
@@ -64,7 +70,7 @@ impl FromStr for TreeKind {
     type Err = FormatError;
 
     fn from_str(text: &str) -> Result<Self, FormatError> {
-        Self::ALL
+        Self::WITH_SOURCES
             .into_iter()
             .find(|kind| kind.as_str() == text)
             .ok_or_else(|| FormatError::TreeKind(truncate_for_message(text)))

@@ -5,6 +5,7 @@
 //! grant was not meant to allow, such as the environment of the package manager.
 
 mod account;
+mod agent;
 mod aliases;
 mod alternatives;
 mod archive;
@@ -49,6 +50,7 @@ use super::Entry;
 /// The rows of all modules.
 pub(super) const BY_MODULE: &[&[Entry]] = &[
     account::ROWS,
+    agent::ROWS,
     aliases::ROWS,
     alternatives::ROWS,
     archive::ROWS,

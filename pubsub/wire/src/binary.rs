@@ -1,0 +1,322 @@
+//! The minion binaries that admins upload for `saltern minion upgrade`.
+//!
+//! The masters store binaries in the tree [`TreeKind::Binaries`], and so replicate, repair, back up
+//! and serve them like any other file. Each binary is one environment of that tree, whose name is
+//! the binary's SHA-256 and whose revision has the single file [`FILE_NAME`].
+//!
+//! A job of [`UPGRADE`] has the SHA-256 as its argument, and names the binary's revision. That
+//! keeps the binary on the masters while the job is open (ADR 92).
+
+use crate::environment::{EnvironmentRecord, Source, SourceKind};
+use crate::files::{Environment, ObjectId, TreeKind};
+use crate::function::Invocation;
+use crate::{LogicalTime, Value};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use sha2::{Digest, Sha256};
+use std::{fmt, io};
+
+/// The execution function that makes a minion switch to an uploaded binary.
+pub const UPGRADE: &str = "agent.upgrade";
+
+/// The name of the only file in the revision of a binary.
+pub const FILE_NAME: &str = "saltern-minion";
+
+/// The number of binaries that the masters keep. A further upload removes the oldest. The limit is
+/// low because every master and every backup holds all of them.
+pub const BINARIES_KEPT: usize = 8;
+
+/// The maximum size of a binary, in bytes. It leaves room for a build with debug information.
+pub const BINARY_BYTES_MAX: u64 = 512 << 20;
+
+/// The size of the header of a 64-bit ELF file, in bytes.
+pub const ELF_HEADER_BYTES: usize = 64;
+
+/// The SHA-256 of a minion binary, as 64 hexadecimal digits.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
+pub struct BinaryId(Environment);
+
+/// A processor architecture for which a minion binary can be uploaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Architecture {
+    /// 64-bit x86.
+    #[serde(rename = "x86_64")]
+    X86_64,
+    /// 64-bit Arm.
+    #[serde(rename = "aarch64")]
+    Aarch64,
+}
+
+/// A minion binary that the masters store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BinaryRecord {
+    /// The SHA-256 of the binary.
+    pub sha256: BinaryId,
+    /// The processor architecture that the binary was built for.
+    pub architecture: Architecture,
+    /// The description that was given with the upload, such as the version.
+    pub description: String,
+    /// The cluster time of the upload.
+    pub uploaded: LogicalTime,
+    /// The admin who uploaded the binary.
+    pub by: String,
+    /// The git commit that holds the binary on the masters.
+    pub commit: ObjectId,
+}
+
+/// A minion binary, with the masters that have it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BinaryView {
+    /// The binary.
+    pub binary: BinaryRecord,
+    /// The names of the reachable masters that have the binary on disk.
+    pub masters: Vec<String>,
+}
+
+/// The reason why a text does not name a minion binary, or a file cannot be one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BinaryError {
+    /// The text is not a SHA-256.
+    #[error(
+        "invalid SHA-256 {0:?}; use all 64 hexadecimal digits in lower case, as `saltern minion \
+         binaries` lists them"
+    )]
+    Id(String),
+    /// The file does not begin like a 64-bit ELF executable.
+    #[error(
+        "the file is not a 64-bit Linux executable; use the program saltern-minion itself, not a \
+         package, an archive or a script"
+    )]
+    NotExecutable,
+    /// The executable is for another processor. The field is the number in its ELF header.
+    #[error(
+        "the executable is for an unsupported processor (ELF machine {0}); use a build for x86_64 \
+         or aarch64"
+    )]
+    Machine(u16),
+    /// The file has more than [`BINARY_BYTES_MAX`] bytes.
+    #[error(
+        "the file is larger than the limit of {} MiB for a minion binary; remove its debug \
+         information with `strip`",
+        BINARY_BYTES_MAX >> 20
+    )]
+    TooLarge,
+    /// The masters do not store the binary.
+    #[error("minion binary {0} not found; list the uploaded ones with `saltern minion binaries`")]
+    NotFound(BinaryId),
+}
+
+impl BinaryId {
+    /// Computes the SHA-256 of everything that `content` yields.
+    ///
+    /// Fails if reading fails.
+    pub fn of(mut content: impl io::Read) -> io::Result<Self> {
+        let mut hasher = Sha256::new();
+        let mut buffer = vec![0; 64 * 1024];
+        loop {
+            match content.read(&mut buffer)? {
+                0 => return hex::encode(hasher.finalize()).parse().map_err(io::Error::other),
+                count => hasher.update(&buffer[..count]),
+            }
+        }
+    }
+
+    /// Returns the binary that `call` makes a minion switch to, or `None` for any function but
+    /// [`UPGRADE`].
+    ///
+    /// Fails if the argument is missing or is not a SHA-256.
+    pub fn needed_by(call: &Invocation) -> Result<Option<Self>, BinaryError> {
+        if call.function != UPGRADE {
+            return Ok(None);
+        }
+        match call.arguments.first().or_else(|| call.keywords.get("sha256")) {
+            Some(Value::String(text)) => text.parse().map(Some),
+            other => {
+                let text = other.map(Value::to_string).unwrap_or_default();
+                Err(BinaryError::Id(text.chars().take(80).collect()))
+            }
+        }
+    }
+
+    /// Returns the 64 hexadecimal digits.
+    pub fn as_str(&self) -> &str {
+        self.0.as_str()
+    }
+
+    /// Returns the first 12 hexadecimal digits, for display.
+    pub fn short(&self) -> &str {
+        &self.as_str()[..12]
+    }
+
+    /// Returns the name of the environment that holds this binary.
+    pub fn environment(&self) -> &Environment {
+        &self.0
+    }
+}
+
+impl std::str::FromStr for BinaryId {
+    type Err = BinaryError;
+
+    fn from_str(text: &str) -> Result<Self, BinaryError> {
+        let is_digest =
+            text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        match Environment::new(text) {
+            Ok(name) if is_digest => Ok(Self(name)),
+            Ok(_) | Err(_) => Err(BinaryError::Id(text.chars().take(80).collect())),
+        }
+    }
+}
+
+impl Serialize for BinaryId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for BinaryId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+impl fmt::Display for BinaryId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(self.as_str())
+    }
+}
+
+impl Architecture {
+    /// Reads the architecture of an executable from its first [`ELF_HEADER_BYTES`] bytes.
+    ///
+    /// Fails unless they describe a little-endian 64-bit executable for a supported processor.
+    pub fn of_executable(header: &[u8]) -> Result<Self, BinaryError> {
+        // The offsets and numbers are those of elf(5).
+        const ET_EXEC: u16 = 2;
+        const ET_DYN: u16 = 3;
+        const EM_X86_64: u16 = 62;
+        const EM_AARCH64: u16 = 183;
+
+        if header.len() < ELF_HEADER_BYTES || !header.starts_with(b"\x7fELF\x02\x01") {
+            return Err(BinaryError::NotExecutable);
+        }
+
+        let file_type = u16::from_le_bytes([header[16], header[17]]);
+        if !matches!(file_type, ET_EXEC | ET_DYN) {
+            return Err(BinaryError::NotExecutable);
+        }
+
+        match u16::from_le_bytes([header[18], header[19]]) {
+            EM_X86_64 => Ok(Self::X86_64),
+            EM_AARCH64 => Ok(Self::Aarch64),
+            machine => Err(BinaryError::Machine(machine)),
+        }
+    }
+
+    /// Returns the name that `uname -m` prints, which is also the value of the grain `cpuarch`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::X86_64 => "x86_64",
+            Self::Aarch64 => "aarch64",
+        }
+    }
+
+    /// Returns the source of the revision `commit`, which holds a binary for this architecture.
+    pub fn source(self, commit: ObjectId) -> Source {
+        Source {
+            kind: SourceKind::Directory,
+            name: self.as_str().into(),
+            rank: 0,
+            layer: commit,
+            commit: None,
+            master: None,
+            top_file: None,
+        }
+    }
+
+    /// Returns the architecture of a revision with `sources`, or `None` if they are not those of a
+    /// binary.
+    pub fn of_sources(sources: &[Source]) -> Option<Self> {
+        let [source] = sources else { return None };
+        [Self::X86_64, Self::Aarch64].into_iter().find(|known| known.as_str() == source.name)
+    }
+}
+
+impl fmt::Display for Architecture {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(self.as_str())
+    }
+}
+
+impl BinaryRecord {
+    /// Returns the binary that the environment `record` holds, or `None` if it is an environment of
+    /// another tree.
+    pub fn of(record: &EnvironmentRecord) -> Option<Self> {
+        if record.tree != TreeKind::Binaries {
+            return None;
+        }
+
+        let revision = &record.current;
+        Some(Self {
+            sha256: record.name.as_str().parse().ok()?,
+            architecture: Architecture::of_sources(&revision.sources)?,
+            description: revision.subject.clone(),
+            uploaded: revision.time,
+            by: revision.by.clone(),
+            commit: revision.commit,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The SHA-256 of `abc`, from FIPS 180-2.
+    const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+    fn header(file_type: u8, machine: u8) -> Vec<u8> {
+        let mut header = b"\x7fELF\x02\x01".to_vec();
+        header.resize(ELF_HEADER_BYTES, 0);
+        header[16] = file_type;
+        header[18] = machine;
+        header
+    }
+
+    #[test]
+    fn a_binary_is_named_by_all_digits_of_its_sha256() {
+        assert_eq!(BinaryId::of(&b"abc"[..]).unwrap().as_str(), ABC);
+
+        for text in [&ABC[1..], &ABC.to_uppercase(), "base", ""] {
+            let error = text.parse::<BinaryId>().unwrap_err();
+            assert!(error.to_string().starts_with("invalid SHA-256"), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_an_upgrade_needs_a_binary() {
+        let needed_by = |function: &str, words: &[String]| {
+            BinaryId::needed_by(&Invocation::from_words(function, words).unwrap())
+        };
+        let id: BinaryId = ABC.parse().unwrap();
+
+        assert_eq!(needed_by(UPGRADE, &[ABC.into()]), Ok(Some(id.clone())));
+        assert_eq!(needed_by(UPGRADE, &[format!("sha256={ABC}")]), Ok(Some(id)));
+        assert_eq!(needed_by(UPGRADE, &[]), Err(BinaryError::Id(String::new())));
+        assert_eq!(needed_by("test.echo", &[ABC.into()]), Ok(None));
+    }
+
+    #[test]
+    fn only_executables_for_a_supported_processor_have_an_architecture() {
+        let of = Architecture::of_executable;
+
+        assert_eq!(of(&header(2, 62)), Ok(Architecture::X86_64));
+        assert_eq!(of(&header(3, 183)), Ok(Architecture::Aarch64));
+        assert_eq!(of(&header(3, 243)), Err(BinaryError::Machine(243)));
+
+        // An object file, a truncated header and a script.
+        assert_eq!(of(&header(1, 62)), Err(BinaryError::NotExecutable));
+        assert_eq!(of(&header(2, 62)[..20]), Err(BinaryError::NotExecutable));
+        assert_eq!(of(&b"#!/bin/sh\n".repeat(9)), Err(BinaryError::NotExecutable));
+    }
+}
