@@ -20,6 +20,7 @@
 //!   jobs/JID.{reboot,sealed}  a state run that continues after a reboot
 //!   startup_reboot            when `startup_states` last rebooted the host
 //!   output/JID   the recent output of a followed job, with secrets masked (see `live`)
+//!   programs/    the minion programs that masters have sent (see `saltern_states::upgrade`)
 //!   statistics/  the rows of statistics that wait for a master (see `statistics`)
 //!   reserve/     space reserved so that jobs can run on a full disk (see `reserve`)
 //! ```

@@ -54,6 +54,13 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
             let record = |reply| LoopRequest::Schedule(ScheduleRequest::Record(finished, reply));
             Response::Event(loop_handle.request(record).await.ok()?)
         }
+        // Only `saltern-minion run` can replace its program, and it takes these requests itself.
+        Request::Upgrade(_) => Response::Agent(Err(
+            "this minion was not started by `saltern-minion run`, so it cannot replace its \
+             program; if the host is attached over SSH, upgrade the machine that runs `saltern \
+             ssh attach`"
+                .into(),
+        )),
         Request::Agent(call) => {
             let context = loop_handle.request(LoopRequest::Context).await.ok()?;
             let Outcome { success, value, .. } =

@@ -11,6 +11,7 @@
 //!   policy     decides which calls go to stock Salt, and which a read-only (shadow) minion allows
 //!   secrets    remembers the secrets that this minion was given, so that results can mask them
 //!   settings   the configuration of all this, as plain values
+//!   upgrade    keeps the minion programs that the masters have distributed
 //! ```
 //!
 //! Start at [`run()`]. This crate has no session with a master and keeps no journal of jobs: both
@@ -25,6 +26,7 @@ pub mod policy;
 mod run;
 mod secrets;
 mod settings;
+pub mod upgrade;
 
 pub use run::PendingReboot;
 pub use run::{

@@ -31,6 +31,7 @@ impl Masters for RecordingAgent {
             Request::Master(_)
             | Request::Agent(_)
             | Request::Record(_)
+            | Request::Upgrade(_)
             | Request::Definitions(_) => Response::Master(Ok(CallResponse::Freezes(Vec::new()))),
         };
         Box::new(|| Ok(response))

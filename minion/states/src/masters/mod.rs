@@ -16,6 +16,7 @@ mod socket;
 
 pub use socket::{SocketMasters, serve};
 
+use crate::upgrade::UpgradeRequest;
 use futures::future::BoxFuture;
 use saltern_wire::Value;
 use saltern_wire::catalog::{self, Flag};
@@ -65,6 +66,8 @@ pub enum Request {
     Definitions(Box<PillarDefinitions>),
     /// A finished call that the agent stores and then reports to the masters as a job.
     Record(Box<FinishedCall>),
+    /// A step of `agent.upgrade`. The response is [`Response::Agent`].
+    Upgrade(UpgradeRequest),
 }
 
 /// A call of `salt-call --return`, with its outcome.
@@ -85,6 +88,7 @@ impl Request {
         let call = match self {
             Self::Master(_) | Self::Definitions(_) => return true,
             Self::Event(_) | Self::Record(_) => return false,
+            Self::Upgrade(request) => return matches!(request, UpgradeRequest::Check),
             Self::Agent(call) => call,
         };
 
@@ -160,6 +164,18 @@ pub trait Masters: Send + Sync {
         match self.request(Request::Definitions(Box::new(definitions)))()? {
             Response::Definitions(result) => result,
             Response::Master(_) | Response::Agent(_) | Response::Event(_) => {
+                Err(UNEXPECTED_RESPONSE.into())
+            }
+        }
+    }
+
+    /// Passes a step of `agent.upgrade` to the agent, and waits for its response.
+    ///
+    /// Fails if the agent refuses the step or cannot be reached.
+    fn upgrade(&self, request: UpgradeRequest) -> Result<(), String> {
+        match self.request(Request::Upgrade(request))()? {
+            Response::Agent(result) => result.map(drop),
+            Response::Master(_) | Response::Event(_) | Response::Definitions(_) => {
                 Err(UNEXPECTED_RESPONSE.into())
             }
         }

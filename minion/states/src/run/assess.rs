@@ -32,6 +32,7 @@ impl Masters for StubAgent {
             }
             Request::Agent(_)
             | Request::Record(_)
+            | Request::Upgrade(_)
             | Request::Master(_)
             | Request::Event(_)
             | Request::Definitions(_) => {
