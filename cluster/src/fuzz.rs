@@ -445,7 +445,7 @@ fn fuzz_api_header() {
 fn fuzz_state_return() {
     saltern_wire::fuzz!("state_return", |bytes: &[u8]| {
         let value = serde_json::from_slice(bytes).unwrap_or_default();
-        let Some(states) = saltern_delivery::watch::changes::parse_state_results(&value) else {
+        let Some(states) = saltern_wire::api::grouping::parse_state_results(&value) else {
             return false;
         };
         assert!(states.iter().all(|state| state.details(3).len() <= 3));

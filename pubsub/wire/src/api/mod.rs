@@ -22,6 +22,7 @@ pub mod drill_reports;
 mod error;
 pub mod event;
 pub mod files;
+pub mod grouping;
 mod history;
 pub mod host;
 mod join;
