@@ -50,4 +50,9 @@ impl Binaries {
             swarm: find("saltern-swarm")?,
         })
     }
+
+    /// Returns the path of the statically linked minion, which is beside the command line.
+    pub fn static_minion(&self) -> PathBuf {
+        self.cli.with_file_name("saltern-minion-x86_64")
+    }
 }

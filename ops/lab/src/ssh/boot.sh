@@ -65,11 +65,12 @@ rm -rf /etc/{passwd,group,shadow,gshadow}{,-} /etc/ssh/ssh_host_* /etc/sudoers.d
 printf '%s\n' "root:x:0:0::/root:$shell" "$accounts" "sshd:x:100:65534::/run/sshd:/bin/false" \
     >/etc/passwd
 echo "$groups" >/etc/group
+homes=/home
 id=1000
 for user in deploy guarded plain; do
-    echo "$user:x:$id:$id::/home/$user:$shell" >>/etc/passwd
+    echo "$user:x:$id:$id::$homes/$user:$shell" >>/etc/passwd
     echo "$user:x:$id:" >>/etc/group
-    install -d -o $id -g $id "/home/$user"
+    install -d -o $id -g $id "$homes/$user"
     id=$((id + 1))
 done
 (umask 077 && sed 's/:.*/:*:20000::::::/' /etc/passwd >/etc/shadow)

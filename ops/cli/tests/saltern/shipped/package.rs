@@ -16,10 +16,11 @@ use std::process::Command;
 const SUPPRESSED_TAG: &str = "custom-library-search-path";
 
 /// The paths that must exist after installing the packages, each with its file mode.
-const INSTALLED_PATHS: [(&str, u32); 27] = [
+const INSTALLED_PATHS: [(&str, u32); 28] = [
     ("usr/bin/saltern", 0o755),
     ("usr/bin/saltern-master", 0o755),
     ("usr/bin/saltern-minion", 0o755),
+    ("usr/bin/saltern-minion-x86_64", 0o755),
     ("usr/share/bash-completion/completions/saltern", 0o644),
     ("usr/share/zsh/vendor-completions/_saltern", 0o644),
     ("usr/share/fish/vendor_completions.d/saltern.fish", 0o644),
@@ -285,7 +286,7 @@ fn copy_rocksdb_library(scratch: &Path) -> Option<PathBuf> {
 /// Checks that the programs installed under `scratch` print their version and help, and that the
 /// manual page renders.
 fn check_installed_programs_run(scratch: &Path) {
-    for program in ["saltern", "saltern-master", "saltern-minion"] {
+    for program in ["saltern", "saltern-master", "saltern-minion", "saltern-minion-x86_64"] {
         let output = Command::new(scratch.join("usr/bin").join(program))
             .arg("--version")
             .output()
