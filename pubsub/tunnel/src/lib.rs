@@ -16,8 +16,11 @@ pub mod call;
 mod error;
 pub mod install;
 mod pipes;
+pub mod relay;
 mod start;
 mod stream;
+#[cfg(test)]
+mod tests;
 mod tunnel;
 
 pub use error::TunnelError;
