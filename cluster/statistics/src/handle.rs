@@ -180,8 +180,17 @@ impl Statistics {
     /// Returns the newest row of the host `ordinal`, or `None` if it has no rows. This is much
     /// cheaper than [`Statistics::newest`], which may have to decode the schema.
     pub fn newest_row(&self, ordinal: Ordinal) -> Result<Option<StoredRow>, StatisticsError> {
+        Ok(self.newest_row_and_interval(ordinal)?.map(|(row, _)| row))
+    }
+
+    /// Like [`Statistics::newest_row`], but also returns the host's interval in milliseconds.
+    pub(crate) fn newest_row_and_interval(
+        &self,
+        ordinal: Ordinal,
+    ) -> Result<Option<(StoredRow, u64)>, StatisticsError> {
         self.with_database(|database| {
-            self.current_host(database, ordinal)?.map(|host| decode_row(&host.row)).transpose()
+            let Some(host) = self.current_host(database, ordinal)? else { return Ok(None) };
+            Ok(Some((decode_row(&host.row)?, host.interval_ms)))
         })
     }
 

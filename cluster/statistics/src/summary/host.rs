@@ -26,8 +26,26 @@ pub(super) struct Entry {
     /// The time between the host's samples, in milliseconds.
     interval_ms: u64,
     layout: Arc<Layout>,
+    /// The processor times in the rows of the last few intervals, oldest first.
+    cpu_readings: Vec<CpuReading>,
     /// The trends in each of the [`WINDOWS`].
     trends: [Trends; 2],
+}
+
+/// The counters of processor time in one row.
+#[derive(Debug, Clone, Copy)]
+struct CpuReading {
+    /// The time of the row, in milliseconds since the Unix epoch.
+    time_ms: u64,
+    busy_seconds: f64,
+    total_seconds: f64,
+}
+
+impl CpuReading {
+    fn of(row: &StoredRow, layout: &Layout) -> Self {
+        let (busy_seconds, total_seconds) = layout.cpu_seconds(&row.values);
+        Self { time_ms: row.time_ms, busy_seconds, total_seconds }
+    }
 }
 
 /// The trends of a host's file systems in one window.
@@ -61,25 +79,23 @@ impl Entry {
         previous: Option<&Self>,
         renew: Renew,
     ) -> Result<Option<(Self, Vec<FilesystemUsage>)>, StatisticsError> {
-        let Some(row) = statistics.newest_row(ordinal)? else { return Ok(None) };
+        let Some((row, interval_ms)) = statistics.newest_row_and_interval(ordinal)? else {
+            return Ok(None);
+        };
         let now_ms = statistics.now_ms();
 
-        // Decoding a schema is the most expensive step. It is needed if the series have changed,
-        // or if the interval may have.
-        let reusable = previous.filter(|entry| {
-            renew == Renew::Nothing
-                && entry.layout.schema == row.schema
-                && row.time_ms.saturating_sub(entry.time_ms) <= 2 * entry.interval_ms
-        });
-        let (row, layout, interval_ms) = match reusable {
-            Some(entry) => (row, Arc::clone(&entry.layout), entry.interval_ms),
+        // Decoding a schema is the most expensive step, and is needed only for a new one.
+        let layout = match previous.filter(|entry| entry.layout.schema == row.schema) {
+            Some(entry) => Arc::clone(&entry.layout),
             None => {
-                let Some(newest) = statistics.newest(ordinal)? else { return Ok(None) };
-                let layout = Arc::new(Layout::of(newest.row.schema, &newest.schema));
-                (newest.row, layout, cast::millis(newest.interval))
+                let Some(schema) = statistics.schema(row.schema)? else { return Ok(None) };
+                Arc::new(Layout::of(row.schema, &schema))
             }
         };
         let history = History { statistics, ordinal, newest: &row, layout: &layout };
+
+        let known_readings = previous.map_or(&[][..], |entry| &entry.cpu_readings);
+        let cpu_readings = history.cpu_readings(known_readings, interval_ms)?;
 
         let mut trends = previous.map(|entry| entry.trends.clone()).unwrap_or_default();
         for (trends, (window, resolution, lifetime_ms)) in trends.iter_mut().zip(WINDOWS) {
@@ -99,7 +115,7 @@ impl Entry {
         let summary = HostSummary {
             sampled: LogicalTime::from_unix_micros(row.time_ms.saturating_mul(1_000)),
             is_current: is_current(row.time_ms, interval_ms, now_ms),
-            cpu_percent: history.cpu_percent(interval_ms)?,
+            cpu_percent: cpu_percent(&cpu_readings),
             load: layout.load(&row.values),
             processors: layout.processors(&row.values),
             memory_percent: layout.memory_percent(&row.values),
@@ -110,7 +126,9 @@ impl Entry {
             failing_checks: layout.failing_checks(&row.values),
         };
         let summary = Arc::new(summary);
-        Ok(Some((Self { summary, time_ms: row.time_ms, interval_ms, layout, trends }, filesystems)))
+        let time_ms = row.time_ms;
+        let entry = Self { summary, time_ms, interval_ms, layout, cpu_readings, trends };
+        Ok(Some((entry, filesystems)))
     }
 
     /// Returns whether the summarized row is still current at `now_ms`.
@@ -131,6 +149,17 @@ pub(super) fn urgency(usage: &FilesystemUsage) -> f64 {
         Some(seconds) => -(seconds as f64),
         None => usage.used_percent - 1e9,
     }
+}
+
+/// Returns the usage of the processors from the earliest of `readings` to the last, in percent.
+/// Returns `None` if there is only one reading since the host has booted.
+fn cpu_percent(readings: &[CpuReading]) -> Option<f64> {
+    let last = readings.last()?;
+    let since = |earlier: &CpuReading| {
+        let busy_seconds = last.busy_seconds - earlier.busy_seconds;
+        figures::percent(busy_seconds, last.total_seconds - earlier.total_seconds)
+    };
+    readings.iter().map(since).find(|percent| percent.is_finite())
 }
 
 fn is_current(time_ms: u64, interval_ms: u64, now_ms: u64) -> bool {
@@ -160,18 +189,29 @@ struct History<'a> {
 }
 
 impl History<'_> {
-    /// Returns the usage of the processors during the last few intervals, in percent. Returns
-    /// `None` if there is only one row since the host has booted.
-    fn cpu_percent(&self, interval_ms: u64) -> Result<Option<f64>, StatisticsError> {
-        let (busy, total) = self.layout.cpu_seconds(&self.newest.values);
+    /// Returns the processor times of the last few intervals, oldest first. The store is read only
+    /// if rows may lie between the `known` readings and the newest row.
+    fn cpu_readings(
+        &self,
+        known: &[CpuReading],
+        interval_ms: u64,
+    ) -> Result<Vec<CpuReading>, StatisticsError> {
+        let period_ms = u64::from(STALE_INTERVALS) * interval_ms;
+        let newest_ms = self.newest.time_ms;
+        let follows = |last: &CpuReading| {
+            last.time_ms < newest_ms && newest_ms - last.time_ms <= interval_ms + interval_ms / 2
+        };
 
-        let mut usage = None;
-        self.visit(u64::from(STALE_INTERVALS) * interval_ms, Resolution::Fine, |row, layout| {
-            let (earlier_busy, earlier_total) = layout.cpu_seconds(&row.values);
-            let percent = figures::percent(busy - earlier_busy, total - earlier_total);
-            usage = usage.or(Some(percent).filter(|percent| percent.is_finite()));
-        })?;
-        Ok(usage)
+        let mut readings = Vec::new();
+        if known.last().is_some_and(follows) {
+            readings.extend(known.iter().filter(|each| newest_ms - each.time_ms <= period_ms));
+            readings.push(CpuReading::of(self.newest, self.layout));
+        } else {
+            self.visit(period_ms, Resolution::Fine, |row, layout| {
+                readings.push(CpuReading::of(row, layout));
+            })?;
+        }
+        Ok(readings)
     }
 
     /// Returns the trend in `window` of each file system of the newest row that has one.

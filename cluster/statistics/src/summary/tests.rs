@@ -76,3 +76,28 @@ fn a_silent_host_keeps_its_figures_but_is_not_current_until_it_reports_again() {
     let back = summaries.get(host).unwrap();
     assert_eq!((back.is_current, back.load, &back.running_out), (true, Some(2.0), &None));
 }
+
+#[test]
+fn the_usage_of_processors_is_the_same_whether_rows_arrive_singly_or_together() {
+    let hosts = TestHosts::new();
+    let summaries = Summaries::default();
+    let mut usages = Vec::new();
+
+    // The processors are idle for four minutes and then busy. No refresh follows minute 6.
+    for minute in 0..9_u32 {
+        hosts.advance(MINUTE_MS);
+        let seconds = f64::from(minute) * 60.0;
+        let busy = (seconds - 240.0).max(0.0) / seconds.max(1.0);
+        let host = hosts.insert(1, &[hosts.statistics.now_ms()], |_| machine(seconds, busy));
+        if minute == 6 {
+            continue;
+        }
+
+        summaries.refresh(&hosts.statistics).unwrap();
+        let usage = summaries.get(host).unwrap().cpu_percent;
+        assert_eq!(usage, refreshed(&hosts).get(host).unwrap().cpu_percent, "minute {minute}");
+        usages.extend(usage.map(f64::round));
+    }
+
+    assert_eq!(usages, [0.0, 0.0, 0.0, 0.0, 33.0, 100.0, 100.0]);
+}
