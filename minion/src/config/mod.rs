@@ -9,6 +9,7 @@ pub mod id;
 pub mod keys;
 pub mod load;
 pub mod publish_port;
+pub(crate) mod roster;
 mod salt;
 pub mod salt_import;
 pub mod source;

@@ -58,7 +58,8 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
     build_config(parse(text)?, "host").map(drop).map_err(|error| error.to_string())
 }
 
-fn parse(text: &str) -> Result<MinionKeys, String> {
+/// Parses the `text` of a configuration file. Fails with the reason.
+pub(super) fn parse(text: &str) -> Result<MinionKeys, String> {
     parse_file(Path::new("minion.yaml"), text).map_err(|error| error.reason())
 }
 

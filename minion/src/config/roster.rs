@@ -1,0 +1,94 @@
+//! Converts the `minion_opts` and `grains` of a roster entry to the keys of this minion.
+//!
+//! The options have Salt's names, and are converted as `saltern-minion import` does.
+
+use super::keys::MinionKeys;
+use super::salt_import;
+use saltern_salt_config::{DIR_DEFAULT, Role, SaltConfig};
+use saltern_wire::{Map, Value};
+use std::collections::BTreeMap;
+
+/// Returns the keys that `minion_opts` and `grains` set. Fails like [`convert`].
+pub(crate) fn keys(minion_opts: &Map, grains: &Map) -> Result<MinionKeys, String> {
+    parse(&convert(minion_opts, grains)?)
+}
+
+/// Returns `minion_opts` and `grains` as the content of a `minion.yaml`. The grains override those
+/// in `minion_opts`. The key `master` is present only if `minion_opts` has it.
+///
+/// Fails with a message for the operator if an option is invalid or unsupported.
+pub(crate) fn convert(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
+    if minion_opts.is_empty() && grains.is_empty() {
+        return Ok(Map::new());
+    }
+
+    let mut options = minion_opts.clone();
+    if let Value::Object(configured) = options.entry("grains").or_insert(Map::new().into()) {
+        configured.extend(grains.clone());
+    }
+    let salt = SaltConfig {
+        role: Role::Minion,
+        dir: DIR_DEFAULT.into(),
+        options,
+        origins: BTreeMap::new(),
+        static_grains: Map::new(),
+        cached_id: None,
+    };
+
+    let conversion = saltern_salt_config::convert(&salt, &salt_import::check);
+    let mut lost: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
+    let has_master = minion_opts.contains_key("master");
+    if !has_master && minion_opts.contains_key("master_port") {
+        lost.push("`master_port`: it needs `master`".into());
+    }
+    if !lost.is_empty() {
+        return Err(format!("cannot use the roster's minion_opts or grains: {}", lost.join("; ")));
+    }
+
+    // The conversion adds Salt's default, the host `salt`.
+    let mut converted = conversion.keys;
+    if !has_master {
+        converted.shift_remove("master");
+    }
+    Ok(converted)
+}
+
+/// Parses the `content` of a `minion.yaml`. Fails with the reason if a key is unknown or has the
+/// wrong type.
+pub(crate) fn parse(content: &Map) -> Result<MinionKeys, String> {
+    // JSON is YAML too.
+    salt_import::parse(&Value::Object(content.clone()).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn map(value: Value) -> Map {
+        value.as_object().cloned().expect("a mapping")
+    }
+
+    #[test]
+    fn the_grains_of_the_roster_override_those_of_its_options() {
+        let options = map(json!({"mine_interval": 5, "grains": {"role": "db", "dc": "x"}}));
+
+        let keys = keys(&options, &map(json!({"role": "web"}))).expect("supported");
+
+        assert_eq!(keys.grains, Some(map(json!({"role": "web", "dc": "x"}))));
+        assert_eq!(keys.mine_interval, Some(5));
+        assert_eq!(keys.master, None);
+    }
+
+    #[test]
+    fn an_option_whose_effect_would_be_lost_is_refused() {
+        for (options, name) in [
+            (json!({"id_function": "a.b"}), "id_function"),
+            (json!({"master_port": 1}), "master_port"),
+        ] {
+            let message = keys(&map(options), &Map::new()).expect_err(name);
+            assert!(message.starts_with("cannot use the roster's minion_opts"), "{message}");
+            assert!(message.contains(name), "{message}");
+        }
+    }
+}
