@@ -11,6 +11,10 @@ use std::sync::Arc;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    if let Some(code) = saltern_ssh::login::askpass::run_if_invoked(&arguments) {
+        return ExitCode::from(code);
+    }
+
     let invoked_as =
         arguments.first().and_then(|name| compat::salt_command_from_path(&name.to_string_lossy()));
     if let Some(salt_command) = invoked_as {

@@ -27,3 +27,7 @@ pub use error::TunnelError;
 pub use start::{START_BYTES_MAX, Start};
 pub use stream::{Stream, StreamReceiver, StreamSender};
 pub use tunnel::{End, STREAMS_MAX, Tunnel};
+
+/// The line that `saltern-minion stdio` writes before the tunnel begins. A caller that has not seen
+/// it knows that the minion did not start, and so that nothing has run.
+pub const GREETING: &str = "saltern-tunnel 1\n";

@@ -10,7 +10,7 @@ mod install;
 use super::{MinionCliError, run_once};
 use rustix::fs::Mode;
 use rustix::io::FdFlags;
-use saltern_tunnel::{End, START_BYTES_MAX, Start, Tunnel};
+use saltern_tunnel::{End, GREETING, START_BYTES_MAX, Start, Tunnel};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::process::ExitCode;
@@ -49,8 +49,11 @@ async fn serve(tunnel: &Tunnel) -> Result<ExitCode, MinionCliError> {
     }
 }
 
-/// Starts the tunnel on standard input and output, which are pipes or sockets.
+/// Greets the caller, and starts the tunnel on standard input and output, which are pipes or
+/// sockets.
 fn open_tunnel() -> io::Result<Tunnel> {
+    rustix::io::write(io::stdout(), GREETING.as_bytes())?;
+
     // Tokio's own standard input reads in a thread, which would delay the exit.
     let reader = pipe::Receiver::from_owned_fd_unchecked(take(io::stdin().as_fd())?)?;
     let writer = pipe::Sender::from_owned_fd_unchecked(take(io::stdout().as_fd())?)?;

@@ -1,0 +1,128 @@
+//! Turns a roster's entry into the arguments of `ssh`. No argument contains a password.
+
+use super::error::LoginError;
+use crate::roster::{Host, HostKeys};
+use std::ffi::OsString;
+
+/// The options that every login gets, unless the roster's `ssh_options` say otherwise.
+const DEFAULTS: [&str; 7] = [
+    // Prompts go to our own askpass program, and the one for a host key shows its fingerprint.
+    "BatchMode=no",
+    "NumberOfPasswordPrompts=1",
+    // This level hides the server's banner, and keeps the reason for a failure.
+    "LogLevel=ERROR",
+    // These settings of `~/.ssh/config` are meant for interactive sessions.
+    "ClearAllForwardings=yes",
+    "RemoteCommand=none",
+    // A dead link ends `ssh` after a minute.
+    "ServerAliveInterval=15",
+    "ServerAliveCountMax=4",
+];
+
+/// Returns the arguments with which `ssh` runs `command` on `host`.
+///
+/// Fails if one of the host's options turns off the check of its key.
+pub(super) fn arguments(host: &Host, command: &str) -> Result<Vec<OsString>, LoginError> {
+    if let Some(option) = host.ssh_options.iter().find(|option| accepts_changed_keys(option)) {
+        return Err(LoginError::UnsafeOption(option.clone()));
+    }
+
+    // A terminal would alter the bytes of the program and of the tunnel.
+    let mut arguments: Vec<OsString> = vec!["-T".into()];
+    if let Some(file) = &host.ssh_config_file {
+        arguments.extend(["-F".into(), file.into()]);
+    }
+    if let Some(user) = &host.user {
+        arguments.extend(["-l".into(), user.into()]);
+    }
+    if let Some(port) = host.port {
+        arguments.extend(["-p".into(), port.to_string().into()]);
+    }
+    if let Some(key) = &host.priv_key {
+        arguments.extend(["-i".into(), key.into()]);
+    }
+
+    // The first value of an option wins.
+    for option in host.ssh_options.iter().cloned().chain(own_options(host)) {
+        arguments.extend(["-o".into(), option.into()]);
+    }
+
+    arguments.extend(["--".into(), host.host.as_str().into(), command.into()]);
+    Ok(arguments)
+}
+
+/// Returns the options that follow from the other keys of the roster, and the defaults.
+fn own_options(host: &Host) -> Vec<String> {
+    let host_keys = match host.host_keys {
+        HostKeys::Known => "ask",
+        HostKeys::AcceptNew => "accept-new",
+    };
+    let passwords = if host.passwd.is_some() { "yes" } else { "no" };
+
+    let mut options = vec![
+        format!("StrictHostKeyChecking={host_keys}"),
+        format!("ConnectTimeout={}", host.timeout.as_secs().max(1)),
+        format!("PasswordAuthentication={passwords}"),
+        format!("KbdInteractiveAuthentication={passwords}"),
+    ];
+    if host.identities_only {
+        options.push("IdentitiesOnly=yes".into());
+    }
+    options.extend(DEFAULTS.map(String::from));
+    options
+}
+
+/// Returns whether `option` makes `ssh` log in to a host whose key has changed.
+fn accepts_changed_keys(option: &str) -> bool {
+    let option = option.to_ascii_lowercase();
+    let mut words = option.split([' ', '\t', '=', '"', '\'']).filter(|word| !word.is_empty());
+    words.next() == Some("stricthostkeychecking")
+        && matches!(words.next(), Some("no" | "off" | "false"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::roster::Password;
+
+    fn host() -> Host {
+        Host::new("web-1".parse().unwrap(), "192.0.2.1")
+    }
+
+    fn line(host: &Host) -> String {
+        arguments(host, "true").unwrap().join(" ".as_ref()).into_string().unwrap()
+    }
+
+    #[test]
+    fn the_host_follows_two_dashes_and_no_argument_holds_a_password() {
+        let mut host = host();
+        host.passwd = Some(Password::new("hunter2"));
+        host.priv_passwd = Some(Password::new("hunter3"));
+
+        let line = line(&host);
+
+        assert!(line.ends_with(" -- 192.0.2.1 true"), "{line}");
+        assert!(!line.contains("hunter"), "{line}");
+    }
+
+    #[test]
+    fn the_options_of_the_roster_precede_the_defaults() {
+        let mut host = host();
+        host.ssh_options = vec!["ServerAliveInterval=5".into()];
+
+        let line = line(&host);
+
+        assert!(line.starts_with("-T -o ServerAliveInterval=5 -o "), "{line}");
+    }
+
+    #[test]
+    fn no_spelling_turns_off_the_check_of_host_keys() {
+        for option in ["StrictHostKeyChecking=no", " stricthostkeychecking = \"Off\""] {
+            let mut host = host();
+            host.ssh_options = vec![option.into()];
+
+            assert_eq!(arguments(&host, "true"), Err(LoginError::UnsafeOption(option.into())));
+        }
+        assert!(!accepts_changed_keys("StrictHostKeyChecking=accept-new"));
+    }
+}

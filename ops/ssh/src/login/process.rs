@@ -1,0 +1,130 @@
+//! Starts `ssh`, and keeps the end of what it writes to standard error.
+
+use super::askpass::Askpass;
+use super::error::{LoginError, quote};
+use super::options;
+use crate::roster::Host;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The number of bytes that are kept from the end of standard error. The longest message of `ssh`,
+/// about a changed host key, has about one kilobyte.
+const STDERR_BYTES_MAX: usize = 8192;
+
+/// The time that `ssh` gets to exit after its input has been closed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time for reading the rest of standard error after `ssh` has exited. A `ProxyCommand` or a
+/// shared connection may keep the pipe open for much longer.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A running `ssh`, which is killed when this value is dropped.
+pub struct SshProcess {
+    child: Child,
+    stderr: watch::Receiver<Vec<u8>>,
+    _stderr_reader: AbortOnDropHandle<()>,
+}
+
+/// The standard streams of `ssh`.
+pub(super) struct Pipes {
+    pub stdin: ChildStdin,
+    pub stdout: ChildStdout,
+    pub stderr: ChildStderr,
+}
+
+/// The way in which `ssh` has ended.
+pub(super) struct Exit {
+    /// The exit code, or `None` if `ssh` was killed.
+    pub code: Option<i32>,
+    /// The end of standard error, which is not sanitized.
+    pub stderr: String,
+}
+
+impl SshProcess {
+    /// Takes over `child`, and reads its standard error in a task.
+    pub(super) fn new(child: Child, stderr: ChildStderr) -> Self {
+        let (sender, receiver) = watch::channel(Vec::new());
+        let reader = AbortOnDropHandle::new(tokio::spawn(keep_tail(stderr, sender)));
+        Self { child, stderr: receiver, _stderr_reader: reader }
+    }
+
+    /// Ends `ssh` after its tunnel has broken, and returns the last message of `ssh` or of the
+    /// minion, or else the exit status. The result is one line that is safe to print.
+    pub async fn explain_exit(&mut self) -> String {
+        self.finish().await.last_words()
+    }
+
+    /// Waits briefly for `ssh` to exit, and kills it otherwise.
+    pub(super) async fn finish(&mut self) -> Exit {
+        let code = match tokio::time::timeout(EXIT_TIMEOUT, self.child.wait()).await {
+            Ok(status) => status.ok().and_then(|status| status.code()),
+            Err(_) => {
+                // Killing fails only if the process has exited in the meantime.
+                let _ = self.child.kill().await;
+                None
+            }
+        };
+
+        let drained = async { while self.stderr.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+        Exit { code, stderr: String::from_utf8_lossy(&self.stderr.borrow()).into_owned() }
+    }
+}
+
+impl Exit {
+    /// Returns the lines of standard error that are not empty.
+    pub fn lines(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.stderr.lines().map(str::trim).filter(|line| !line.is_empty())
+    }
+
+    /// Returns the sanitized last line of standard error, or else describes the exit status.
+    pub fn last_words(&self) -> String {
+        match (self.lines().next_back(), self.code) {
+            (Some(line), _) => quote(line),
+            (None, Some(code)) => format!("ssh exited with {code}"),
+            (None, None) => "ssh was killed".to_owned(),
+        }
+    }
+}
+
+/// Starts `ssh`, which runs `command` on `host` and sends its prompts to `askpass`.
+///
+/// Fails if an option is refused, or if `ssh` cannot be started.
+pub(super) fn spawn(
+    host: &Host,
+    askpass: &Askpass,
+    command: &str,
+) -> Result<(Child, Pipes), LoginError> {
+    let mut child = Command::new("ssh")
+        .args(options::arguments(host, command)?)
+        .env("SSH_ASKPASS", askpass.program())
+        .env("SSH_ASKPASS_REQUIRE", "force")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(|error| LoginError::Ssh(error.to_string()))?;
+
+    let pipes = Pipes {
+        stdin: child.stdin.take().expect("standard input is a pipe"),
+        stdout: child.stdout.take().expect("standard output is a pipe"),
+        stderr: child.stderr.take().expect("standard error is a pipe"),
+    };
+    Ok((child, pipes))
+}
+
+/// Reads `stderr` to its end, and keeps its last [`STDERR_BYTES_MAX`] bytes in `tail`.
+async fn keep_tail(mut stderr: ChildStderr, tail: watch::Sender<Vec<u8>>) {
+    let mut buffer = vec![0; STDERR_BYTES_MAX];
+    while let Ok(count @ 1..) = stderr.read(&mut buffer).await {
+        tail.send_modify(|tail| {
+            tail.extend_from_slice(&buffer[..count]);
+            tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
+        });
+    }
+}

@@ -1,0 +1,80 @@
+//! Runs a shell command on a host without the minion, for `salt-ssh -r`.
+
+use super::askpass::Askpass;
+use super::diagnosis::{SSH_FAILED, ssh_failure};
+use super::error::LoginError;
+use super::process::{self, DRAIN_TIMEOUT, Exit};
+use super::programs::Programs;
+use crate::roster::Host;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// The maximum size of each of a command's two outputs, which are held in memory.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+
+/// The result of a shell command. Its text comes from the host and is not sanitized.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RawOutput {
+    /// The command's standard output.
+    pub stdout: String,
+    /// The command's standard error, and any messages of `ssh`.
+    pub stderr: String,
+    /// The command's exit code. It is 255 if the link broke, and the result is then unknown.
+    pub exit_code: i32,
+}
+
+/// Runs `command` in the login shell of `host`, with empty input. As in Salt, the roster's `sudo`
+/// does not apply, and the command has no time limit.
+///
+/// Fails if `ssh` cannot log in, or if the command prints too much.
+pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawOutput, LoginError> {
+    let mut askpass = Askpass::new(programs.askpass())?;
+    let (mut child, pipes) = process::spawn(host, &askpass, command)?;
+    let ssh_id = child.id();
+    drop(pipes.stdin);
+
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
+    let run = async {
+        let reading = async {
+            tokio::try_join!(read(pipes.stdout, &mut stdout), read(pipes.stderr, &mut stderr))
+        };
+        let exited = async {
+            let _ = child.wait().await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            read = reading => read.map(drop),
+            () = exited => Ok(()),
+        }
+    };
+    tokio::select! {
+        result = run => result?,
+        error = askpass.serve(host, ssh_id) => return Err(error),
+    }
+
+    let code = child.wait().await.ok().and_then(|status| status.code());
+    let exit = Exit { code, stderr: String::from_utf8_lossy(&stderr).into_owned() };
+    if code == Some(SSH_FAILED)
+        && stdout.is_empty()
+        && let Some(error) = ssh_failure(host, &exit, askpass.unanswered())
+    {
+        return Err(error);
+    }
+
+    Ok(RawOutput {
+        stdout: String::from_utf8_lossy(&stdout).into_owned(),
+        stderr: exit.stderr,
+        exit_code: code.unwrap_or(SSH_FAILED),
+    })
+}
+
+/// Appends everything from `pipe` to `output`, and fails if that exceeds [`OUTPUT_BYTES_MAX`].
+async fn read(mut pipe: impl AsyncRead + Unpin, output: &mut Vec<u8>) -> Result<(), LoginError> {
+    while let Ok(1..) = pipe.read_buf(output).await {
+        if output.len() > OUTPUT_BYTES_MAX {
+            return Err(LoginError::TooMuchOutput);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! Tests the dialogue against the real script in this machine's `/bin/sh`, and against hosts that
+//! misbehave.
+
+use super::*;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tempfile::TempDir;
+
+/// A caller's programs and a host's directory, both in a temporary directory.
+struct Setup {
+    root: TempDir,
+    host: Host,
+}
+
+impl Setup {
+    fn new() -> Self {
+        let private = std::fs::Permissions::from_mode(0o700);
+        let root = tempfile::Builder::new().permissions(private).tempdir().unwrap();
+        let mut host = Host::new("web-1".parse().unwrap(), "web-1");
+        host.thin_dir = Some(format!("{}/a b'$(c)/thin/", root.path().display()));
+        Self { root, host }
+    }
+
+    fn thin_dir(&self) -> PathBuf {
+        normalize(self.host.thin_dir.as_deref()).into()
+    }
+
+    /// Returns programs whose minion only greets. Each `version` is another program.
+    fn programs(&self, version: u32) -> Programs {
+        let path = self.root.path().join(format!("saltern-minion-{}", std::env::consts::ARCH));
+        let padding = "#".repeat(3 * CHUNK_BYTES);
+        let text = format!("#!/bin/sh\nprintf '{GREETING}'\nexit\n#{version}{padding}\n");
+        let _ = std::fs::remove_file(&path);
+        std::fs::write(path, text).unwrap();
+        Programs::in_directory(self.root.path()).unwrap()
+    }
+
+    /// Runs the remote command here, and returns the number of bytes that were uploaded.
+    async fn log_in(&self, programs: &Programs) -> Result<u64, Interruption> {
+        let mut shell = tokio::process::Command::new("/bin/sh")
+            .args(["-c", &remote_command(&self.host)])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut dialogue = Dialogue::new(shell.stdout.take().unwrap(), shell.stdin.take().unwrap());
+
+        let sent = AtomicU64::new(0);
+        let progress = |upload: Upload| sent.store(upload.sent_bytes, Ordering::Relaxed);
+        let result = dialogue.start_minion(&self.host, programs, &progress).await;
+        drop(dialogue);
+        shell.wait().await.unwrap();
+        result.map(|()| sent.load(Ordering::Relaxed))
+    }
+
+    /// Leads the dialogue with a host that sends `output` and then nothing.
+    async fn listen_to(&self, output: &str) -> Result<(), Interruption> {
+        let (silence, _open) = tokio::io::duplex(1);
+        let mut dialogue = Dialogue::new(output.as_bytes().chain(silence), tokio::io::sink());
+        dialogue.start_minion(&self.host, &self.programs(1), &|_| {}).await
+    }
+
+    fn stored_files(&self) -> usize {
+        std::fs::read_dir(self.thin_dir()).unwrap().count()
+    }
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+}
+
+fn exposed(path: &Path) -> Result<u64, Interruption> {
+    Err(LoginError::Exposed(path.display().to_string()).into())
+}
+
+#[test]
+fn the_script_survives_the_quoting_of_every_login_shell() {
+    assert!(!script_line().contains(['\'', '\\', '!', '\n']));
+}
+
+#[tokio::test]
+async fn only_the_first_login_uploads_the_program() {
+    let setup = Setup::new();
+    let programs = setup.programs(1);
+    let size = std::fs::metadata(programs.local()).unwrap().len();
+
+    assert_eq!(setup.log_in(&programs).await, Ok(size));
+    assert_eq!(setup.log_in(&programs).await, Ok(0));
+    assert_eq!(std::fs::metadata(setup.thin_dir()).unwrap().permissions().mode() & 0o777, 0o700);
+}
+
+#[tokio::test]
+async fn simultaneous_first_logins_all_succeed() {
+    let setup = Setup::new();
+    let programs = setup.programs(1);
+
+    let results = futures::future::join_all((0..4).map(|_| setup.log_in(&programs))).await;
+
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    assert_eq!(setup.stored_files(), 1);
+}
+
+#[tokio::test]
+async fn the_last_two_programs_stay() {
+    let setup = Setup::new();
+
+    for version in 1..=4 {
+        setup.log_in(&setup.programs(version)).await.unwrap();
+    }
+
+    assert_eq!(setup.stored_files(), 2);
+    assert_eq!(setup.log_in(&setup.programs(4)).await, Ok(0));
+}
+
+#[tokio::test]
+async fn a_directory_that_other_users_could_change_is_refused() {
+    let setup = Setup::new();
+    let programs = setup.programs(1);
+    setup.log_in(&programs).await.unwrap();
+    let directory = setup.thin_dir();
+    let parent = directory.parent().unwrap();
+
+    set_mode(&directory, 0o755);
+    assert_eq!(setup.log_in(&programs).await, exposed(&directory));
+    set_mode(&directory, 0o700);
+
+    set_mode(parent, 0o777);
+    assert_eq!(setup.log_in(&programs).await, exposed(parent));
+    set_mode(parent, 0o1777);
+    assert_eq!(setup.log_in(&programs).await, Ok(0));
+
+    std::fs::rename(&directory, parent.join("moved")).unwrap();
+    std::os::unix::fs::symlink("moved", &directory).unwrap();
+    assert_eq!(setup.log_in(&programs).await, exposed(&directory));
+}
+
+#[tokio::test]
+async fn up_to_64_kib_before_the_marker_are_skipped() {
+    let setup = Setup::new();
+    let output = |noise| format!("{}\n{MARKER}start /opt\n{GREETING}", "x".repeat(noise));
+
+    assert_eq!(setup.listen_to(&output(64 << 10)).await, Ok(()));
+    assert_eq!(setup.listen_to(&output((64 << 10) + 1)).await, Err(LoginError::Noise.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_misbehaves_ends_the_login() {
+    let setup = Setup::new();
+    let upload = format!("upload {}", setup.programs(1).minions()[0].name);
+    let cases = [
+        ("start /opt", LoginError::Timeout { seconds: 60 }),
+        (upload.as_str(), LoginError::UploadStalled),
+        ("upload ../../etc/shadow", LoginError::Unexpected("upload ../../etc/shadow".into())),
+        ("system \x1b[2JDarwin arm64", LoginError::NotLinux("?[2JDarwin arm64".into())),
+        ("tool sha256sum", LoginError::MissingTool("sha256sum".into())),
+        ("damaged /opt", LoginError::Damaged("/opt".into())),
+    ];
+
+    for (reply, expected) in cases {
+        assert_eq!(setup.listen_to(&format!("{MARKER}{reply}\n")).await, Err(expected.into()));
+    }
+}
