@@ -35,6 +35,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use saltern_collectors::Collectors;
 use saltern_states::live::{self, Recorder};
 use saltern_states::masters::SocketMasters;
+use saltern_states::upgrade::Programs;
 use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
 use saltern_wire::cast;
 use saltern_wire::hold::RunSource;
@@ -91,7 +92,11 @@ impl SupervisedExecutor {
 
 impl Executor for SupervisedExecutor {
     fn facts(&self) -> Map {
-        grains::facts_with_tree(&self.dir)
+        let mut facts = grains::facts_with_tree(&self.dir);
+        if let Some(sha256) = Programs::at(self.dir.root()).running() {
+            facts.insert("saltern_sha256".into(), sha256.into());
+        }
+        facts
     }
 
     fn call(

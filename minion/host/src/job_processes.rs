@@ -96,6 +96,17 @@ pub fn kill_in_own_session(mark: &str) -> String {
     )
 }
 
+/// Returns the children of this process, including those that have exited and are not reaped yet.
+///
+/// Fails if the processes cannot be listed.
+pub fn own_children() -> io::Result<Vec<Pid>> {
+    let own_pid = getpid().as_raw_nonzero().get();
+    let processes = all_processes().map_err(io::Error::other)?;
+    let stats = processes.filter_map(|process| process.and_then(|process| process.stat()).ok());
+    let children = stats.filter(|stat| stat.ppid == own_pid);
+    Ok(children.filter_map(|stat| Pid::from_raw(stat.pid)).collect())
+}
+
 /// Returns the live processes of a Unix session.
 fn session_members(session: i64) -> io::Result<Vec<Pid>> {
     Ok(processes()?.into_iter().filter(|(_, of)| *of == session).map(|(pid, _)| pid).collect())

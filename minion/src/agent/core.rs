@@ -258,7 +258,7 @@ impl AgentCore {
         let path = dir.root().join(RUN_LOG_FILE);
         let sealer =
             Sealer::new(blake3::derive_key(RUN_LOG_KEY_CONTEXT, identity.seed().as_slice()));
-        let scheduler = Scheduler::open(
+        let mut scheduler = Scheduler::open(
             config.id.clone(),
             io.disk.clone(),
             path.clone(),
@@ -266,6 +266,9 @@ impl AgentCore {
             io.entropy.clone(),
         )
         .map_err(|source| JournalError { path, source })?;
+        if config.startup.is_repeated {
+            scheduler.skip_runs_on_start();
+        }
 
         let (request_sender, request_receiver) = mpsc::channel(64);
         let (ended, ended_receiver) = mpsc::unbounded_channel();
@@ -278,7 +281,7 @@ impl AgentCore {
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
             events: EventOutbox::open(io.disk.clone(), io.clock.clone(), dir.event_outbox())?,
-            has_announced_start: false,
+            has_announced_start: config.startup.is_repeated,
             scheduled: ScheduledRuns::new(scheduler),
             mine: MineValues::open(dir.clone(), incarnation_record.incarnation)?,
             facts: GrainStore::open(

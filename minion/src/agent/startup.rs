@@ -44,6 +44,10 @@ impl AgentCore {
     /// Must be called after the masters have the minion's grains, which they need for the pillar.
     pub(super) fn request_startup_states(&mut self) {
         let Some(states) = self.config.startup.states.take() else { return };
+        if self.config.startup.is_repeated {
+            return;
+        }
+
         let handle = self.loop_handle.clone();
         let call = Call::Startup(self.report.number, states);
         let request = async move {

@@ -72,7 +72,7 @@ pub(super) fn dir(text: &str) -> std::io::Result<PathBuf> {
 /// Runs the function named in `args`, prints its result and returns the exit code.
 pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
-    let config = args.settings.load()?;
+    let config = args.settings.load_or_hand_over()?;
     let outcome = run_function(config, args.trees, &args.function, &args.arguments)?;
 
     let text = match args.output {

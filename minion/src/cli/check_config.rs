@@ -28,6 +28,9 @@ pub(super) fn run(settings: SettingsArgs) -> Result<ExitCode, MinionCliError> {
     let (config, mut problems) = configured.build(variables(), flags, &grains::hostname());
     let Some(config) = config else { return Err(MinionCliError::config(problems.join("\n"))) };
 
+    // After an upgrade, it is the new program that has to start with this configuration.
+    super::upgrade::hand_over(&config.data_dir);
+
     if config.masters.is_empty() && (!has_master || problems.is_empty()) {
         problems.push(StartError::NoMaster.to_string());
     }

@@ -8,13 +8,14 @@ mod import;
 mod salt_call;
 mod stdio;
 mod tree;
+mod upgrade;
 mod watchdog;
 
 use crate::agent::Agent;
 use crate::config::Config;
 use crate::config::keys::{MinionKeys, OneOrMany};
 use crate::config::source::Configured;
-use crate::dir::{MinionDataDir, lock};
+use crate::dir::{DataDirLock, MinionDataDir, lock};
 use crate::disk_reserve::Reserve;
 use crate::grains;
 use crate::supervisor::{SupervisedExecutor, supervise};
@@ -24,6 +25,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::{self, StopSignals};
 use saltern_pubsub::stdio::{StderrLog, log_panics_as_errors, print_error, print_line};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_states::upgrade::Attempt;
 use saltern_wire::MinionId;
 use saltern_wire::exit_code::{self, ExitCodes};
 use saltern_wire::io::Io;
@@ -34,6 +36,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
+use upgrade::{Ending, Upgrades};
 
 /// The exit code for an invalid command line (`EX_USAGE` in sysexits.h).
 const EXIT_USAGE: u8 = 64;
@@ -175,6 +178,13 @@ impl SettingsArgs {
         build_config(configured, flags)
     }
 
+    /// Loads the configuration like [`Self::load`], unless an upgrade has replaced this program.
+    /// In that case the new program takes over the process.
+    fn load_or_hand_over(self) -> Result<Config, MinionCliError> {
+        let (configured, flags) = self.read();
+        build_config_or_hand_over(configured, flags)
+    }
+
     /// Reads the configuration files. Also returns the keys that these flags set.
     fn read(self) -> (Configured, MinionKeys) {
         let keys = MinionKeys {
@@ -193,7 +203,27 @@ impl SettingsArgs {
 /// Builds the configuration from the `configured` files, the environment and `flags`. Fails with
 /// one line for each problem.
 fn build_config(configured: Configured, flags: MinionKeys) -> Result<Config, MinionCliError> {
-    match configured.build(variables(), flags, &grains::hostname()) {
+    require_valid(configured.build(variables(), flags, &grains::hostname()))
+}
+
+/// Builds the configuration like [`build_config`], unless an upgrade has replaced this program. In
+/// that case the new program takes over the process.
+fn build_config_or_hand_over(
+    configured: Configured,
+    flags: MinionKeys,
+) -> Result<Config, MinionCliError> {
+    let built = configured.build(variables(), flags, &grains::hostname());
+
+    // A key that is unknown here may be valid for the new program, so problems do not count yet.
+    if let (Some(config), _) = &built {
+        upgrade::hand_over(&config.data_dir);
+    }
+    require_valid(built)
+}
+
+/// Returns the configuration that was `built`. Fails with one line for each of its problems.
+fn require_valid(built: (Option<Config>, Vec<String>)) -> Result<Config, MinionCliError> {
+    match built {
         (Some(config), problems) if problems.is_empty() => Ok(config),
         (Some(_) | None, problems) => Err(MinionCliError::config(problems.join("\n"))),
     }
@@ -250,7 +280,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
 
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
-        Command::Run { settings } => settings.load().and_then(run),
+        Command::Run { settings } => settings.load_or_hand_over().and_then(run),
         Command::Call(arguments) => call::run(arguments),
         Command::CheckConfig { settings } => check_config::run(settings),
         Command::Import(arguments) => import::run(arguments),
@@ -381,15 +411,18 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
         return Err(MinionCliError::config(crate::agent::StartError::NoCaFingerprint));
     }
 
-    let _lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
+    let lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
     config.id = resolve_id(&config)?;
     let salt_dir = std::path::Path::new(saltern_salt_config::DIR_DEFAULT);
     if let Some(warning) = crate::config::salt_import::warning_about(salt_dir, &config) {
         tracing::warn!("{warning}");
     }
 
+    let upgrades = Upgrades::open(&mut config)
+        .map_err(|error| MinionCliError { message: error.to_string(), code: EXIT_TEMPORARY })?;
+
     let runtime = build_runtime()?;
-    let result = runtime.block_on(serve(config));
+    let result = runtime.block_on(serve(config, lock, upgrades));
 
     // A function that hangs in the kernel must not delay the exit. Blocking threads hold nothing
     // that must be persisted, so they are not awaited.
@@ -397,13 +430,39 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     result
 }
 
-/// Starts the agent (the minion's main loop) and runs it until a stop signal arrives.
+/// Runs the agent (the minion's main loop) until a stop signal arrives, or until an upgrade
+/// replaces the program of this process. Starts the agent again after an upgrade that has failed.
 ///
 /// Fails if the agent cannot start, or if its loop ends unexpectedly.
-async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
+async fn serve(
+    mut config: Config,
+    mut lock: DataDirLock,
+    mut upgrades: Upgrades,
+) -> Result<ExitCode, MinionCliError> {
     let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
     signals::log_user_signals().map_err(MinionCliError::other)?;
 
+    while let Some(attempt) = run_agent(config.clone(), &mut upgrades, &mut stop_signals).await? {
+        drop(lock);
+        match upgrades.try_program(&attempt, &config.data_dir, &mut stop_signals).await {
+            Ending::RolledBack(regained) => lock = regained,
+            Ending::Stopped => break,
+        }
+        config.startup.is_repeated = true;
+    }
+
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Starts the agent, and stops it when a stop signal arrives or a job begins an upgrade. Returns
+/// that upgrade, or `None` for a signal.
+///
+/// Fails if the agent cannot start, or if its loop ends unexpectedly.
+async fn run_agent(
+    config: Config,
+    upgrades: &mut Upgrades,
+    stop_signals: &mut StopSignals,
+) -> Result<Option<Attempt>, MinionCliError> {
     let limits = ConnectionLimits {
         congestion: config.tcp_congestion.clone(),
         ..ConnectionLimits::default()
@@ -436,10 +495,12 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         tracing::debug!(%error, "cannot notify systemd that the minion is ready");
     }
 
-    // Until a stop signal arrives, relay local calls to the masters and feed the watchdog.
-    tokio::select! {
-        () = stop_signals.next() => {}
-        () = saltern_states::masters::serve(&data_dir, agent.relay()) => {}
+    // Until the agent has to stop, relay local calls to the masters and feed the watchdog.
+    let relay = upgrades.relay(agent.relay());
+    let attempt = tokio::select! {
+        () = stop_signals.next() => None,
+        attempt = upgrades.next(&agent) => Some(attempt),
+        () = saltern_states::masters::serve(&data_dir, relay) => None,
         never = watchdog::feed(&agent) => match never {},
         // A process without its loop would look alive and take no job; exit, so that the service
         // manager restarts it.
@@ -450,12 +511,14 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
                 code: EXIT_SOFTWARE,
             });
         }
-    }
+    };
 
-    // Outside systemd this does nothing.
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+    // The service keeps running during an upgrade. Outside systemd this does nothing.
+    if attempt.is_none() {
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+    }
     agent.stop().await;
-    Ok(ExitCode::SUCCESS)
+    Ok(attempt)
 }
 
 /// Prints the fingerprint of the minion's key, generating the key first if there is none.

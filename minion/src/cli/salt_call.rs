@@ -4,7 +4,7 @@
 //! outputters.
 
 use super::call::{self, Trees};
-use super::{EXIT_USAGE, MinionCliError, build_config, log_filter};
+use super::{EXIT_USAGE, MinionCliError, build_config_or_hand_over, log_filter};
 use crate::config::keys::MinionKeys;
 use crate::config::source::Configured;
 use crate::grains::SALT_VERSION;
@@ -97,7 +97,7 @@ fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCod
         log_level: Some(level.into()),
         ..MinionKeys::default()
     };
-    let config = build_config(configured, flags)?;
+    let config = build_config_or_hand_over(configured, flags)?;
 
     let returners = returner::parse_names(&arguments.returners.clone().into()).map_err(usage)?;
     if !returners.is_empty() && (config.masters.is_empty() || config.states.local) {

@@ -16,6 +16,16 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 /// Sends systemd a watchdog ping and a status line periodically, as long as the agent responds.
 /// Never returns, and does nothing if the minion was not started by systemd.
 pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
+    feed_with(|| async move {
+        agent.ping_loop().await;
+        status_line(&agent.status())
+    })
+    .await
+}
+
+/// Sends systemd a watchdog ping periodically, each time after `probe` has returned a status line.
+/// Never returns, and does nothing if the minion was not started by systemd.
+pub(super) async fn feed_with<F: Future<Output = String>>(probe: impl Fn() -> F) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
@@ -24,8 +34,7 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
     let interval = sd_notify::watchdog_enabled()
         .map_or(STATUS_INTERVAL, |timeout| (timeout / 2).min(STATUS_INTERVAL));
     loop {
-        agent.ping_loop().await;
-        let status = status_line(&agent.status());
+        let status = probe().await;
         // If notifications do not arrive, systemd kills this process. Nothing better can be done
         // here.
         let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::Status(&status)]);

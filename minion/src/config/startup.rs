@@ -18,6 +18,9 @@ pub struct StartupSettings {
     pub states: Option<StartupStates>,
     /// The names of the grains that the minion's start event carries.
     pub event_grains: Vec<String>,
+    /// Whether the agent starts only for the trial of an upgrade, or after a failed one. It then
+    /// sends no start event, applies no `states`, and runs no schedule because of `run_on_start`.
+    pub is_repeated: bool,
 }
 
 impl StartupSettings {
@@ -67,6 +70,7 @@ impl StartupSettings {
         };
 
         let event_grains = list(&keys.start_event_grains);
-        Ok(Self { enrolment_token: token.transpose()?, autosign_grains, states, event_grains })
+        let enrolment_token = token.transpose()?;
+        Ok(Self { enrolment_token, autosign_grains, states, event_grains, is_repeated: false })
     }
 }

@@ -99,6 +99,8 @@ pub struct Scheduler {
     entries: BTreeMap<String, Entry>,
     /// Whether this agent process has received its schedules yet.
     is_defined: bool,
+    /// Whether the start of this agent causes the runs of `run_on_start`.
+    runs_on_start: bool,
     /// The time at which this agent process first received its schedules.
     started_ms: u64,
     /// The schedules whose next occurrence was caused by the start of this agent process.
@@ -126,10 +128,16 @@ impl Scheduler {
             log,
             entries: BTreeMap::new(),
             is_defined: false,
+            runs_on_start: true,
             started_ms: 0,
             starting: BTreeSet::new(),
             misses: Vec::new(),
         })
+    }
+
+    /// Makes every schedule keep its next due time at this start, even with `run_on_start: true`.
+    pub fn skip_runs_on_start(&mut self) {
+        self.runs_on_start = false;
     }
 
     /// Returns whether the minion has no schedules.
@@ -167,7 +175,8 @@ impl Scheduler {
                 let text = serde_json::json!(schedule.timing).to_string();
                 blake3::hash(text.as_bytes()).to_hex().to_string()
             });
-            let runs_at_start = is_start && schedule.timing.run_on_start == Some(true);
+            let runs_at_start =
+                is_start && self.runs_on_start && schedule.timing.run_on_start == Some(true);
             if runs_at_start {
                 self.starting.insert(name.clone());
             }

@@ -15,7 +15,7 @@ macro_rules! pages {
 }
 
 static EXECUTION_PAGES: &[&str] = pages! { "functions":
-    aliases alternatives archive beacons cmd config cp cron data defaults disk dnsutil environ
+    agent aliases alternatives archive beacons cmd config cp cron data defaults disk dnsutil environ
     event file git grains group hashutil hosts http ini log match mine mount network pillar pip pkg
     ps publish random saltutil schedule service shadow slsutil ssh state statistics status sys
     sysctl system test timezone user

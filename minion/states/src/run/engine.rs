@@ -799,6 +799,7 @@ mod tests {
             // `Engine::call` handles all of `state.*`. `RunContext::call` handles a few functions
             // itself, and passes the others to the renderer.
             let is_handled = catalog::is_in_state_module(name)
+                || name == saltern_wire::binary::UPGRADE
                 || name.starts_with("saltutil.sync_")
                 || name.starts_with("publish.")
                 || matches!(name, "schedule.reload" | "schedule.copy" | "schedule.move")

@@ -80,6 +80,11 @@ impl Engine {
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
 
+        // Only a direct call gets here, so no state or template can replace the minion's program.
+        if entry.name == saltern_wire::binary::UPGRADE {
+            return self.upgrade(&args);
+        }
+
         // These functions have arguments with the names of run options, but with other meanings.
         let has_own_meanings = entry.name == "pillar.filter_by"
             || entry.name.starts_with("slsutil.")

@@ -51,6 +51,7 @@ mod stale;
 mod test_mode;
 pub mod testing;
 mod time_limit;
+mod upgrade;
 mod validate;
 
 pub use assess::assess;

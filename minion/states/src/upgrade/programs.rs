@@ -118,8 +118,7 @@ impl Programs {
         self.load(ATTEMPT_FILE)
     }
 
-    /// Replaces the record of the latest upgrade. Only the process that holds the lock of the data
-    /// directory may call this.
+    /// Replaces the record of the latest upgrade. Only agents call this, and never two at once.
     ///
     /// Fails if the record cannot be written.
     pub fn set_attempt(&self, attempt: &Attempt) -> io::Result<()> {
