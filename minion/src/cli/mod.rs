@@ -5,6 +5,7 @@
 mod call;
 mod check_config;
 mod import;
+mod render_pillar;
 mod salt_call;
 mod stdio;
 mod tree;
@@ -135,6 +136,9 @@ enum Command {
     /// Serve requests on standard input and output (used internally by `salt-ssh` and `saltern`)
     #[command(hide = true)]
     Stdio,
+    /// Render the pillar of another host (used internally by salt-ssh)
+    #[command(hide = true)]
+    RenderPillar,
     /// Run one job that is read from standard input (used internally by the minion)
     #[command(hide = true)]
     Supervise {
@@ -289,6 +293,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             settings.load().and_then(|config| print_fingerprint(&config))
         }
         Command::Stdio => stdio::run(),
+        Command::RenderPillar => render_pillar::run(),
         Command::Supervise { data_dir } => run_supervisor(data_dir),
     };
 

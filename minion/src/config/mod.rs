@@ -32,6 +32,9 @@ pub use load::{ConfigError, Flags, load};
 /// The session port of a master when the configuration names none.
 pub const SESSION_PORT_DEFAULT: u16 = 4506;
 
+/// The data directory when the configuration names none.
+pub const DATA_DIR_DEFAULT: &str = "/var/lib/saltern/minion";
+
 /// A minion's settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
@@ -171,7 +174,7 @@ impl Config {
             masters: Vec::new(),
             publish_port: publish_port::PublishPort::default(),
             ca_fingerprint: None,
-            data_dir: PathBuf::from("/var/lib/saltern/minion"),
+            data_dir: PathBuf::from(DATA_DIR_DEFAULT),
             mine_functions: Vec::new(),
             mine_interval: Some(Duration::from_secs(60 * 60)),
             schedule: Map::new(),

@@ -33,6 +33,7 @@ pub use run::{
     Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run, testing,
     with_partial_results,
 };
+pub use run::{PillarAccess, render_pillar_of_host};
 pub use run::{SaltBeaconCheck, SaltBeacons, is_state_run_in_progress};
 pub use run::{blackout_refusal, current_controls};
 pub use secrets::KnownSecrets;

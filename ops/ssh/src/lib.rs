@@ -1,4 +1,5 @@
 //! Runs the minion on hosts that have no agent, through `ssh`.
 
+pub mod call;
 pub mod login;
 pub mod roster;

@@ -15,6 +15,7 @@ pub mod attach;
 pub mod call;
 mod error;
 pub mod install;
+pub mod pillar;
 mod pipes;
 pub mod relay;
 mod start;

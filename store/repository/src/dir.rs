@@ -18,11 +18,15 @@ use crate::layer::{dangling_link_note, from_root, link_loop_error};
 use crate::stream::{copy_hashed, write_object};
 use crate::view::join;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat};
+use saltern_wire::codec::Encoded;
 use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, check_name};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -59,6 +63,15 @@ pub struct Hashed {
     objects: Objects,
 }
 
+/// The blob ids of files, by the metadata that the files had when they were hashed. A process may
+/// store them, so that the next one reads only the files that have changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownIds(BTreeMap<FileFingerprint, ObjectId>);
+
+impl Encoded for KnownIds {
+    const KIND: u8 = 179;
+}
+
 /// The entries of one scanned directory, sorted by name.
 type Nodes = Vec<(String, Node)>;
 
@@ -69,7 +82,7 @@ enum Node {
 }
 
 /// The metadata by which a change to a file is detected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct FileFingerprint {
     /// The device and inode numbers.
     inode: (u64, u64),
@@ -88,7 +101,7 @@ struct Objects {
     /// The path and fingerprint of a file with each blob's content.
     blobs: BTreeMap<ObjectId, (String, FileFingerprint)>,
     /// The blob id of each file, so that the next hashing can skip unchanged files.
-    ids: BTreeMap<FileFingerprint, ObjectId>,
+    ids: KnownIds,
 }
 
 impl FileFingerprint {
@@ -112,6 +125,31 @@ impl Scan {
 }
 
 impl Hashed {
+    /// Returns the ids of the files that last changed before the Unix time `seconds`. A file that
+    /// has just changed may change again without getting another timestamp.
+    pub fn ids_settled_before(&self, seconds: i64) -> KnownIds {
+        let mut known = self.objects.ids.clone();
+        known.0.retain(|fingerprint, _| fingerprint.changed.0 < seconds);
+        known
+    }
+
+    /// Returns the size in bytes of the file with the blob `id`, or `None` if there is none.
+    pub fn file_size(&self, id: ObjectId) -> Option<u64> {
+        self.objects.blobs.get(&id).map(|(_, fingerprint)| fingerprint.size)
+    }
+
+    /// Stores all objects except the contents of files in `repository`, and returns the id of the
+    /// commit that represents the directory. [`Directory::read_range`] reads the contents.
+    ///
+    /// Fails with the repository's error.
+    pub fn store_structure(
+        &self,
+        repository: &dyn Repository,
+    ) -> Result<ObjectId, RepositoryError> {
+        self.objects.draft.store(repository)?;
+        from_root(repository, self.root)
+    }
+
     /// Returns the total size in bytes of the files among the objects `ids`.
     pub fn bytes_of(&self, ids: &[ObjectId]) -> u64 {
         ids.iter()
@@ -162,11 +200,39 @@ impl Directory {
     /// Fails with `Refused` if a file is unreadable or private to the master, or has changed since
     /// the scan.
     pub fn hash(&self, scan: &Scan, before: Option<&Hashed>) -> Result<Hashed, RepositoryError> {
+        self.hash_with(scan, before.map(|before| &before.objects.ids))
+    }
+
+    /// Does the work of [`Self::hash`], without reading the files whose ids are in `before`.
+    pub fn hash_with(
+        &self,
+        scan: &Scan,
+        before: Option<&KnownIds>,
+    ) -> Result<Hashed, RepositoryError> {
         let mut objects = Objects::default();
         let files = self.hash_dir(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
         objects.modes.links.clone_from(&scan.links);
         let modes = objects.draft.add_modes(&objects.modes)?;
         Ok(Hashed { root: Root { files, modes }, objects })
+    }
+
+    /// Reads the bytes `range` of the file with the blob `id` from the directory.
+    ///
+    /// Fails with `Missing` if `hashed` has no such file, with `Refused` if the file is unreadable
+    /// or has changed, and with `Io` if `range` is not inside the file.
+    pub fn read_range(
+        &self,
+        hashed: &Hashed,
+        id: ObjectId,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, RepositoryError> {
+        let (path, fingerprint) =
+            hashed.objects.blobs.get(&id).ok_or(RepositoryError::Missing(id))?;
+        self.read(&self.boundary()?, path, *fingerprint, |file| {
+            let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
+            file.read_exact_at(&mut bytes, range.start)?;
+            Ok(Some(bytes))
+        })
     }
 
     /// Writes the objects `ids` to `out`, in the format that [`Repository::write`] reads.
@@ -236,7 +302,7 @@ impl Directory {
         boundary: &Boundary<'_>,
         dir: &str,
         nodes: &Nodes,
-        before: Option<&Hashed>,
+        before: Option<&KnownIds>,
         objects: &mut Objects,
     ) -> Result<Entry, RepositoryError> {
         let mut tree = Tree::default();
@@ -260,11 +326,11 @@ impl Directory {
         boundary: &Boundary<'_>,
         path: String,
         fingerprint: FileFingerprint,
-        before: Option<&Hashed>,
+        before: Option<&KnownIds>,
         objects: &mut Objects,
     ) -> Result<Entry, RepositoryError> {
         let info = ObjectInfo { kind: ObjectKind::Blob, size: fingerprint.size };
-        let id = match before.and_then(|before| before.objects.ids.get(&fingerprint)) {
+        let id = match before.and_then(|before| before.0.get(&fingerprint)) {
             Some(id) => *id,
             None => self.read(boundary, &path, fingerprint, |file| {
                 copy_hashed(info, file, &mut io::sink())
@@ -278,7 +344,7 @@ impl Directory {
             objects.modes.permissions.insert(path.clone(), fingerprint.mode);
         }
 
-        objects.ids.insert(fingerprint, id);
+        objects.ids.0.insert(fingerprint, id);
         objects.blobs.insert(id, (path, fingerprint));
         Ok(Entry { kind, id })
     }

@@ -30,6 +30,7 @@ mod memory;
 mod overlay;
 pub mod passes;
 mod recent;
+mod serve;
 mod stream;
 mod view;
 
@@ -39,4 +40,5 @@ pub use git::{GitRepository, UntrustedPack};
 pub use memory::MemoryRepository;
 pub use overlay::overlay;
 pub use recent::ObjectCache;
+pub use serve::{ResponseRanges, ServedRevision};
 pub use view::{Listing, TreeCache, View, read_commit};

@@ -14,13 +14,14 @@ mod received;
 
 use crate::handle::{Files, RevisionUnavailable};
 use large::LargeFiles;
-use saltern_repository::{ObjectCache, Repository, RepositoryError, TreeCache, View, read_commit};
+use saltern_repository::{
+    ObjectCache, Repository, RepositoryError, ResponseRanges, ServedRevision, TreeCache,
+};
 use saltern_wire::MinionId;
 use saltern_wire::fetch::{
     FileRequest, FileResponse, FileUploadPart, ObjectName, ObjectPart, ObjectReadRequest,
 };
 use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
-use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -90,9 +91,8 @@ pub struct FileServer {
 
 /// The caches of what was recently read from the repository.
 struct ServedObjects {
-    /// The open revisions by commit id, each with the id of its root tree and a view of its
-    /// directories.
-    views: ObjectCache<(ObjectId, Arc<View>)>,
+    /// The open revisions by commit id.
+    views: ObjectCache<Arc<ServedRevision>>,
     trees: Arc<TreeCache>,
     contents: ObjectCache<CachedObject>,
 }
@@ -163,19 +163,11 @@ impl FileServer {
     /// The offset applies only to the first object. A length of zero returns just the sizes of all
     /// objects.
     async fn read(&self, read: ObjectReadRequest) -> Result<Vec<ObjectPart>, ServeError> {
-        if !(1..=OBJECTS_PER_READ_MAX).contains(&read.objects.len()) {
-            let count = read.objects.len();
-            return Err(ServeError::Invalid(format!(
-                "invalid file request for {count} objects: the number must be 1 to \
-                 {OBJECTS_PER_READ_MAX}; this is a bug in the minion, please report it"
-            )));
-        }
-
+        let mut ranges = ResponseRanges::of(&read)?;
         let tree = self.require_served(read.revision).await?;
 
         // Look up as many objects as fit into the response.
-        let mut offset = read.offset;
-        let mut remaining_bytes = read.length.min(FETCH_PART_BYTES_MAX) as u64;
+        let remaining_bytes = ranges.remaining_bytes();
         let contents = {
             let _permit = self.readers.acquire().await;
             let objects = Arc::clone(&self.objects);
@@ -193,19 +185,17 @@ impl FileServer {
                 .await?
         };
 
-        // Cut each object to the requested range. The offset is reset to zero after the first one.
+        // Cut each object to the requested range.
         let mut parts = Vec::new();
         for content in contents {
             let size = content.size();
-            let start = std::mem::take(&mut offset).min(size);
-            let end = size.min(start + remaining_bytes);
+            let range = ranges.take(size);
             let body = match content {
-                CachedObject::Small(bytes) => bytes[start as usize..end as usize].to_vec(),
-                CachedObject::Large { id, size } => {
-                    self.large.read(tree, id, size, start..end).await?
+                CachedObject::Small(bytes) => {
+                    bytes[range.start as usize..range.end as usize].to_vec()
                 }
+                CachedObject::Large { id, size } => self.large.read(tree, id, size, range).await?,
             };
-            remaining_bytes -= end - start;
             parts.push(ObjectPart { size, body });
         }
 
@@ -306,32 +296,13 @@ impl ServedObjects {
         revision: ObjectId,
         name: &ObjectName,
     ) -> Result<ObjectId, RepositoryError> {
-        let (root, view) = self.view(repository, revision)?;
-        let id = match name {
-            ObjectName::Commit => Some(revision),
-            ObjectName::Root => Some(root),
-            ObjectName::Modes => view.root().modes,
-            ObjectName::Path(path) => view.entry(path)?.map(|entry| entry.id),
-        };
-
-        id.ok_or_else(|| {
-            RepositoryError::Refused(format!("{name:?} not found in revision {revision}"))
-        })
-    }
-
-    /// Returns the id of `revision`'s root tree and a view of its directories, from the cache if
-    /// possible.
-    fn view(
-        &self,
-        repository: &Arc<dyn Repository>,
-        revision: ObjectId,
-    ) -> Result<(ObjectId, Arc<View>), RepositoryError> {
-        if let Some(view) = self.views.get(revision) {
-            return Ok(view);
+        if let Some(served) = self.views.get(revision) {
+            return served.resolve(name);
         }
-        let view =
-            Arc::new(View::open_with(Arc::clone(repository), revision, Arc::clone(&self.trees))?);
-        Ok(self.views.insert(revision, (read_commit(&**repository, revision)?.tree, view), 1))
+
+        let served =
+            ServedRevision::open(Arc::clone(repository), revision, Arc::clone(&self.trees))?;
+        self.views.insert(revision, Arc::new(served), 1).resolve(name)
     }
 
     /// Returns the object `id`, from the cache if possible. For a large file, only the id and size
@@ -376,6 +347,7 @@ mod tests {
     use super::*;
     use crate::testing::TestCluster;
     use saltern_store::command::{Command, SettingsCommand};
+    use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
 
     const TREE: TreeKind = TreeKind::Files;
 

@@ -181,6 +181,14 @@ pub trait Masters: Send + Sync {
         }
     }
 
+    /// Returns the error message for a state run that needs the missing `environment`.
+    fn explain_missing_environment(&self, environment: &str) -> String {
+        format!(
+            "The masters have no environment '{environment}'; publish a state tree with `saltern \
+             files push`, or set `file_client: local` on the minion"
+        )
+    }
+
     /// Returns whether the agent is running, or is expected back so that requests wait for it.
     fn is_running(&self) -> bool {
         true

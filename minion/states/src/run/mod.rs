@@ -46,6 +46,7 @@ mod record_file;
 mod requests;
 mod required_files;
 mod roots;
+mod served_pillar;
 mod shadow;
 mod stale;
 mod test_mode;
@@ -61,6 +62,7 @@ pub use engine::{Engine, RunLocation};
 pub use lock::{is_state_run_in_progress, progress};
 pub use partial::with_partial_results;
 pub use reboot::PendingReboot;
+pub use served_pillar::{PillarAccess, render_pillar_of_host};
 pub use validate::arguments_for;
 
 use crate::policy;

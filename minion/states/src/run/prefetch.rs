@@ -242,10 +242,7 @@ impl Engine {
             return Ok(());
         }
 
-        Err(io::Error::other(format!(
-            "The masters have no environment '{environment}'; publish a state tree with `saltern \
-             files push`, or set `file_client: local` on the minion"
-        )))
+        Err(io::Error::other(remote.masters.explain_missing_environment(&environment)))
     }
 
     /// Returns the commit id of the masters' files from which `state` comes, or `None` if the run

@@ -1,0 +1,129 @@
+//! The host's side of a call without a cluster. The function runs in this process, and gets its
+//! files and its pillar from the caller.
+//!
+//! A call runs to its end even if the tunnel closes, because a state may restart the network or the
+//! SSH server. Its result is then lost.
+
+mod caller;
+mod directory;
+
+use crate::cli::MinionCliError;
+use crate::config::{Config, roster};
+use crate::config::load::build_config;
+use crate::modules::{Context, with_reported_failure};
+use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
+use caller::Caller;
+use directory::CallDirectory;
+use saltern_pubsub::clock::SystemClock;
+use saltern_states::RunLocation;
+use saltern_tunnel::call::{CallReport, CallStart, REPORT_BYTES_MAX};
+use saltern_tunnel::{Stream, Tunnel};
+use saltern_wire::encode;
+use saltern_wire::function::Invocation;
+use saltern_wire::job::Outcome;
+use saltern_wire::value::check_return_depth;
+use serde_json::json;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+/// The keys that `minion_opts` cannot set, because the roster's id and `thin_dir` decide them.
+const RESERVED_KEYS: [&str; 3] = ["id", "append_domain", "data_dir"];
+
+/// Serves the request `start`, which has arrived on `stream`.
+///
+/// Fails if the report cannot be sent.
+pub(super) async fn run(
+    start: CallStart,
+    mut stream: Stream,
+    tunnel: &Tunnel,
+) -> Result<ExitCode, MinionCliError> {
+    let report = match prepare(&start) {
+        Err(reason) => CallReport::NotStarted(reason),
+        Ok((config, directory)) => {
+            let mut outcome = run_function(config, start.call, &directory, tunnel).await;
+            if start.wipe
+                && let Err(error) = directory.wipe()
+            {
+                let value = json!({ "return": outcome.value, "error": error });
+                outcome = Outcome { success: false, retcode: 1, value, ..outcome };
+            }
+            CallReport::Returned(within_limits(outcome))
+        }
+    };
+
+    stream.send(&report).await.map_err(MinionCliError::other)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Builds the configuration from the roster alone, and creates the data directory. The files of an
+/// installed agent play no part, so the same roster gives the same run on every host.
+fn prepare(start: &CallStart) -> Result<(Config, CallDirectory), String> {
+    if let Some(key) = RESERVED_KEYS.iter().find(|key| start.minion_opts.contains_key(**key)) {
+        return Err(format!("minion_opts cannot set `{key}` for a call; remove it from the roster"));
+    }
+
+    let mut keys = roster::keys(&start.minion_opts, &start.grains)?;
+    keys.id = Some(start.id.to_string());
+    let config = build_config(keys, start.id.as_str())
+        .map_err(|error| format!("{error}; check minion_opts and grains in the roster"))?;
+
+    Ok((config, CallDirectory::beside_program()?))
+}
+
+/// Runs `call`, and returns its outcome.
+async fn run_function(
+    config: Config,
+    call: Invocation,
+    directory: &CallDirectory,
+    tunnel: &Tunnel,
+) -> Outcome {
+    let caller = Arc::new(Caller::new(tunnel.clone(), &config, directory.data().clone()));
+    let context = Context {
+        id: config.id,
+        grains: Arc::new(caller.grains()),
+        clock: Arc::new(SystemClock::new()),
+        output_bytes_max: config.output_bytes_max,
+        job: None,
+    };
+    if call.function == SAMPLE_FUNCTION {
+        return sample_locally(config.collectors, context, call).await;
+    }
+
+    let data_dir = directory.data().root().to_owned();
+    let location = RunLocation { masters: Some(caller), ..RunLocation::local(data_dir) };
+    with_reported_failure(saltern_states::run(context, config.states, location, call).await)
+}
+
+/// Returns `outcome`, or a failure in its place if the caller would not accept it.
+fn within_limits(outcome: Outcome) -> Outcome {
+    // The report adds a few bytes to the outcome.
+    let fits = encode(&outcome).len() + 64 <= REPORT_BYTES_MAX;
+    if fits && check_return_depth(&outcome.value).is_ok() {
+        return outcome;
+    }
+
+    let message = format!(
+        "the function has run, but its result exceeds {} MiB or is nested too deeply; make it \
+         return less",
+        REPORT_BYTES_MAX >> 20
+    );
+    Outcome { success: false, retcode: 1, value: message.into(), ..outcome }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::job::OutcomeKind;
+
+    #[test]
+    fn a_result_that_is_too_large_becomes_a_failure_that_fits() {
+        let value = "x".repeat(REPORT_BYTES_MAX).into();
+        let kind = OutcomeKind::Finished;
+
+        let outcome = within_limits(Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 });
+
+        assert!(!outcome.success);
+        let message = outcome.value.as_str().unwrap();
+        assert!(message.starts_with("the function has run, but its result exceeds"), "{message}");
+    }
+}

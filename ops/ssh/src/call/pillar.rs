@@ -1,0 +1,144 @@
+//! Renders the pillar of one host in a `saltern-minion` process on the caller's machine.
+//!
+//! **Invariants.** The id comes from the roster, and the roster's grains win over those that the
+//! host claims. The host gets only an environment that the operator has chosen for it.
+
+use crate::roster::Host;
+use saltern_tunnel::call::{ANSWER_BYTES_MAX, PillarQuestion};
+use saltern_tunnel::pillar::{PillarResult, PillarTask};
+use saltern_wire::function::Invocation;
+use saltern_wire::migration::Roots;
+use saltern_wire::pillar::{LABELS_GRAIN, Pillar};
+use saltern_wire::value::check_depth;
+use saltern_wire::{Map, Value, decode, encode};
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
+
+/// The maximum time for one rendering. It allows for a busy machine and for slow commands.
+const RENDER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The directories of the pillar tree, and the rules for rendering them.
+pub(super) struct PillarTree {
+    /// The program that renders.
+    pub minion: PathBuf,
+    pub roots: Roots,
+    pub link_targets: Vec<PathBuf>,
+    /// The options for rendering, and the node groups.
+    pub options: Map,
+    pub has_host_access: bool,
+    pub gpg_keydir: Option<PathBuf>,
+}
+
+impl PillarTree {
+    /// Returns the task that answers the `question` that `host` has asked during `call`.
+    ///
+    /// Fails with a message that the host may read if the question is not allowed.
+    pub(super) fn task(
+        &self,
+        host: &Host,
+        call: &Invocation,
+        question: PillarQuestion,
+    ) -> Result<PillarTask, String> {
+        check_depth(question.grains.values()).map_err(|error| error.to_string())?;
+
+        // The roster's options are the operator's, so templates may rely on them.
+        let mut options = self.options.clone();
+        options.extend(host.minion_opts.clone());
+        if let Some(environment) = requested_environment(&options, call, &question)? {
+            options.insert("pillarenv".into(), environment.into());
+        }
+
+        // In a cluster, a minion cannot forge its labels. A pillar tree may rely on that.
+        let mut grains = question.grains;
+        grains.shift_remove(LABELS_GRAIN);
+        let configured = host.minion_opts.get("grains").and_then(Value::as_object);
+        grains.extend(configured.cloned().unwrap_or_default());
+        grains.extend(host.grains.clone());
+        grains.insert("id".into(), host.id.as_str().into());
+
+        Ok(PillarTask {
+            id: host.id.clone(),
+            grains,
+            options,
+            roots: self.roots.clone(),
+            link_targets: self.link_targets.clone(),
+            has_host_access: self.has_host_access,
+            gpg_keydir: self.gpg_keydir.clone(),
+        })
+    }
+
+    /// Performs `task`, and returns the encoded [`Pillar`].
+    ///
+    /// Fails with a message that only the operator may read.
+    pub(super) async fn render(&self, task: &PillarTask) -> Result<Vec<u8>, String> {
+        let is_missing = |dir: &PathBuf| matches!(dir.try_exists(), Ok(false));
+        if self.roots.values().flatten().all(is_missing) && !task.options.contains_key("pillarenv") {
+            return Ok(encode(&Pillar { data: Map::new().into(), ..Pillar::default() }));
+        }
+
+        let finished = tokio::time::timeout(RENDER_TIMEOUT, self.run_minion(task)).await;
+        match finished.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            Ok(PillarResult::Rendered(pillar)) => Ok(pillar),
+            Ok(PillarResult::Failed(reason)) => Err(reason),
+            Err(error) => Err(format!(
+                "{} did not render the pillar: {error}; check that it runs, and look for endless \
+                 loops in the pillar's templates",
+                self.minion.display()
+            )),
+        }
+    }
+
+    /// Runs the program on `task`. Dropping the future kills the process.
+    async fn run_minion(&self, task: &PillarTask) -> io::Result<PillarResult> {
+        let mut command = Command::new(&self.minion);
+        command.arg("render-pillar").kill_on_drop(true);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut child = command.spawn()?;
+
+        // The program reads its whole task before it writes anything.
+        if let Some(mut input) = child.stdin.take() {
+            input.write_all(&encode(task)).await?;
+        }
+        let mut bytes = Vec::new();
+        if let Some(output) = child.stdout.take() {
+            output.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes).await?;
+        }
+
+        let status = child.wait().await?;
+        if !status.success() {
+            return Err(io::Error::other(status.to_string()));
+        }
+        decode(&bytes).map_err(io::Error::other)
+    }
+}
+
+/// Returns the environment that `question` selects, or `None` if the one in `options` applies.
+///
+/// Fails unless `options` or the arguments of `call` name that environment.
+fn requested_environment(
+    options: &Map,
+    call: &Invocation,
+    question: &PillarQuestion,
+) -> Result<Option<String>, String> {
+    let follows_saltenv = options.get("pillarenv_from_saltenv") == Some(&true.into());
+    let saltenv = question.saltenv.as_ref().filter(|_| follows_saltenv);
+    let Some(requested) = question.environment.as_ref().or(saltenv) else { return Ok(None) };
+
+    // An environment such as `2024` arrives as a number from the command line.
+    let names_it = |value: &Value| {
+        value.as_str().map_or_else(|| value.to_string(), str::to_owned) == requested.as_str()
+    };
+    let is_chosen = |key: &str| call.keywords.get(key).into_iter().chain(options.get(key)).any(names_it);
+    if is_chosen("pillarenv") || (follows_saltenv && is_chosen("saltenv")) {
+        return Ok(Some(requested.to_string()));
+    }
+
+    Err(format!(
+        "the host may not choose the pillar environment '{requested}'; pass pillarenv={requested} \
+         to the function, or set it in the roster's minion_opts"
+    ))
+}

@@ -1,0 +1,152 @@
+//! Answers the questions that one host asks during one call.
+//!
+//! An error of the caller's trees may quote the pillar of another host, or a path on this machine.
+//! The host therefore gets a placeholder, and the caller replaces it in the host's result.
+
+use super::one_line;
+use super::trees::Trees;
+use crate::roster::Host;
+use futures::StreamExt;
+use parking_lot::Mutex;
+use saltern_tunnel::call::{Answer, PillarQuestion, QUESTION_BYTES_MAX, Question};
+use saltern_tunnel::{Stream, Tunnel, TunnelError};
+use saltern_wire::Value;
+use saltern_wire::fetch::ObjectReadRequest;
+use saltern_wire::function::Invocation;
+use std::convert::Infallible;
+
+/// The maximum number of questions of one host that are answered at the same time. A minion has no
+/// more reads in flight.
+const QUESTIONS_MAX: usize = 16;
+
+/// The maximum number of pillar renderings in one call. A run needs one, and one more for each
+/// state with `reload_pillar`.
+const RENDERINGS_MAX: usize = 100;
+
+/// The maximum number of different errors that are remembered for the operator.
+const REASONS_MAX: usize = 16;
+
+/// The maximum number of placeholders that are replaced in one result, which limits its growth.
+const REPLACEMENTS_MAX: usize = 1000;
+
+/// The caller's side of one call.
+pub(super) struct Server<'a> {
+    host: &'a Host,
+    trees: &'a Trees,
+    call: &'a Invocation,
+    /// The permits for the remaining renderings. None is ever given back.
+    renderings: tokio::sync::Semaphore,
+    /// The single permit for rendering, so that a host occupies one process at a time.
+    renderer: tokio::sync::Semaphore,
+    /// The errors that the host has not been told, in the order of their placeholders.
+    withheld: Mutex<Vec<String>>,
+}
+
+impl<'a> Server<'a> {
+    /// Creates the server for `call` on `host`.
+    pub(super) fn new(host: &'a Host, trees: &'a Trees, call: &'a Invocation) -> Self {
+        Self {
+            host,
+            trees,
+            call,
+            renderings: tokio::sync::Semaphore::new(RENDERINGS_MAX),
+            renderer: tokio::sync::Semaphore::new(1),
+            withheld: Mutex::default(),
+        }
+    }
+
+    /// Answers the questions that arrive through `tunnel`, until the future is dropped.
+    pub(super) async fn serve(&self, tunnel: &Tunnel) -> Infallible {
+        let streams = futures::stream::unfold((), |()| async { Some((tunnel.accept().await.ok()?, ())) });
+        let serve_one = |stream| async move {
+            if let Err(error) = self.serve_stream(stream).await {
+                tracing::debug!(host = %self.host.id, error = one_line(&error.to_string()), "a question got no answer");
+            }
+        };
+        streams.for_each_concurrent(QUESTIONS_MAX, serve_one).await;
+
+        // The host's report may have arrived before the tunnel closed.
+        std::future::pending().await
+    }
+
+    /// Replaces the placeholders in `value`, the host's result, with the errors that they stand for.
+    pub(super) fn reveal_reasons(&self, value: &mut Value) {
+        let mut replacements_left = REPLACEMENTS_MAX;
+        for (index, reason) in self.withheld.lock().iter().enumerate() {
+            replace_in(value, &placeholder(index), reason, &mut replacements_left);
+        }
+    }
+
+    /// Reads the question on `stream`, and sends its answer.
+    async fn serve_stream(&self, mut stream: Stream) -> Result<(), TunnelError> {
+        let answer = match stream.receive(QUESTION_BYTES_MAX).await? {
+            Question::Revisions => self.revisions().await,
+            Question::Read(read) => self.read(read).await,
+            Question::Pillar(question) => self.pillar(question).await,
+        };
+        stream.send(&answer.unwrap_or_else(Answer::Refused)).await
+    }
+
+    async fn revisions(&self) -> Result<Answer, String> {
+        let files = self.trees.files().await.map_err(|error| self.withhold(&error))?;
+        Ok(Answer::Revisions(files.revisions.clone()))
+    }
+
+    async fn read(&self, read: ObjectReadRequest) -> Result<Answer, String> {
+        let files = self.trees.files().await.map_err(|error| self.withhold(&error))?;
+        let parts = tokio::task::spawn_blocking(move || files.read(&read)).await;
+        let parts = parts.map_err(|error| self.withhold(&error))?;
+        parts.map(Answer::Parts).map_err(|error| self.withhold(&error))
+    }
+
+    async fn pillar(&self, question: PillarQuestion) -> Result<Answer, String> {
+        let task = self.trees.pillar.task(self.host, self.call, question)?;
+        let Ok(rendering) = self.renderings.try_acquire() else {
+            return Err(format!(
+                "the host has asked for its pillar more than {RENDERINGS_MAX} times in one call; \
+                 use reload_pillar in fewer states"
+            ));
+        };
+        rendering.forget();
+
+        let _turn = self.renderer.acquire().await;
+        let pillar = self.trees.pillar.render(&task).await;
+        pillar.map(Answer::Pillar).map_err(|reason| self.withhold(&reason))
+    }
+
+    /// Remembers `reason` for the operator, and returns the text that the host gets instead.
+    fn withhold(&self, reason: &impl ToString) -> String {
+        let reason = one_line(&reason.to_string());
+        let mut withheld = self.withheld.lock();
+        let index = withheld.iter().position(|known| *known == reason).unwrap_or(withheld.len());
+        if index == withheld.len() && index < REASONS_MAX {
+            withheld.push(reason);
+        }
+        placeholder(index)
+    }
+}
+
+/// Returns the text that stands for the withheld error with this `index`.
+fn placeholder(index: usize) -> String {
+    format!("(error {} of salt-ssh)", index + 1)
+}
+
+/// Replaces `placeholder` with `reason` in the strings of `value`, at most `left` times.
+fn replace_in(value: &mut Value, placeholder: &str, reason: &str, left: &mut usize) {
+    match value {
+        Value::String(text) => {
+            let count = text.matches(placeholder).take(*left).count();
+            if count > 0 {
+                *text = text.replacen(placeholder, reason, count);
+                *left -= count;
+            }
+        }
+        Value::Array(items) => {
+            items.iter_mut().for_each(|item| replace_in(item, placeholder, reason, left));
+        }
+        Value::Object(fields) => {
+            fields.values_mut().for_each(|field| replace_in(field, placeholder, reason, left));
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
