@@ -64,15 +64,11 @@ pub(super) fn ssh_failure(
         return Some(LoginError::UnknownHostKey { name, fingerprint: fingerprint(prompt) });
     }
     if find("HOST IDENTIFICATION HAS CHANGED").is_some() {
-        // Only some distributions make `ssh` print the command.
-        let place = find("Offending ").and_then(|line| line.split_once(" in "));
-        let removal = match (find("ssh-keygen -f"), place) {
-            (Some(command), _) => format!("with {}", quote(command)),
-            (None, Some((_, place))) => format!("from {}", quote(place)),
-            (None, None) => "with ssh-keygen -R".to_owned(),
-        };
+        // A host can imitate the messages of `ssh`, so the remedy quotes no command from them.
+        let offending = find("Offending ").and_then(|line| line.split_once(" in "));
+        let place = quote(offending.map_or("known_hosts", |(_, place)| place));
         let fingerprint = fingerprint(&exit.stderr);
-        return Some(LoginError::ChangedHostKey { fingerprint, removal });
+        return Some(LoginError::ChangedHostKey { fingerprint, place });
     }
     if let Some(verdict) = find("Host key verification failed") {
         return Some(LoginError::RefusedHostKey(quote(find("host key").unwrap_or(verdict))));
@@ -133,13 +129,13 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_key_is_located_even_if_ssh_prints_no_command() {
+    fn a_changed_key_is_reported_with_the_place_of_the_old_one() {
         let stderr = "@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\r\nSHA256:abc.\r\n\
                       Offending ED25519 key in /etc/known:3\r\nHost key verification failed.\r\n";
 
         let expected = LoginError::ChangedHostKey {
             fingerprint: "SHA256:abc".into(),
-            removal: "from /etc/known:3".into(),
+            place: "/etc/known:3".into(),
         };
         assert_eq!(diagnosed(Stage::Login, 255, stderr), expected);
     }

@@ -47,13 +47,13 @@ pub enum LoginError {
     /// `known_hosts` has another key for the host or for a jump host.
     #[error(
         "the host key has changed, and its fingerprint is now {fingerprint}; this may be an \
-         attack, so verify it before you remove the old key {removal}"
+         attack, so verify it before you remove the old key at {place} with ssh-keygen -R"
     )]
     ChangedHostKey {
         /// The fingerprint of the key that the host has shown.
         fingerprint: String,
-        /// The command that removes the old key, or the place of that key.
-        removal: String,
+        /// The file and the line of the old key.
+        place: String,
     },
     /// `ssh` has refused the host key without asking, for example because the key is revoked.
     #[error("the host key was refused: {0}; check known_hosts and StrictHostKeyChecking")]
