@@ -90,7 +90,7 @@ mod tests {
     }
 
     fn line(host: &Host) -> String {
-        arguments(host, "true").unwrap().join(" ".as_ref()).into_string().unwrap()
+        arguments(host, "true").unwrap().join(std::ffi::OsStr::new(" ")).into_string().unwrap()
     }
 
     #[test]
