@@ -19,6 +19,7 @@
 //! move when a log entry is applied.
 
 mod accounts;
+pub mod binaries;
 pub mod browse;
 mod check;
 mod follow;

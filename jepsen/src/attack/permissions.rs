@@ -267,7 +267,7 @@ impl PermissionAttack<'_> {
             let path =
                 route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
-            let path = path.replace("{*path}", VICTIM);
+            let path = path.replace("{*path}", VICTIM).replace("{sha256}", &"0".repeat(64));
 
             // A request id that another form has used would be refused before any permission is.
             let request = format!("{:032}", self.results.count);

@@ -13,6 +13,7 @@ mod access;
 mod archives;
 mod automations;
 mod batch;
+mod binaries;
 mod chains;
 mod crashes;
 mod deployments;

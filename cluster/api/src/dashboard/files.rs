@@ -1,5 +1,5 @@
 //! The page for file and pillar environments: their sources, their revisions, and which masters
-//! have each revision.
+//! have each revision. It also lists the minion binaries, which the masters store in the same way.
 
 use super::components::{Tone, badge, live_section, table, timestamp};
 use super::html::Path;
@@ -13,6 +13,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_fileserver::Survey;
 use saltern_wire::api::ApiErrorCode;
+use saltern_wire::binary::BinaryRecord;
 use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::MasterRecord;
@@ -50,13 +51,21 @@ pub async fn show(
 ) -> Result<Response, HttpError> {
     let answer = api.read(|_, tables| Ok(tables.environments())).await?;
     let (freshness, environments) = Freshness::split(answer);
+    let (binaries, environments): (Vec<_>, Vec<_>) =
+        environments.into_iter().partition(|record| record.tree == TreeKind::Binaries);
 
     // Find out which masters hold which file revisions.
     let masters = api.master_list().map(|list| list.masters.clone()).unwrap_or_default();
     let replicas = Replicas { masters, survey: api.files.survey().await };
 
     let (title, content) = match &parameters.environment {
-        None => ("Files".to_owned(), overview(&environments, &replicas)),
+        None => {
+            let content = html! {
+                (overview(&environments, &replicas))
+                (binaries_table(binaries, &replicas))
+            };
+            ("Files".to_owned(), content)
+        }
         Some(name) => {
             let title = format!("{}/{name}", parameters.tree);
             let environment = environments
@@ -114,6 +123,30 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
         @for environment in environments { (hold_warning(environment)) }
         (table(&plural(environments.len(), "environment"), &columns, rows))
     }
+}
+
+/// Renders the minion binaries that `records` hold, newest first, or nothing if there are none.
+fn binaries_table(mut records: Vec<EnvironmentRecord>, replicas: &Replicas) -> Markup {
+    if records.is_empty() {
+        return html! {};
+    }
+
+    records.sort_by_key(|record| std::cmp::Reverse(record.current.version));
+    let rows = html! {
+        @for record in &records {
+            @if let Some(binary) = BinaryRecord::of(record) {
+                tr {
+                    th scope="row" { code title=(binary.sha256) { (binary.sha256.short()) } }
+                    td { (binary.architecture) }
+                    (revision_cells(record.tree, &record.current, replicas))
+                }
+            }
+        }
+    };
+
+    let columns =
+        ["SHA-256", "Architecture", "Masters", "~Description", "~Uploaded by", "~Uploaded"];
+    table("Minion binaries for upgrades", &columns, rows)
 }
 
 /// Renders the sources and the usable revisions of one environment.

@@ -91,7 +91,8 @@ pub async fn environments(
     State(api): State<Arc<Api>>,
     _: Fresh,
 ) -> ApiResult<Vec<EnvironmentView>> {
-    let records = api.consensus.tables().environments();
+    let mut records = api.consensus.tables().environments();
+    records.retain(|record| record.tree != TreeKind::Binaries);
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
 

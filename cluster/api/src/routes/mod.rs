@@ -25,6 +25,7 @@
 
 pub mod audit;
 pub mod automation;
+mod binaries;
 pub mod changes;
 pub mod cluster;
 pub mod config;

@@ -169,6 +169,7 @@ impl Route {
 fn describe_path_parameter(path: &str) -> &'static str {
     match path.split('/').nth(2) {
         Some("automations") => "The name of the automation, with each `/` encoded as `%2F`.",
+        Some("binaries") => "The SHA-256 of the minion binary, as 64 hexadecimal digits.",
         Some("commands") => "The name of the saved command, with each `/` encoded as `%2F`.",
         Some("config") => "The name of the cluster setting.",
         Some("drills") => "The name of the drill report.",

@@ -2,7 +2,7 @@
 
 use super::openapi::Route;
 use super::{
-    audit, automation, changes, cluster, config, drill, drill_reports, enrolment, event,
+    audit, automation, binaries, changes, cluster, config, drill, drill_reports, enrolment, event,
     event_history, files, forecast, freeze, history, host, inventory, job, job_control, key,
     member, mine, minion, moves, orchestration, output, pillar, rollout, saved_command, scrape,
     snapshot, token, webhook,
@@ -159,6 +159,11 @@ pub(super) fn routes() -> Vec<Route> {
         .role(Operator),
         Route::post("/v1/orchestrations/{jid}/kill", orchestration::kill, "Kill an orchestration")
             .role(Operator),
+        Route::get("/v1/binaries", binaries::list, "List the minion binaries for upgrades")
+            .role(Viewer),
+        Route::post("/v1/binaries/{sha256}", binaries::upload, "Upload a minion binary")
+            .streams("application/json"),
+        Route::delete("/v1/binaries/{sha256}", binaries::remove, "Remove a minion binary"),
         Route::get("/v1/commands", saved_command::list, "List the saved commands").role(Viewer),
         Route::post("/v1/commands", saved_command::save, "Save a command"),
         Route::get("/v1/commands/{name}", saved_command::show, "Get a saved command").role(Viewer),

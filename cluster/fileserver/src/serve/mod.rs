@@ -348,6 +348,7 @@ mod tests {
     use crate::testing::TestCluster;
     use saltern_store::command::{Command, SettingsCommand};
     use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
+    use saltern_wire::binary::{Architecture, BinaryId, FILE_NAME};
 
     const TREE: TreeKind = TreeKind::Files;
 
@@ -399,6 +400,22 @@ mod tests {
         let response = call(&cluster, FileRequest::Read(read_of(earlier, &["web/motd"]))).await;
 
         assert_eq!(response, parts(&[(3, "old")]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_minion_binary_is_served_from_its_own_repository() {
+        let cluster = TestCluster::start().await;
+        let content = "0123456789".repeat(110_000);
+        let id = BinaryId::of(content.as_bytes()).unwrap();
+        let commit = cluster.store(TreeKind::Binaries, &[(FILE_NAME, &content)]);
+        let mut upload = cluster.next_revision(TreeKind::Binaries, id.as_str(), commit);
+        upload.sources = vec![Architecture::X86_64.source(commit)];
+        cluster.files.advance(None, upload, None).await.unwrap();
+
+        let read = ObjectReadRequest { length: 4, ..read_of(commit, &[FILE_NAME]) };
+        let response = call(&cluster, FileRequest::Read(read)).await;
+
+        assert_eq!(response, parts(&[(1_100_000, "0123")]));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Tests of publishing, on one master with repositories in memory.
 
+mod binaries;
 mod checks;
 mod isolation;
 mod overlay;

@@ -163,6 +163,10 @@ mod tests {
         "GET /ui/rollouts/{jid}",
         "GET /ui/rollouts/{jid}/change",
         "POST /ui/rollouts/{jid}/change",
+        "GET /v1/binaries",
+        // Only admins may call this route. It stores a single file, and traverses no tree.
+        "POST /v1/binaries/{sha256}",
+        "DELETE /v1/binaries/{sha256}",
         "GET /v1/commands",
         // This route never matches its target, and compiles it within the small budget.
         "POST /v1/commands",

@@ -207,6 +207,19 @@ pub(super) async fn run_request(
     submit_and_report(&arguments, submit, session).await
 }
 
+/// Submits a prepared batch like [`run_request`], but also prints the job id, the progress of the
+/// batch and a summary.
+pub(super) async fn run_batch(
+    submit: SubmitJobRequest,
+    no_wait: bool,
+    timeout: u64,
+    session: &mut Session,
+) -> Result<u8, CliError> {
+    let defaults = RunArguments::with_defaults(&submit.function)?;
+    let arguments = RunArguments { no_wait, timeout, verbose: true, summary: true, ..defaults };
+    submit_and_report(&arguments, submit, session).await
+}
+
 /// Submits the job, and waits for it and prints its results as `arguments` say. Returns the exit
 /// code.
 async fn submit_and_report(

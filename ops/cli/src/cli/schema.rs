@@ -82,6 +82,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("key-list", list::<KeyView>()),
         ("key-show", list::<KeyView>()),
         ("mine-get", with_lines::<Map, MineEntry>()),
+        ("minion-binaries", list::<saltern_wire::binary::BinaryView>()),
         ("minion-grain-changes", list::<saltern_wire::api::host::GrainChange>()),
         ("minion-inventory", list::<saltern_wire::api::host::HostView>()),
         ("minion-runs", list::<saltern_wire::api::host::StateRun>()),

@@ -341,6 +341,10 @@ impl Printable for ArchiveOutput {
         if lacking > 0 {
             revisions += &format!(" (the files of {} are missing)", plural(lacking, "environment"));
         }
+        let binaries = count("binaries_revisions");
+        if binaries > 0 {
+            revisions += &format!(", minion binaries: {binaries}");
+        }
 
         let summary = [
             ("file", format!("{} ({bytes} bytes)", self.file.display())),

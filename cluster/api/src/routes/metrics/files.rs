@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use saltern_wire::files::TreeKind;
 
-/// The metric label for the tree: files, pillar or reactor.
+/// The metric label for the tree: files, pillar, reactor or binaries.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TreeLabel {
     tree: &'static str,
@@ -37,27 +37,27 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     registry.register(
         "files_revisions",
         "The number of revisions that jobs can use, across all environments. The label `tree` is \
-         `files`, `pillar` or `reactor`",
+         `files`, `pillar`, `reactor` or `binaries`",
         usable,
     );
     registry.register(
         "files_revisions_missing",
         "The number of revisions that jobs can use but that are missing on this master. The label \
-         `tree` is `files`, `pillar` or `reactor`",
+         `tree` is `files`, `pillar`, `reactor` or `binaries`",
         missing,
     );
 
     registry.register(
         "files_environments_stale",
         "The number of environments with a directory or git remote whose changes are not being \
-         published. The label `tree` is `files`, `pillar` or `reactor`",
+         published. The label `tree` is `files`, `pillar`, `reactor` or `binaries`",
         stale,
     );
 
     registry.register_with_unit(
         "files_fetched",
         "The amount of git data that this master has fetched from other masters, in bytes. The \
-         label `tree` is `files`, `pillar` or `reactor`",
+         label `tree` is `files`, `pillar`, `reactor` or `binaries`",
         Unit::Bytes,
         fetched,
     );
@@ -65,7 +65,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     registry.register(
         "files_resets",
         "The number of times that this master has discarded its git repository because it was \
-         corrupt. The label `tree` is `files`, `pillar` or `reactor`",
+         corrupt. The label `tree` is `files`, `pillar`, `reactor` or `binaries`",
         resets,
     );
 }

@@ -126,6 +126,12 @@ async fn a_push_is_served_by_every_master_or_refused_with_a_reason() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn minion_binaries_come_only_from_admins_and_a_bad_one_stops_the_batch() -> anyhow::Result<()>
+{
+    TranscriptRunner::with_minions(2).await?.run_transcript("binaries.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_and_remotes_are_followed_and_their_failures_change_nothing()
 -> anyhow::Result<()> {
     let mut runner = TranscriptRunner::start().await?;

@@ -1,7 +1,7 @@
 //! `saltern files`: pushes file and pillar trees to the masters, and inspects their revisions.
 
 mod pages;
-mod push;
+pub(super) mod push;
 mod rollback;
 
 pub(crate) use push::link_rules;

@@ -229,9 +229,9 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
     Err(CliError::Input { path: root.into(), cause })
 }
 
-/// Returns whether `error` is a connection failure or a temporary refusal, so that the push may
+/// Returns whether `error` is a connection failure or a temporary refusal, so that the upload may
 /// succeed at another master.
-fn is_retryable(error: &CliError) -> bool {
+pub(in crate::cli) fn is_retryable(error: &CliError) -> bool {
     use ApiErrorCode::{Busy, Internal, NoQuorum, Unknown};
     matches!(error, CliError::Client(_))
         && matches!(error.api_error_code(), None | Some(Busy | Internal | NoQuorum | Unknown))

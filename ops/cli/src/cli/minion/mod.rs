@@ -1,8 +1,10 @@
 //! `saltern minion`: inspects and manages the accepted minions.
 
+mod binaries;
 mod health;
 pub(super) mod label;
 pub(super) mod moving;
+mod upgrade;
 
 use super::lookup::one_of;
 use super::{CliError, Session};
@@ -73,6 +75,19 @@ pub enum MinionCommand {
         /// NAME=VALUE sets a label, NAME- removes one
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
+    },
+    /// Upgrade minions to another binary, a few at a time
+    ///
+    /// The masters distribute the binary, which only an admin can upload. A host whose new agent
+    /// does not connect goes back to the old one, and no further minion is started. The upgrade
+    /// continues if this command exits.
+    Upgrade(upgrade::UpgradeArguments),
+    /// List, upload or remove the binaries to which minions can be upgraded
+    #[command(after_help = "Example:\n  saltern minion binaries -o table")]
+    Binaries {
+        /// The change to make. Without one, the binaries are listed
+        #[command(subcommand)]
+        action: Option<binaries::BinariesAction>,
     },
     /// Move minions to another master without disconnecting them
     ///
@@ -155,6 +170,8 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
         MinionCommand::Runs { id } => health::runs(&id, session).await?,
         MinionCommand::GrainChanges { id } => health::grain_changes(&id, session).await?,
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
+        MinionCommand::Upgrade(arguments) => return upgrade::run(arguments, session).await,
+        MinionCommand::Binaries { action } => binaries::run(action, session).await?,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
     }
 

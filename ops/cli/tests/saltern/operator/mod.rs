@@ -180,6 +180,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("job-why", vec!["job", "why", &jid]),
         ("job-why-minion", vec!["job", "why", &jid, "minion-1"]),
         ("mine-get", vec!["mine", "get", "*", "test.ping"]),
+        ("minion-binaries", vec!["minion", "binaries", "upload", "/bin/sh"]),
+        ("minion-binaries", vec!["minion", "binaries"]),
         ("minion-grain-changes", vec!["minion", "grain-changes", "minion-1"]),
         ("minion-inventory", vec!["minion", "inventory", "--grains", "os"]),
         ("minion-runs", vec!["minion", "runs", "minion-1"]),
