@@ -234,3 +234,46 @@ fn revision_cells(tree: TreeKind, revision: &FileRevision, replicas: &Replicas) 
         td class="wide" { (timestamp(revision.time)) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::LogicalTime;
+    use saltern_wire::binary::{Architecture, BinaryId};
+
+    /// Returns the environment of a binary that was uploaded at the log index `version`.
+    fn binary(version: u8) -> EnvironmentRecord {
+        let commit = ObjectId([version; 20]);
+        let current = FileRevision {
+            commit,
+            version: version.into(),
+            time: LogicalTime::ZERO,
+            by: "ada".into(),
+            subject: format!("build {version}"),
+            forced: false,
+            restores: None,
+            sources: vec![Architecture::Aarch64.source(commit)],
+        };
+
+        EnvironmentRecord {
+            tree: TreeKind::Binaries,
+            name: BinaryId::of(&[version][..]).unwrap().environment().clone(),
+            current,
+            earlier: Vec::new(),
+            stale: Vec::new(),
+            hidden: Vec::new(),
+            held: false,
+        }
+    }
+
+    #[test]
+    fn minion_binaries_are_listed_newest_first_and_only_if_there_are_any() {
+        let replicas = Replicas { masters: Vec::new(), survey: Survey::default() };
+
+        let page = binaries_table(vec![binary(1), binary(2)], &replicas).into_string();
+
+        assert!(page.find("build 2").unwrap() < page.find("build 1").unwrap(), "{page}");
+        assert!(page.contains(binary(1).name.as_str()) && page.contains("aarch64"), "{page}");
+        assert_eq!(binaries_table(Vec::new(), &replicas).into_string(), "");
+    }
+}
