@@ -140,6 +140,12 @@ impl Configured {
 
     /// Reads Salt's files in `dir`, if there are any, and then Saltern's.
     fn from_dir(dir: &Path) -> Self {
+        Self::from_dir_without(dir, &[])
+    }
+
+    /// Reads the configuration in `dir`, which may be missing, except for the drop-in files whose
+    /// paths are in `skipped`.
+    pub(crate) fn from_dir_without(dir: &Path, skipped: &[PathBuf]) -> Self {
         let main_file = dir.join("minion.yaml");
         let is_own_dir = main_file.exists() || dir == Path::new(DIR_DEFAULT);
         let has_salt_files = SALT_FILES.iter().any(|name| dir.join(name).is_file())
@@ -149,6 +155,9 @@ impl Configured {
         let own = Self::from_files(&main_file, |path| {
             if path == main_file {
                 return !matches!(path.try_exists(), Ok(false));
+            }
+            if skipped.iter().any(|skipped| skipped == path) {
+                return false;
             }
             !has_salt_files || path.extension().is_some_and(|extension| extension != "conf")
         });
