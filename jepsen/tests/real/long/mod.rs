@@ -7,3 +7,4 @@ mod plan;
 mod revisions;
 mod runs;
 mod sources;
+mod ssh;

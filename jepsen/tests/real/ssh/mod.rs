@@ -3,3 +3,4 @@
 pub mod caller;
 mod login;
 mod login_failures;
+mod static_minion;

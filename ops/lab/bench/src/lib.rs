@@ -9,6 +9,7 @@
 //!   fleet  ── `ops/bench fleet`: three masters and thousands of minions
 //!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
 //!   automation ── `ops/bench automation`: the reactor, schedules, orchestrations and more
+//!   ssh    ── `ops/bench ssh`: a host without an agent
 //! ```
 //!
 //! Every figure is measured in the current run and printed with the machine's load average. The
@@ -23,6 +24,7 @@ pub mod links;
 pub mod peer;
 pub mod raft;
 pub mod runs;
+pub mod ssh;
 pub mod states;
 pub mod threads;
 pub mod work;
@@ -67,6 +69,8 @@ pub enum Benchmark {
     Links(links::Arguments),
     /// The reactor, a returner, busy and idle schedules, an orchestration and a rollout
     Automation(automation::Arguments),
+    /// The processor time of salt-ssh on a host without an agent; needs root
+    Ssh(ssh::Arguments),
 }
 
 /// The output format of measurements.
@@ -94,6 +98,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(Benchmark::Runs(arguments)) => return runs::runs(arguments).await,
         Some(Benchmark::Links(arguments)) => return links::run(arguments).await,
         Some(Benchmark::Automation(arguments)) => return automation::run(arguments).await,
+        Some(Benchmark::Ssh(arguments)) => return ssh::run(arguments).await,
         None => {}
     }
 

@@ -1,10 +1,10 @@
 //! Runs the other products that Saltern is compared with, which the benchmarks call peers. Scripts
 //! in `ops/lab/bench/peers/` install and start them.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// The number of members in a cluster of another product, such as etcd.
@@ -23,6 +23,28 @@ pub struct Peer {
 /// relative, so the working directory must be the root of the repository.
 pub fn script(name: &str) -> Command {
     Command::new(Path::new("ops/lab/bench/peers").join(name))
+}
+
+/// Installs stock Salt if it is missing, and returns the path of its `program`.
+///
+/// Fails if it cannot be installed.
+pub fn stock_salt(program: &str) -> anyhow::Result<PathBuf> {
+    Ok(install(Command::new("jepsen/salt/setup"))?.with_file_name(program))
+}
+
+/// Installs Ansible if it is missing, and returns the path of its `program`.
+///
+/// Fails if it cannot be installed.
+pub fn ansible(program: &str) -> anyhow::Result<PathBuf> {
+    Ok(install(script("ansible"))?.with_file_name(program))
+}
+
+/// Runs an installation script, and returns the path that it prints.
+fn install(mut script: Command) -> anyhow::Result<PathBuf> {
+    let output = script.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot run {script:?}"))?;
+    ensure!(output.status.success(), "{script:?} could not install its product");
+    Ok(String::from_utf8(output.stdout)?.trim().into())
 }
 
 impl Peer {

@@ -7,6 +7,7 @@
 
 use super::Output;
 use super::figure::{Figure, Goal, LimitKind};
+use super::peer;
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -19,7 +20,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// The number of states in the measured run. A third each are `file.managed`, `pkg.installed`, and
@@ -185,15 +186,7 @@ fn salt_call(dir: &Path) -> anyhow::Result<Command> {
 /// Installs stock Salt and returns a command that runs its masterless `salt-call` with the
 /// configuration in `dir`.
 fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
-    let setup = Command::new("jepsen/salt/setup")
-        .stderr(Stdio::inherit())
-        .output()
-        .context("jepsen/salt/setup")?;
-    ensure!(setup.status.success(), "stock Salt could not be installed");
-
-    let mut command = Command::new(
-        Path::new(String::from_utf8(setup.stdout)?.trim()).with_file_name("salt-call"),
-    );
+    let mut command = Command::new(peer::stock_salt("salt-call")?);
     command.arg("-c").arg(dir).args(["--local", "--out=json"]);
     Ok(command)
 }
@@ -213,12 +206,12 @@ fn timed(command: &mut Command) -> anyhow::Result<(f64, Value)> {
     Ok((seconds, serde_json::from_slice::<Value>(&output.stdout)?["local"].take()))
 }
 
-/// Fails unless every state of the measured run succeeded without changes.
-fn check_unchanged(run: &Value) -> anyhow::Result<()> {
+/// Fails unless exactly `count` states of `run` succeeded without changes.
+pub(crate) fn check_unchanged(run: &Value, count: usize) -> anyhow::Result<()> {
     let states = run.as_object().into_iter().flat_map(|states| states.values());
     let unchanged =
         states.filter(|state| state["result"] == true && state["changes"] == json!({})).count();
-    ensure!(unchanged == STATES, "only {unchanged} of {STATES} states were found as wanted");
+    ensure!(unchanged == count, "only {unchanged} of {count} states were found as wanted");
     Ok(())
 }
 
@@ -230,7 +223,7 @@ fn time_unchanged_run(mut command: Command) -> anyhow::Result<f64> {
     let mut times = Vec::new();
     for _ in 0..ROUNDS {
         let (seconds, run) = timed(&mut command)?;
-        check_unchanged(&run)?;
+        check_unchanged(&run, STATES)?;
         times.push(seconds);
     }
 
@@ -280,7 +273,10 @@ async fn memory_after_run(dir: &Path, roots: String) -> anyhow::Result<f64> {
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
     let job = jobs::for_all("state.apply", &["unchanged".into()]);
     let view = jobs::run(&mut cluster.client(0), &job, Duration::from_secs(120)).await?;
-    check_unchanged(&view.returns.values().next().context("the minion did not return")?.value)?;
+    check_unchanged(
+        &view.returns.values().next().context("the minion did not return")?.value,
+        STATES,
+    )?;
     let kib = cluster.fleet.minions[0].process.as_ref().and_then(|process| process.memory_kib());
     Ok(kib.context("the minion is gone")? as f64 / 1024.0)
 }

@@ -150,12 +150,6 @@ impl SshHost {
         fs::read_to_string(self.access.dir().join("log")).unwrap_or_default()
     }
 
-    /// Returns the id that the host's process 1 has on this machine. Every process of a session
-    /// descends from it.
-    pub fn init_pid(&self) -> i32 {
-        self.init
-    }
-
     /// Tries once to start the host, on a port that is free at this moment.
     fn boot(name: &str, system: System, packages: &Path) -> anyhow::Result<Self> {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();

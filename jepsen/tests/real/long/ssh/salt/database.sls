@@ -1,0 +1,2 @@
+/srv/database:
+  file.directory

@@ -1,0 +1,5 @@
+base:
+  'web*':
+    - app
+  'db*':
+    - database
