@@ -200,3 +200,17 @@ async fn a_host_cannot_ask_for_its_pillar_without_end() {
 
     assert!(to_host.starts_with("the host has asked for its pillar more than 100"), "{to_host}");
 }
+
+#[test]
+fn only_the_ids_of_files_that_have_settled_are_remembered() {
+    let (dir, _) = tree(&[("salt/motd", "hello")]);
+    let directory = Directory { path: dir.path().join("salt"), ..Directory::default() };
+    let hashed = directory.hash(&directory.scan().unwrap(), None).unwrap();
+    let changed = std::fs::metadata(dir.path().join("salt/motd")).unwrap().ctime();
+
+    let settled = hashed.ids_settled_before(changed + 1);
+
+    assert_eq!(hashed.ids_settled_before(changed), KnownIds::default());
+    assert_ne!(settled, KnownIds::default());
+    assert_eq!(saltern_wire::decode(&saltern_wire::encode(&settled)), Ok(settled));
+}

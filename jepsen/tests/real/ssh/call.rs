@@ -1,0 +1,191 @@
+//! Calls without a cluster: files, pillar, grains, and what happens when the link dies.
+
+use super::caller::Caller;
+use anyhow::ensure;
+use saltern_lab::ssh::{SshHost, System};
+use serde_json::{Value, json};
+use std::process::Stdio;
+
+/// Starts the host `web1`, and a caller whose roster entry for it has these `changes`.
+fn start(changes: Value) -> anyhow::Result<(SshHost, Caller)> {
+    let host = SshHost::start("web1", System::Debian)?;
+    let caller = Caller::new(&host.access.roster_with("web1", changes))?;
+    Ok((host, caller))
+}
+
+/// Runs the function and arguments `words` on `web1`, and returns the value that it returns.
+fn value_of(caller: &Caller, words: &str) -> anyhow::Result<Value> {
+    let output: Value = serde_json::from_str(&caller.run(&format!("salt-ssh --out json web1 {words}"))?)?;
+    Ok(output["web1"].clone())
+}
+
+/// Waits until the `sh` command `condition` succeeds on `host`.
+fn wait_until(host: &SshHost, condition: &str) -> anyhow::Result<()> {
+    let script = format!("timeout 120 sh -c 'until {condition}; do sleep 0.1; done'");
+    host.run(&script).map(drop)
+}
+
+#[test]
+fn a_highstate_gets_imports_large_files_and_the_pillar_of_its_host() -> anyhow::Result<()> {
+    let changes = json!({"grains": {"role": "web"}, "minion_opts": {"tier": "gold"}});
+    let (host, caller) = start(changes)?;
+    caller.write("pillar/top.sls", "base:\n  'role:web': [{match: grain}, web]\n  db1: [db]\n")?;
+    caller.write("pillar/web.sls", "greeting: hello {{ grains.id }} on {{ grains.kernel }}\n")?;
+    caller.write("pillar/db.sls", "greeting: wrong\n")?;
+    caller.write("salt/top.sls", "base:\n  web1: [site]\n")?;
+    caller.write("salt/lib/map.jinja", "{% set port = 80 %}")?;
+    let template = "{% from 'lib/map.jinja' import port %}\
+                    {{ pillar.greeting }} {{ port }} {{ salt['config.get']('tier') }}\n";
+    caller.write("salt/motd.jinja", template)?;
+    let large = "0123456789\n".repeat(100_000);
+    caller.write("salt/large", &large)?;
+    caller.write(
+        "salt/site.sls",
+        "/etc/greeting: {file.managed: [source: 'salt://motd.jinja', template: jinja]}\n\
+         /etc/large: {file.managed: [source: 'salt://large']}\n",
+    )?;
+
+    caller.run("salt-ssh web1 state.apply")?;
+
+    assert_eq!(host.run("cat /etc/greeting")?, "hello web1 on Linux 80 gold");
+    ensure!(std::fs::read_to_string(host.path("/etc/large"))? == large, "the large file differs");
+
+    // The host's cache must not hide a change of the same length.
+    caller.write("salt/lib/map.jinja", "{% set port = 81 %}")?;
+    caller.run("salt-ssh web1 state.apply")?;
+    assert_eq!(host.run("cat /etc/greeting")?, "hello web1 on Linux 81 gold");
+    Ok(())
+}
+
+#[test]
+fn a_plan_tells_drift_from_an_intended_change() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({}))?;
+    caller.write("salt/motd.sls", "/etc/greeting: {file.managed: [contents: hello]}\n")?;
+    let cause = || -> anyhow::Result<Value> {
+        let plan = value_of(&caller, "state.plan motd")?;
+        Ok(plan["file_|-/etc/greeting_|-/etc/greeting_|-managed"]["__cause__"].clone())
+    };
+
+    assert_eq!(cause()?, "intended");
+    assert!(!host.path("/etc/greeting").exists());
+
+    caller.run("salt-ssh web1 state.apply motd")?;
+    host.run("echo edited > /etc/greeting")?;
+    assert_eq!(cause()?, "drift");
+    Ok(())
+}
+
+#[test]
+fn grains_last_until_the_host_is_wiped() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({}))?;
+
+    caller.run("salt-ssh web1 grains.setval rack r7")?;
+    assert_eq!(value_of(&caller, "grains.get rack")?, "r7");
+
+    caller.run("salt-ssh -w web1 test.ping")?;
+    assert!(!host.path("/var/lib/saltern/ssh").exists());
+    assert_eq!(value_of(&caller, "grains.get rack none-set")?, "none-set");
+    Ok(())
+}
+
+#[test]
+fn functions_that_need_a_cluster_fail_and_say_so() -> anyhow::Result<()> {
+    let (_host, caller) = start(json!({}))?;
+
+    for words in [
+        "mine.get '*' test.ping",
+        "event.send deployed",
+        "publish.publish '*' test.ping",
+        "cp.push /etc/passwd",
+        "schedule.list",
+    ] {
+        let line = format!("! salt-ssh web1 {words}");
+        caller.check_output(&line, 0, &["needs a cluster, and salt-ssh has none"])?;
+    }
+
+    let line = "! salt-ssh web1 state.apply motd saltenv=dev";
+    caller.check_output(line, 0, &["The state tree has no environment 'dev'"]).map(drop)
+}
+
+#[test]
+fn minion_opts_cannot_change_the_id() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({"minion_opts": {"id": "db1"}}))?;
+
+    caller.check_output("! salt-ssh web1 cmd.run 'touch /ran'", 0, &["minion_opts", "`id`"])?;
+
+    assert!(!host.path("/ran").exists());
+    Ok(())
+}
+
+#[test]
+fn pillar_templates_reach_the_caller_only_with_pillar_host_access() -> anyhow::Result<()> {
+    let (_host, caller) = start(json!({}))?;
+    caller.write("note", "from the caller")?;
+    caller.write("pillar/top.sls", "base: {'*': [note]}\n")?;
+    let path = caller.path("note");
+    caller.write("pillar/note.sls", &format!("note: {{{{ salt['file.read']({path:?}) }}}}\n"))?;
+
+    let refusal = ["note.sls", "not allowed to access the machine that runs salt-ssh"];
+    caller.check_output("! salt-ssh web1 pillar.items", 0, &refusal)?;
+
+    caller.run("echo 'pillar_host_access: true' >> etc/master")?;
+    assert_eq!(value_of(&caller, "pillar.get note unmask=True")?, "from the caller");
+    Ok(())
+}
+
+#[test]
+fn a_pillar_that_gpg_has_encrypted_is_decrypted_on_the_caller() -> anyhow::Result<()> {
+    let (_host, caller) = start(json!({}))?;
+    caller.write("pillar/top.sls", "base: {'*': [secret]}\n")?;
+    caller.run(
+        "set -e -o pipefail; export GNUPGHOME=$PWD/etc/gpgkeys; mkdir -m 700 $GNUPGHOME
+         gpg -q --batch --passphrase '' --quick-gen-key pillar future-default default never
+         printf '#!yaml|gpg\\nword: |\\n' > pillar/secret.sls
+         printf herring | gpg -q --batch -ea -r pillar | sed 's/^/  /' >> pillar/secret.sls",
+    )?;
+
+    let word = value_of(&caller, "pillar.get word unmask=True");
+
+    caller.run("GNUPGHOME=$PWD/etc/gpgkeys gpgconf --kill gpg-agent")?;
+    assert_eq!(word?.as_str().map(str::trim), Some("herring"));
+    Ok(())
+}
+
+#[test]
+fn a_state_run_waits_its_turn_with_an_installed_agent() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({}))?;
+    host.run("mkdir -p /var/lib/saltern/minion")?;
+
+    // The state succeeds only if the lock that the agent's runs take is held meanwhile.
+    let probe = "! flock --nonblock /var/lib/saltern/minion/states.lock true";
+    caller.write("salt/probe.sls", &format!("probe: {{cmd.run: [name: '{probe}']}}\n"))?;
+
+    caller.run("salt-ssh web1 state.apply probe").map(drop)
+}
+
+#[test]
+fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({}))?;
+    caller.write(
+        "salt/slow.sls",
+        "first: {cmd.run: [name: 'echo first >> /runs; until [ -e /go ]; do sleep 0.1; done']}\n\
+         second: {cmd.run: [name: 'echo second >> /runs']}\n",
+    )?;
+    let mut command = caller.command("salt-ssh web1 state.apply slow 2>&1");
+    let running = command.stdout(Stdio::piped()).spawn()?;
+    let started = wait_until(&host, "[ -e /runs ]");
+
+    let killed = host.kill_sessions();
+
+    let output = running.wait_with_output()?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    started?;
+    ensure!(killed? > 0 && !output.status.success(), "{printed}");
+    assert!(printed.contains("the result is unknown"), "{printed}");
+
+    host.run("touch /go")?;
+    wait_until(&host, "grep -q second /runs")?;
+    assert_eq!(host.run("cat /runs")?, "first\nsecond");
+    assert_eq!(host.log().matches("Accepted").count(), 1);
+    Ok(())
+}
