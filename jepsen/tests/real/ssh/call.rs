@@ -15,7 +15,8 @@ fn start(changes: Value) -> anyhow::Result<(SshHost, Caller)> {
 
 /// Runs the function and arguments `words` on `web1`, and returns the value that it returns.
 fn value_of(caller: &Caller, words: &str) -> anyhow::Result<Value> {
-    let output: Value = serde_json::from_str(&caller.run(&format!("salt-ssh --out json web1 {words}"))?)?;
+    let output: Value =
+        serde_json::from_str(&caller.run(&format!("salt-ssh --out json web1 {words}"))?)?;
     Ok(output["web1"].clone())
 }
 
@@ -152,7 +153,7 @@ fn a_pillar_that_gpg_has_encrypted_is_decrypted_on_the_caller() -> anyhow::Resul
 }
 
 #[test]
-fn a_state_run_waits_its_turn_with_an_installed_agent() -> anyhow::Result<()> {
+fn a_state_run_holds_the_lock_of_an_installed_agent() -> anyhow::Result<()> {
     let (host, caller) = start(json!({}))?;
     host.run("mkdir -p /var/lib/saltern/minion")?;
 

@@ -1,6 +1,8 @@
 //! Hosts without an agent, which are reached through a real OpenSSH server in a throwaway root.
 
+mod call;
 pub mod caller;
+mod hostile;
 mod login;
 mod login_failures;
 mod static_minion;

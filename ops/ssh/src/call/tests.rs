@@ -4,12 +4,14 @@
 use super::files::ServedFiles;
 use super::*;
 use saltern_repository::RepositoryError;
+use saltern_repository::dir::{Directory, KnownIds};
 use saltern_tunnel::call::{ANSWER_BYTES_MAX, Answer, PillarQuestion, Question};
 use saltern_tunnel::{End, START_BYTES_MAX};
 use saltern_wire::fetch::{ObjectName, ObjectReadRequest};
 use saltern_wire::files::Environment;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -59,7 +61,8 @@ fn read(
 
 #[tokio::test]
 async fn the_first_root_wins_and_a_missing_root_is_empty() {
-    let (dir, mut settings) = tree(&[("a/motd", "first"), ("b/motd", "second"), ("b/issue", "abcd")]);
+    let (dir, mut settings) =
+        tree(&[("a/motd", "first"), ("b/motd", "second"), ("b/issue", "abcd")]);
     let roots = ["missing", "a", "b"].map(|name| dir.path().join(name));
     settings.file_roots = [("base".into(), roots.into()), ("dev".into(), Vec::new())].into();
 
