@@ -15,3 +15,4 @@ mod schedules;
 mod slow_links;
 mod standby;
 mod swarm;
+mod upgrade;

@@ -3,6 +3,7 @@
 pub mod backup_steps;
 pub mod machine;
 pub mod mariadb;
+pub mod minion_builds;
 pub mod namespace;
 pub mod packet_filter;
 pub mod prometheus;
