@@ -225,14 +225,16 @@ fn render_tree(command: &Command, parent: Option<&Command>) -> String {
 
 /// Returns the section on the options of a Salt program that Saltern rejects.
 fn render_unsupported_options(program: SaltCommand) -> String {
-    // `salt-key` has its own meaning for a letter that the other programs reject.
+    // `salt-key` and `salt-ssh` each have an option that the other programs reject.
     let command = program.command();
-    let short_options: Vec<String> =
+    let mut own_options: Vec<String> =
         command.get_arguments().filter_map(Arg::get_short).map(|c| format!("-{c}")).collect();
-    let is_rejected = |flag: &&&str| !short_options.iter().any(|option| option == **flag);
+    own_options.extend(command.get_arguments().filter_map(Arg::get_long).map(|l| format!("--{l}")));
+    let is_rejected = |flag: &&&str| !own_options.iter().any(|option| option == **flag);
 
     let options = program.unsupported_flags().iter().chain(REFUSED_BY_ALL);
     let rows = options
+        .filter(|option| option.flags.iter().any(|flag| is_rejected(&flag)))
         .map(|option| [code_list(option.flags.iter().filter(is_rejected)), inline(option.instead)]);
     format!(
         "\n## Unsupported options\n\nSalt has these options, but Saltern rejects them.\n{}",

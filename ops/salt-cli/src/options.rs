@@ -20,8 +20,7 @@ pub struct UnsupportedFlag {
 pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["--saltfile"],
-        instead: "Saltern does not read Salt's configuration; set SALTERN_SERVER to choose the \
-                  masters",
+        instead: "only salt-ssh reads a Saltfile; set SALTERN_SERVER to choose the masters",
     },
     UnsupportedFlag {
         flags: &[

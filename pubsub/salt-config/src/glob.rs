@@ -13,7 +13,7 @@ pub(crate) fn has_wildcard(text: &str) -> bool {
 ///
 /// As in a shell, a wildcard matches neither a `/` nor a leading dot. Fails if a directory exists
 /// but may not be read, because files would silently be missing from the result.
-pub(crate) fn expand(base: &Path, pattern: &str) -> std::io::Result<Vec<PathBuf>> {
+pub fn expand(base: &Path, pattern: &str) -> std::io::Result<Vec<PathBuf>> {
     let mut paths = vec![if pattern.starts_with('/') { "/".into() } else { base.to_path_buf() }];
     for part in pattern.split('/').filter(|part| !part.is_empty()) {
         if !has_wildcard(part) {

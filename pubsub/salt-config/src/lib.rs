@@ -16,9 +16,10 @@ mod glob;
 mod import;
 mod read;
 
-pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, convert};
+pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, TREES, convert};
+pub use glob::expand as expand_glob;
 pub use import::{Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT};
-pub use read::{DIR_DEFAULT, ReadError, SaltConfig, read};
+pub use read::{DIR_DEFAULT, ReadError, SaltConfig, read, read_yaml};
 pub use saltern_config_loader::salt::Role;
 
 #[cfg(test)]

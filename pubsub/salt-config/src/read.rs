@@ -190,7 +190,9 @@ fn read_file(path: &Path) -> Result<Layer, ReadError> {
 }
 
 /// Returns the content of a YAML file. It is null if the file is missing or empty.
-pub(crate) fn read_yaml(path: &Path) -> Result<Value, ReadError> {
+///
+/// Fails if the file cannot be read or parsed.
+pub fn read_yaml(path: &Path) -> Result<Value, ReadError> {
     let document = data::load(&read_text(path)?, true)
         .map_err(|error| ReadError::Invalid { path: path.into(), cause: error.to_string() })?;
     Ok(data::to_json(&document))

@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · orchestration · rollout · window · holds · stats
+//!     returner · peer · orchestration · rollout · window · holds · stats · ssh
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -56,6 +56,7 @@ mod schema;
 mod secret;
 mod session;
 mod snapshot;
+pub(crate) mod ssh;
 mod stats;
 pub(crate) mod tally;
 pub(crate) mod target;
@@ -71,6 +72,7 @@ pub use session::Session;
 use crate::output::Screen;
 use clap::{CommandFactory, Parser, Subcommand};
 use saltern_client::ClientError;
+use saltern_ssh::roster::RosterError;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::duration;
 use saltern_wire::exit_code::{self, ExitCodes};
@@ -116,7 +118,7 @@ pub const EXIT_CODES: ExitCodes = &[
     (EXIT_OUTPUT, "The output cannot be written."),
     (75, "There is no quorum, the master is busy, or the result of a write is unknown. Try again."),
     (EXIT_DENIED, "Authentication failed, or you do not have permission."),
-    (EXIT_CONFIG, "Salt's configuration cannot be read or imported."),
+    (EXIT_CONFIG, "Salt's configuration cannot be read or imported, or the roster is invalid."),
 ];
 
 /// The examples at the end of `saltern --help`.
@@ -151,6 +153,9 @@ enum Command {
     /// Save, inspect and verify backups of the cluster
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Manage hosts that have no agent, over SSH
+    #[command(subcommand)]
+    Ssh(ssh::SshCommand),
     /// Check the cluster and this machine for problems, and suggest fixes
     Doctor(doctor::DoctorArguments),
     /// Convert the configuration of a Salt master or minion
@@ -326,6 +331,9 @@ pub enum CliError {
     /// Salt's configuration cannot be read or imported.
     #[error(transparent)]
     Import(#[from] saltern_salt_config::ImportError),
+    /// No hosts can be selected from the roster.
+    #[error(transparent)]
+    Roster(#[from] RosterError),
     /// The demo failed.
     #[error("{0:#}")]
     Demo(anyhow::Error),
@@ -344,7 +352,10 @@ impl CliError {
             Self::Output(_) => EXIT_OUTPUT,
             Self::Input { .. } => EXIT_INPUT,
             Self::Archive { .. } => EXIT_DATA,
-            Self::Import(_) => EXIT_CONFIG,
+            Self::Import(_) | Self::Roster(RosterError::Invalid { .. }) => EXIT_CONFIG,
+            Self::Roster(RosterError::Unreadable { .. }) => EXIT_INPUT,
+            Self::Roster(RosterError::Target(_)) => EXIT_USAGE,
+            Self::Roster(RosterError::NoMatch { .. } | RosterError::NoRoster(_)) => EXIT_NO_MATCH,
             Self::Interrupted(code) => *code,
             Self::Declined | Self::Demo(_) => 1,
         }
@@ -360,6 +371,7 @@ impl CliError {
             | Self::Input { .. }
             | Self::Archive { .. }
             | Self::Import(_)
+            | Self::Roster(_)
             | Self::Interrupted(_)
             | Self::Declined
             | Self::Demo(_) => None,
@@ -481,6 +493,7 @@ impl Command {
             Self::State(command) => migration::state(command, screen).await,
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,
             Self::Snapshot(command) => snapshot::run(command, global, entropy, screen).await,
+            Self::Ssh(command) => ssh::run(command, global, entropy, screen).await,
             Self::Drill(command) => drill::run(command, global, entropy, screen).await,
             // `main` runs these commands itself.
             Self::Asks(_) | Self::Man { .. } => Ok(0),

@@ -179,18 +179,24 @@ enum WaitEnd {
 ///
 /// Fails if the target is invalid, a request fails, or output cannot be written.
 pub async fn run(mut arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
-    if arguments.states != Highstate::default() && session.screen.format() != Format::Nested {
+    check_state_options(arguments.states, session.screen.format())?;
+
+    // Returns would be lost among the live output.
+    arguments.at_end |= arguments.follow;
+
+    submit_and_report(&arguments, arguments.to_request()?, session).await
+}
+
+/// Fails if options for showing states are combined with a format that cannot obey them.
+pub(super) fn check_state_options(states: Highstate, format: Format) -> Result<(), CliError> {
+    if states != Highstate::default() && format != Format::Nested {
         return Err(CliError::Usage(
             "options such as --state-output apply only to the nested format; remove them, or \
              remove --output"
                 .into(),
         ));
     }
-
-    // Returns would be lost among the live output.
-    arguments.at_end |= arguments.follow;
-
-    submit_and_report(&arguments, arguments.to_request()?, session).await
+    Ok(())
 }
 
 /// Submits a prepared request, and goes on as [`run`] does with its default options. `no_wait` and

@@ -108,6 +108,8 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("schedule-list", list::<AutomationView>()),
         ("schedule-list-minions", list::<MinionEntry>()),
         ("schedule-run", single::<ReactionRecord>()),
+        ("ssh-plan", single::<super::ssh::PlanDocument>()),
+        ("ssh-run", with_lines::<super::ssh::RunDocument, super::ssh::RunLine>()),
         ("schedule-show", single::<AutomationView>()),
         ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
         ("snapshot-inspect", single::<snapshot::ArchiveFacts>()),

@@ -32,7 +32,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
     UnsupportedFlag {
         flags: &["-H", "--hosts", "--ssh", "--roster"],
-        instead: "Saltern has no salt-ssh; install saltern-minion on the host instead",
+        instead: "use salt-ssh, or make the hosts minions with `saltern ssh attach`",
     },
     UnsupportedFlag {
         flags: &["--return_config", "--return_kwargs"],

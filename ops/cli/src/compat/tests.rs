@@ -22,7 +22,8 @@ fn file_name_selects_the_salt_command() {
         ("./salt-run", Some(SaltCommand::SaltRun)),
         ("salt-call", Some(SaltCommand::SaltCall)),
         ("saltern", None),
-        ("salt-ssh", None),
+        ("salt-ssh", Some(SaltCommand::SaltSsh)),
+        ("salt-cloud", None),
         ("", None),
     ] {
         assert_eq!(salt_command_from_path(argument), expect, "{argument}");
@@ -61,6 +62,9 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt-run -d",
         "salt-call -t 5 test.ping",
         "salt-call -g",
+        "salt-ssh -H",
+        "salt-ssh -i -w -L a,b state.apply test=True --max-procs 3 --extra-filerefs salt://a",
+        "salt-ssh --roster sshconfig --priv key --user deploy --askpass * -r uptime",
         "salt-key",
         "salt-key -L",
         "salt-key -l pre --out=json",
@@ -103,6 +107,7 @@ fn unsupported_salt_flag_is_rejected_with_advice() {
         ("salt --return_config=a * test.ping", "--return_config", "a second returner"),
         ("salt -R %cluster test.ping", "-R", "-N"),
         ("salt --saltfile=x * test.ping", "--saltfile", "SALTERN_SERVER"),
+        ("salt-ssh --passwd=x * test.ping", "--passwd", "--askpass"),
         ("salt-key --gen-keys=x", "--gen-keys", "own key"),
         ("salt-call --states-dir=x test.ping", "--states-dir", "built into the program"),
     ] {

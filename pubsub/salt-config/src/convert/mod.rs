@@ -10,6 +10,8 @@ mod reactor;
 mod roots;
 mod security;
 
+pub use roots::TREES;
+
 use crate::read::SaltConfig;
 use saltern_config_loader::salt::{self, Handling, Role};
 use saltern_wire::migration::{self, FindingKind};

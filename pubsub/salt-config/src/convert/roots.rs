@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Each key of roots, with the key of its link targets and Salt's default directories.
-const TREES: [(&str, &str, [&str; 2]); 2] = [
+pub const TREES: [(&str, &str, [&str; 2]); 2] = [
     ("file_roots", "file_link_targets", ["/srv/salt", "/srv/spm/salt"]),
     ("pillar_roots", "pillar_link_targets", ["/srv/pillar", "/srv/spm/pillar"]),
 ];

@@ -1,0 +1,245 @@
+//! Runs one function or shell command on many hosts, a limited number at a time.
+//!
+//! Every selected host gets exactly one result, even if a signal ends the command. Nothing is ever
+//! tried a second time, because the first attempt may have run.
+
+use super::hosts::{HostOptions, Selection};
+use super::trees::CallOptions;
+use crate::cli::{CliError, EXIT_MISSING};
+use crate::output::Screen;
+use crate::termination::termination_signal;
+use saltern_ssh::call::{self, HostResult, Trees};
+use saltern_ssh::login::{self, Programs};
+use saltern_ssh::roster::Host;
+use saltern_wire::function::{Invocation, check_name};
+use saltern_wire::job::{Outcome, OutcomeKind};
+use saltern_wire::text::plural;
+use saltern_wire::{MinionId, Value};
+use serde_json::json;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// The work that a command line asks for.
+pub(crate) enum Action {
+    /// A call of an execution function.
+    Call(Invocation),
+    /// A command for the login shell, which needs no minion.
+    Raw(String),
+}
+
+/// An action with everything that its hosts share.
+enum Work {
+    Call { invocation: Invocation, trees: Box<Trees>, wipe: bool },
+    Raw(String),
+}
+
+/// The result of one host.
+pub(crate) enum Reply {
+    /// The action has run to its end, with or without success.
+    Returned(Outcome),
+    /// Nothing has run, for the given reason.
+    NotStarted(String),
+    /// The action may have run, and may still be running.
+    Unknown(String),
+}
+
+/// The results of all hosts.
+pub(crate) struct Replies {
+    /// The result of each selected host.
+    pub(crate) by_host: BTreeMap<MinionId, Reply>,
+    /// The exit code for the signal that ended the command early, if there was one.
+    pub(super) interruption: Option<u8>,
+}
+
+impl Action {
+    /// Parses the words that follow the target. With `is_raw`, they are joined to a shell command.
+    ///
+    /// Fails if the function's name or its arguments are malformed, or if a shell command is
+    /// combined with `--sudo`.
+    pub(crate) fn parse(
+        first: &str,
+        rest: &[String],
+        is_raw: bool,
+        options: &HostOptions,
+    ) -> Result<Self, CliError> {
+        if !is_raw {
+            return Self::call(first, rest);
+        }
+        if options.sudo {
+            let message = "--sudo does not apply to --raw; begin the command with sudo";
+            return Err(CliError::Usage(message.into()));
+        }
+
+        let words: Vec<&str> = [first].into_iter().chain(rest.iter().map(String::as_str)).collect();
+        Ok(Self::Raw(words.join(" ")))
+    }
+
+    /// Returns the call of `function` with the command-line arguments `words`. Fails if either is
+    /// malformed.
+    pub(super) fn call(function: &str, words: &[String]) -> Result<Self, CliError> {
+        check_name(function).map_err(CliError::Usage)?;
+        let invocation = Invocation::from_words(function, words);
+        invocation.map(Self::Call).map_err(|error| CliError::Usage(error.to_string()))
+    }
+
+    /// Returns the name of the function. For a shell command, it is the name that Salt records.
+    pub(crate) fn function(&self) -> &str {
+        match self {
+            Self::Call(invocation) => &invocation.function,
+            Self::Raw(_) => "ssh._raw",
+        }
+    }
+
+    /// Runs the action on the selected hosts, and passes each result to `show` as it arrives.
+    ///
+    /// Fails before any login if the trees or the programs cannot be used, and afterwards only if
+    /// `show` fails. The hosts that have not begun by then are left alone.
+    pub(crate) async fn run(
+        self,
+        selection: Selection,
+        options: &CallOptions,
+        mut show: impl FnMut(&MinionId, &Reply) -> std::io::Result<()>,
+    ) -> Result<Replies, CliError> {
+        let programs = Programs::beside_current();
+        let programs = programs.map_err(|error| CliError::Usage(error.to_string()))?;
+        let work = Arc::new(match self {
+            Self::Call(invocation) => Work::Call {
+                invocation,
+                trees: Box::new(Trees::new(options.tree_settings(&selection)?, &programs)),
+                wipe: options.wipes(&selection)?,
+            },
+            Self::Raw(command) => Work::Raw(command),
+        });
+
+        let mut signal = termination_signal();
+        let mut waiting = selection.hosts.into_iter();
+        let mut running = BTreeSet::new();
+        let mut tasks = JoinSet::new();
+        let mut by_host = BTreeMap::new();
+        let interruption = loop {
+            for host in waiting.by_ref().take(selection.max_procs - running.len()) {
+                running.insert(host.id.clone());
+                tasks.spawn(Arc::clone(&work).run(host, programs.clone()));
+            }
+
+            // Ctrl-C also ends each `ssh`, which must not make the next hosts start.
+            let finished = tokio::select! {
+                biased;
+                code = &mut signal => break Some(code),
+                finished = tasks.join_next() => finished,
+            };
+            let (id, reply) = match finished {
+                Some(Ok(result)) => result,
+                Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+                None => break None,
+            };
+
+            running.remove(&id);
+            show(&id, &reply)?;
+            by_host.insert(id, reply);
+        };
+
+        // After a signal, end the logins and account for the remaining hosts.
+        tasks.shutdown().await;
+        let unknown = "the command was interrupted; the call may still be running on the host";
+        let skipped = "the command was interrupted before the login";
+        let running = running.into_iter().map(|id| (id, Reply::Unknown(unknown.into())));
+        let waiting = waiting.map(|host| (host.id, Reply::NotStarted(skipped.into())));
+        for (id, reply) in running.chain(waiting) {
+            show(&id, &reply)?;
+            by_host.insert(id, reply);
+        }
+        Ok(Replies { by_host, interruption })
+    }
+}
+
+impl Work {
+    /// Logs in to `host` and does the work there.
+    async fn run(self: Arc<Self>, host: Host, programs: Programs) -> (MinionId, Reply) {
+        let reply = match &*self {
+            Self::Call { invocation, trees, wipe } => {
+                match call::run(&host, &programs, trees, invocation, *wipe).await {
+                    HostResult::Returned(outcome) => Reply::Returned(outcome),
+                    HostResult::LoginFailed(error) => Reply::NotStarted(error.to_string()),
+                    HostResult::NotStarted(reason) => Reply::NotStarted(reason),
+                    HostResult::Unknown(reason) => Reply::Unknown(reason),
+                }
+            }
+            Self::Raw(command) => run_raw(&host, &programs, command).await,
+        };
+        (host.id, reply)
+    }
+}
+
+/// Runs a shell command, and returns its output under the keys that Salt uses.
+async fn run_raw(host: &Host, programs: &Programs, command: &str) -> Reply {
+    match login::raw(host, programs, command).await {
+        Ok(output) => Reply::Returned(Outcome {
+            kind: OutcomeKind::Finished,
+            success: output.exit_code == 0,
+            retcode: output.exit_code,
+            value: json!({
+                "retcode": output.exit_code,
+                "stderr": output.stderr,
+                "stdout": output.stdout,
+            }),
+            duration_ms: 0,
+        }),
+        Err(error) => Reply::NotStarted(error.to_string()),
+    }
+}
+
+impl Reply {
+    /// Returns whether the action has run and has succeeded.
+    pub(crate) fn is_success(&self) -> bool {
+        matches!(self, Self::Returned(outcome) if outcome.success)
+    }
+
+    /// Returns the value that the host returned, or else a line that says why there is none.
+    pub(crate) fn value(&self) -> Cow<'_, Value> {
+        match self {
+            Self::Returned(outcome) => Cow::Borrowed(&outcome.value),
+            Self::NotStarted(reason) => Cow::Owned(reason.as_str().into()),
+            Self::Unknown(reason) => Cow::Owned(format!("The result is unknown: {reason}").into()),
+        }
+    }
+}
+
+impl Replies {
+    /// Names the hosts without a success on standard error, and returns the exit code: that of a
+    /// signal, or 1 if a host has failed or was not reached, or 3 if a result is unknown, or 0.
+    ///
+    /// Fails if standard error cannot be written.
+    pub(crate) fn conclude(&self, screen: &mut Screen) -> Result<u8, CliError> {
+        let mut failed = Vec::new();
+        let mut unknown = Vec::new();
+        for (id, reply) in &self.by_host {
+            match reply {
+                Reply::Returned(outcome) if outcome.success => {}
+                Reply::Returned(_) | Reply::NotStarted(_) => failed.push(id.as_str()),
+                Reply::Unknown(_) => unknown.push(id.as_str()),
+            }
+        }
+
+        let all = plural(self.by_host.len(), "host");
+        if !failed.is_empty() {
+            screen.error(&format!("{} of {all} failed: {}", failed.len(), failed.join(", ")))?;
+        }
+        if !unknown.is_empty() {
+            screen.error(&format!(
+                "the result of {} of {all} is unknown: {}; check before you run the command again",
+                unknown.len(),
+                unknown.join(", ")
+            ))?;
+        }
+
+        let code = match (failed.is_empty(), unknown.is_empty()) {
+            (false, _) => 1,
+            (true, false) => EXIT_MISSING,
+            (true, true) => 0,
+        };
+        Ok(self.interruption.unwrap_or(code))
+    }
+}

@@ -1,0 +1,267 @@
+//! The options that select hosts from a roster and say how to log in to them.
+//!
+//! As in Salt, a host's own keys win over `roster_defaults`, those over the command line, that over
+//! the Saltfile, and that over the master's configuration.
+
+use super::settings::{DEFAULT_KEYS, SaltSettings};
+use crate::cli::{CliError, target};
+use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_pubsub::terminal::prompt_secret;
+use saltern_ssh::roster::{Defaults, Host, HostKeys, Password, Roster, Setting};
+use saltern_wire::Value;
+use saltern_wire::target::{Target, TargetKind};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The number of hosts that are handled at a time unless `--max-procs` is given. It is Salt's.
+const MAX_PROCS_DEFAULT: usize = 25;
+
+const ROSTER_HEADING: &str = "Roster options";
+const LOGIN_HEADING: &str = "Login options";
+
+/// The target and the options of a command that logs in to hosts.
+#[derive(Debug, Clone, clap::Args)]
+#[command(about = None, long_about = None)]
+pub struct HostArgs {
+    /// The hosts: a glob of the ids in the roster, or USER@HOST
+    #[arg(id = "ssh_target", value_name = "TARGET")]
+    expression: String,
+    /// The directory of Salt's files `master` and `roster` [default: /etc/salt]
+    #[arg(short, long, value_name = "DIR", help_heading = ROSTER_HEADING)]
+    config_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) options: HostOptions,
+}
+
+/// The options of [`HostArgs`] that `salt-ssh` has in the same form.
+#[derive(Debug, Clone, clap::Args)]
+#[command(about = None, long_about = None)]
+pub struct HostOptions {
+    /// TARGET is a regular expression, matched from the start of the id
+    #[arg(short = 'E', long, group = "host_kind", help_heading = ROSTER_HEADING)]
+    pcre: bool,
+    /// TARGET is a list of ids or of USER@HOST, separated by commas or spaces
+    #[arg(short = 'L', long, group = "host_kind", help_heading = ROSTER_HEADING)]
+    list: bool,
+    /// TARGET is the name of a list in the setting `ssh_list_nodegroups`
+    #[arg(short = 'N', long, group = "host_kind", help_heading = ROSTER_HEADING)]
+    nodegroup: bool,
+    /// The kind of roster [default: flat]
+    #[arg(long, value_name = "KIND", help_heading = ROSTER_HEADING)]
+    roster: Option<RosterKind>,
+    /// The roster [default: the file `roster` in the configuration directory, or ~/.ssh/config]
+    #[arg(long, value_name = "FILE", help_heading = ROSTER_HEADING)]
+    roster_file: Option<PathBuf>,
+    /// Read default options from this file [default: ./Saltfile, or else ~/.salt/Saltfile]
+    #[arg(long, value_name = "FILE", help_heading = ROSTER_HEADING)]
+    pub(crate) saltfile: Option<PathBuf>,
+    /// Work on this many hosts at a time [default: 25]
+    #[arg(long, value_name = "N", help_heading = LOGIN_HEADING)]
+    max_procs: Option<NonZeroUsize>,
+    /// Log in as this user, unless the roster names one [default: root]
+    #[arg(long, value_name = "USER", help_heading = LOGIN_HEADING)]
+    user: Option<String>,
+    /// Log in with this private key, unless the roster names one
+    #[arg(long = "priv", value_name = "FILE", help_heading = LOGIN_HEADING)]
+    priv_key: Option<String>,
+    /// Ask on the terminal for the password of the hosts that have none in the roster
+    #[arg(long, help_heading = LOGIN_HEADING)]
+    askpass: bool,
+    /// Use sudo after the login, unless the roster turns it off
+    #[arg(long, help_heading = LOGIN_HEADING)]
+    pub(super) sudo: bool,
+    /// Accept and remember the keys of unknown hosts. A key that has changed is still refused
+    #[arg(short, long, help_heading = LOGIN_HEADING)]
+    ignore_host_keys: bool,
+    /// Offer only the configured keys, and not all keys of the SSH agent
+    #[arg(long, help_heading = LOGIN_HEADING)]
+    identities_only: bool,
+    /// Pass an option to `ssh -o`, such as ProxyJump=gate; you can repeat this
+    #[arg(long = "ssh-option", value_name = "OPTION", help_heading = LOGIN_HEADING)]
+    ssh_options: Vec<String>,
+    /// Turn off the keepalive messages of ssh
+    #[arg(long, conflicts_with = "keepalive_interval", help_heading = LOGIN_HEADING)]
+    disable_keepalive: bool,
+    /// Set ServerAliveInterval of ssh
+    #[arg(long, value_name = "SECONDS", help_heading = LOGIN_HEADING)]
+    keepalive_interval: Option<u32>,
+    /// Set ServerAliveCountMax of ssh
+    #[arg(long, value_name = "N", help_heading = LOGIN_HEADING)]
+    keepalive_count_max: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum RosterKind {
+    /// A YAML file, which may use Jinja
+    Flat,
+    /// The `Host` lines in the configuration of ssh
+    Sshconfig,
+}
+
+/// The hosts that a command works on.
+pub struct Selection {
+    /// The hosts. There is at least one.
+    pub hosts: Vec<Host>,
+    /// The number of hosts to work on at a time. It is at least 1.
+    pub max_procs: usize,
+    /// The settings from the Saltfile and from Salt's configuration.
+    pub(crate) settings: SaltSettings,
+    /// The roster and the private keys of all its hosts.
+    pub(super) roster_files: Vec<PathBuf>,
+}
+
+impl HostArgs {
+    /// Reads Salt's settings and the roster, and returns the hosts that the target matches. With
+    /// `--askpass`, it waits for the operator to type the password.
+    ///
+    /// Fails if no host matches, if a file cannot be read, or if a setting cannot be obeyed.
+    pub fn select(&self) -> Result<Selection, CliError> {
+        let saltfile = self.options.saltfile.as_deref();
+        let settings = SaltSettings::load(saltfile, self.config_dir.as_deref())?;
+        self.options.select(&self.expression, settings)
+    }
+}
+
+impl HostOptions {
+    /// Does what [`HostArgs::select`] does, for the target `expression` and given `settings`.
+    pub(crate) fn select(
+        &self,
+        expression: &str,
+        settings: SaltSettings,
+    ) -> Result<Selection, CliError> {
+        let max_procs = self.max_procs(&settings)?;
+        let target = self.target(expression, &settings)?;
+        let roster = self.read_roster(&settings)?;
+        let defaults = self.defaults(&settings)?;
+        let mut hosts = roster.select(&target, &defaults)?;
+
+        // Ask only now, so that the operator does not type a password for a command that fails.
+        if self.askpass || settings.is_on("ssh_askpass")? {
+            let password = ask_password()?;
+            let configured = settings.get("ssh_passwd").as_str().map(Password::new);
+            for host in &mut hosts {
+                if host.passwd.is_none() || host.passwd == configured {
+                    host.passwd = Some(password.clone());
+                }
+            }
+        }
+
+        Ok(Selection { hosts, max_procs, settings, roster_files: roster.private_files(&defaults) })
+    }
+
+    /// Reads the roster. It is empty if no file is named and the default file does not exist.
+    ///
+    /// Fails if the kind of roster is not supported, or if the file cannot be read or rendered.
+    pub(crate) fn read_roster(&self, settings: &SaltSettings) -> Result<Roster, CliError> {
+        let kind = match (self.roster, settings.text("roster")?.as_deref()) {
+            (Some(kind), _) => kind,
+            (None, None | Some("flat")) => RosterKind::Flat,
+            (None, Some("sshconfig")) => RosterKind::Sshconfig,
+            (None, Some(other)) => {
+                let cause = format!("the roster {other:?} is not supported; use flat or sshconfig");
+                return Err(settings.invalid_setting("roster", cause));
+            }
+        };
+
+        if kind == RosterKind::Sshconfig {
+            let file = self.roster_file.clone().or(settings.path("ssh_config_file")?);
+            let home = std::env::home_dir().unwrap_or_default();
+            return Ok(Roster::ssh_config(file.as_deref(), &home)?);
+        }
+
+        let named = self.roster_file.clone().or(settings.path("roster_file")?);
+        let default = settings.dir().join("roster");
+        let exists = default.try_exists().unwrap_or(true);
+        let Some(path) = named.or(exists.then_some(default)) else { return Ok(Roster::default()) };
+
+        let imports = settings.roots("file_roots")?.remove("base").unwrap_or_default();
+        Ok(Roster::flat(&path, &imports, Arc::new(SystemClock::new()), Arc::new(SystemEntropy))?)
+    }
+
+    /// Returns the target, in which a node group is replaced by its list.
+    fn target(&self, expression: &str, settings: &SaltSettings) -> Result<Target, CliError> {
+        if self.nodegroup {
+            let group = &settings.get("ssh_list_nodegroups")[expression];
+            let items = group.as_array().map_or(std::slice::from_ref(group), Vec::as_slice);
+            let names: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
+            let Some(names) = names else {
+                return Err(CliError::Usage(format!(
+                    "`ssh_list_nodegroups` has no list of ids named {expression:?}; add it to \
+                     Salt's file `master`"
+                )));
+            };
+            return Ok(Target::new(TargetKind::List, names.join(",")));
+        }
+
+        if self.pcre {
+            return target::build(&[(true, TargetKind::Regex)], expression.into(), None);
+        }
+        Ok(Target::new(if self.list { TargetKind::List } else { TargetKind::Glob }, expression))
+    }
+
+    /// Returns the settings that apply to every host, from the weakest to the strongest.
+    fn defaults(&self, settings: &SaltSettings) -> Result<Defaults, CliError> {
+        let mut all = Vec::new();
+        if let Some(key) = settings.generated_key()? {
+            all.push(Setting::new("pki_dir", "priv", key.to_string_lossy()));
+        }
+
+        for (name, key) in DEFAULT_KEYS {
+            let value = settings.get(name);
+            if !value.is_null() {
+                all.push(Setting::new(settings.origin(name), key, value.clone()));
+            }
+        }
+
+        all.extend(self.flag_settings());
+        for (key, value) in settings.mapping("roster_defaults")? {
+            all.push(Setting::new(settings.origin("roster_defaults"), &key, value));
+        }
+
+        let accepts_new = self.ignore_host_keys || settings.is_on("ignore_host_keys")?;
+        let host_keys = if accepts_new { HostKeys::AcceptNew } else { HostKeys::Known };
+        Ok(Defaults { settings: all, host_keys })
+    }
+
+    /// Returns the roster keys that the command line sets.
+    fn flag_settings(&self) -> impl Iterator<Item = Setting> {
+        let flags: [(&str, &str, Value); 8] = [
+            ("--user", "user", self.user.clone().into()),
+            ("--priv", "priv", self.priv_key.clone().into()),
+            ("--sudo", "sudo", self.sudo.then_some(true).into()),
+            ("--identities-only", "identities_only", self.identities_only.then_some(true).into()),
+            ("--ssh-option", "ssh_options", self.ssh_options.clone().into()),
+            ("--disable-keepalive", "keepalive", self.disable_keepalive.then_some(false).into()),
+            ("--keepalive-interval", "keepalive_interval", self.keepalive_interval.into()),
+            ("--keepalive-count-max", "keepalive_count_max", self.keepalive_count_max.into()),
+        ];
+        let given = flags.into_iter().filter(|(_, _, value)| !value.is_null());
+        given.map(|(flag, key, value)| Setting::new(flag, key, value))
+    }
+
+    fn max_procs(&self, settings: &SaltSettings) -> Result<usize, CliError> {
+        if let Some(count) = self.max_procs {
+            return Ok(count.get());
+        }
+
+        let mut keys = ["max_procs", "ssh_max_procs"].into_iter();
+        let Some(key) = keys.find(|key| !settings.get(key).is_null()) else {
+            return Ok(MAX_PROCS_DEFAULT);
+        };
+        let count = settings.get(key).as_u64().and_then(|count| usize::try_from(count).ok());
+        count.filter(|count| *count > 0).ok_or_else(|| {
+            settings.invalid_setting(key, format!("`{key}` must be a whole number, 1 or more"))
+        })
+    }
+}
+
+/// Asks for a password on the terminal. Fails if there is none.
+fn ask_password() -> Result<Password, CliError> {
+    match prompt_secret("Password: ") {
+        Ok(text) => Ok(Password::new(text.as_str())),
+        Err(error) => Err(CliError::Usage(format!(
+            "--askpass needs a terminal: {error}; set `passwd` in the roster instead"
+        ))),
+    }
+}

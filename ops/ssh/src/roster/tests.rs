@@ -1,0 +1,220 @@
+//! Tests of reading rosters and selecting hosts.
+
+use super::*;
+use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Reads the flat roster `text`, beside which lies the file `webs.yaml`.
+fn flat(text: &str) -> Result<Roster, RosterError> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("roster");
+    std::fs::write(&path, text).unwrap();
+    std::fs::write(dir.path().join("webs.yaml"), "[web-1, web-2]").unwrap();
+    Roster::flat(&path, &[], Arc::new(SystemClock::new()), Arc::new(SystemEntropy))
+}
+
+fn select(text: &str, target: &str) -> Result<Vec<Host>, RosterError> {
+    flat(text)?.select(&Target::glob(target), &Defaults::default())
+}
+
+fn ids(hosts: &[Host]) -> Vec<&str> {
+    hosts.iter().map(|host| host.id.as_str()).collect()
+}
+
+#[test]
+fn every_key_of_a_flat_roster_reaches_the_host() {
+    let text = r#"
+db:
+  host: 192.0.2.7
+  user: deploy
+  port: '2222'
+  priv: keys/db
+  passwd: 1234
+  priv_passwd: open sesame
+  sudo: True
+  sudo_user: postgres
+  timeout: 5
+  identities_only: True
+  ssh_options:
+    - ProxyCommand="ssh -W %h:%p gate"
+    - ProxyJump gate
+  keepalive_interval: 7
+  thin_dir: /opt/my dir
+  minion_opts: {failhard: True}
+  grains: {role: db}
+  tty: False
+"#;
+
+    let hosts = select(text, "db").unwrap();
+
+    let options = ["ProxyCommand=ssh -W %h:%p gate", "ProxyJump gate", "ServerAliveInterval=7"];
+    let expected = Host {
+        user: Some("deploy".into()),
+        port: Some(2222),
+        priv_key: Some("keys/db".into()),
+        passwd: Some(Password::new("1234")),
+        priv_passwd: Some(Password::new("open sesame")),
+        sudo: true,
+        sudo_user: Some("postgres".into()),
+        timeout: Duration::from_secs(5),
+        identities_only: true,
+        ssh_options: options.map(String::from).into(),
+        thin_dir: Some("/opt/my dir".into()),
+        minion_opts: json!({"failhard": true}).as_object().unwrap().clone(),
+        grains: json!({"role": "db"}).as_object().unwrap().clone(),
+        ..Host::new(MinionId::new("db").unwrap(), "192.0.2.7")
+    };
+    assert_eq!(hosts, [expected]);
+    assert!(!format!("{hosts:?}").contains("sesame"));
+}
+
+#[test]
+fn a_roster_is_a_template_that_can_import_files() {
+    let text = "{% import_yaml 'webs.yaml' as webs %}\n\
+                {% for web in webs %}\n{{ web }}: 192.0.2.{{ loop.index }}\n{% endfor %}\ndb:\n";
+
+    let hosts = select(text, "*").unwrap();
+
+    let addresses: Vec<&str> = hosts.iter().map(|host| host.host.as_str()).collect();
+    assert_eq!(ids(&hosts), ["web-1", "web-2", "db"]);
+    assert_eq!(addresses, ["192.0.2.1", "192.0.2.2", "db"]);
+    assert_eq!(hosts[0].user.as_deref(), Some("root"));
+}
+
+#[test]
+fn targets_select_by_glob_list_and_regular_expression() {
+    let roster = flat("web-1: a\nweb-2: b\ndb: c\nwindows: {winrm: True}\n").unwrap();
+    let select = |kind, text| roster.select(&Target::new(kind, text), &Defaults::default());
+
+    assert_eq!(ids(&select(TargetKind::Glob, "web-*").unwrap()), ["web-1", "web-2"]);
+    assert_eq!(ids(&select(TargetKind::List, "db,web-2 db").unwrap()), ["db", "web-2"]);
+    assert_eq!(ids(&select(TargetKind::Regex, "d|.*1").unwrap()), ["web-1", "db"]);
+    assert!(matches!(select(TargetKind::Regex, "("), Err(RosterError::Target(_))));
+    for (kind, text) in [
+        (TargetKind::Glob, "mail-*"),
+        (TargetKind::Glob, "localhost"),
+        (TargetKind::List, "db,web-3"),
+    ] {
+        assert!(matches!(select(kind, text), Err(RosterError::NoMatch { .. })), "{text}");
+    }
+}
+
+#[test]
+fn a_target_with_a_user_needs_no_roster() {
+    let select = |text| Roster::default().select(&Target::glob(text), &Defaults::default());
+
+    let host = select("deploy@2001:db8::1").unwrap().remove(0);
+
+    assert_eq!(host.id.as_str(), "2001-db8--1");
+    assert_eq!(host.host, "2001:db8::1");
+    assert_eq!(host.user.as_deref(), Some("deploy"));
+    assert_eq!(select("web-1").unwrap()[0].user.as_deref(), Some("root"));
+    assert!(matches!(select("web-*"), Err(RosterError::NoRoster(_))));
+    assert!(select("a@web:22").unwrap_err().to_string().contains("Port=NUMBER"));
+    for text in ["a@-oProxyCommand=id", "-l@web", "a@$(id)", "a b@web", "a@"] {
+        assert!(matches!(select(text), Err(RosterError::Invalid { .. })), "{text}");
+    }
+}
+
+#[test]
+fn a_user_in_the_target_replaces_the_user_of_the_roster() {
+    let host = select("db: {host: a, user: b, port: 2}", "c@db").unwrap().remove(0);
+
+    assert_eq!((host.host.as_str(), host.user.as_deref(), host.port), ("a", Some("c"), Some(2)));
+}
+
+#[test]
+fn the_keys_of_a_host_override_the_defaults() {
+    let settings = vec![
+        Setting::new("--user", "user", "first"),
+        Setting::new("master", "user", "second"),
+        Setting::new("master", "sudo_user", "postgres"),
+        Setting::new("--ssh-option", "ssh_options", json!(["Port=1"])),
+        Setting::new("--disable-keepalive", "keepalive", false),
+    ];
+    let defaults = Defaults { settings, host_keys: HostKeys::AcceptNew };
+    let roster = flat("a: {user: own, sudo: True, ssh_options: [Port=2]}\nb:\n").unwrap();
+
+    let hosts = roster.select(&Target::glob("*"), &defaults).unwrap();
+
+    assert_eq!(hosts[0].user.as_deref(), Some("own"));
+    assert_eq!(hosts[0].sudo_user.as_deref(), Some("postgres"));
+    assert_eq!(hosts[0].ssh_options, ["Port=2", "Port=1", "ServerAliveInterval=0"]);
+    assert_eq!(hosts[1].user.as_deref(), Some("second"));
+    assert_eq!(hosts[1].sudo_user, None);
+    assert_eq!(hosts[1].host_keys, HostKeys::AcceptNew);
+}
+
+#[test]
+fn a_bad_setting_is_refused_with_its_line() {
+    for (line, expected) in [
+        ("host: -oProxyCommand=id", "invalid host \"-oProxyCommand=id\""),
+        ("host: a b", "invalid host"),
+        ("host: a;id", "invalid host"),
+        ("host: $(id)", "invalid host"),
+        ("user: -l", "invalid user"),
+        ("user: a`id`", "invalid user"),
+        ("sudo_user: a'b", "invalid sudo_user"),
+        ("sudo_user: postgres", "has no effect without sudo"),
+        ("port: 65536", "a whole number from 1 to 65535"),
+        ("sudo: sometimes", "write True or False"),
+        ("thin_dir: tmp", "write an absolute path"),
+        ("grains: [a]", "must be a mapping"),
+        ("passwd: [hunter2]", "must be text"),
+        ("passwd: \"hunter2\\n\"", "contains a control character"),
+        ("passwd: sdb://vault/hunter2", "are not looked up"),
+        ("pasword: hunter2", "unknown roster key \"pasword\""),
+        ("tty: True", "`tty` is not supported"),
+        ("winrm: True", "`winrm` is not supported"),
+        ("ssh_pre_flight: a.sh", "`ssh_pre_flight` is not supported"),
+        ("remote_port_forwards: '80:a:80'", "`remote_port_forwards` is not supported"),
+    ] {
+        let text = format!("{{% set a = 1 %}}\ngood: a\nbad:\n  {line}\n");
+
+        let message = select(&text, "*").unwrap_err().to_string();
+
+        assert!(message.contains("roster:4: ") && message.contains(expected), "{line}: {message}");
+        assert!(!message.contains("hunter2"), "{message}");
+    }
+}
+
+#[test]
+fn a_roster_of_the_wrong_shape_is_refused() {
+    for (text, expected) in [
+        ("- a\n", "the roster is not a mapping"),
+        ("a: b\nc: [d]\n", "roster:2: the entry \"c\" is neither"),
+        ("a: b\nc d: e\n", "roster:2: "),
+        ("a: b\n-c:\n", "roster:2: invalid host"),
+        ("a: b\nc: {{ d }}\n", "roster:2: "),
+        ("a: {{ salt['cmd.run']('id') }}\n", "a roster can use only Jinja"),
+    ] {
+        let message = select(text, "*").unwrap_err().to_string();
+
+        assert!(message.contains(expected), "{text}: {message}");
+    }
+}
+
+#[test]
+fn the_aliases_of_the_ssh_configuration_are_hosts() {
+    let home = tempfile::tempdir().unwrap();
+    let missing = Roster::ssh_config(None, home.path());
+    assert!(matches!(missing, Err(RosterError::Unreadable { .. })));
+
+    let dir = home.path().join(".ssh");
+    std::fs::create_dir_all(dir.join("conf.d")).unwrap();
+    let text = "Include conf.d/*\n# Host old\nHost web-1 web-* !x # a\n  HostName b\nhost = db\n";
+    std::fs::write(dir.join("config"), text).unwrap();
+    std::fs::write(dir.join("conf.d/a"), "Host \"gate\" db\nInclude ~/.ssh/config\n").unwrap();
+    let select = |file: Option<&Path>| {
+        let roster = Roster::ssh_config(file, home.path()).unwrap();
+        roster.select(&Target::glob("*"), &Defaults::default()).unwrap()
+    };
+
+    let hosts = select(None);
+
+    assert_eq!(ids(&hosts), ["gate", "db", "web-1"]);
+    assert_eq!(hosts[2], Host::new(MinionId::new("web-1").unwrap(), "web-1"));
+    assert_eq!(select(Some(&dir.join("config")))[0].ssh_config_file, Some(dir.join("config")));
+}
