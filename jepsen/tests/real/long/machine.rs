@@ -3,6 +3,7 @@
 use crate::states::orchestration::{self, show, statuses};
 use crate::states::runs::reboot::{finish, start};
 use crate::support::machine::{Machine, REPOSITORY, master_addresses, run_in_network};
+use crate::support::minion_builds::{broken_minion, other_minion};
 use crate::support::namespace;
 use crate::support::shell::Shell;
 use anyhow::ensure;
@@ -71,6 +72,81 @@ async fn wait_for_second_boot(machine: &Machine) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Restarts the minion with a watchdog that is shorter than the trial of a hanging program.
+const SHORT_WATCHDOG: &str = r"
+touch /srv/go
+printf '[Service]\nWatchdogSec=15\n' > /etc/systemd/system/saltern-minion.service.d/watchdog.conf
+systemctl daemon-reload
+systemctl restart saltern-minion";
+
+/// Prints the properties of the service that a restart by systemd would change.
+const SERVICE_STATE: &str = "systemctl show -p MainPID -p NRestarts -p ActiveState saltern-minion";
+
+/// Prints the program that the service runs.
+const SERVICE_PROGRAM: &str =
+    "readlink /proc/$(systemctl show -p MainPID --value saltern-minion)/exe";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn systemd_notices_no_upgrade_and_a_reboot_runs_the_right_program() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return run_in_network(
+            "long::machine::systemd_notices_no_upgrade_and_a_reboot_runs_the_right_program",
+            &[],
+        );
+    }
+
+    let (cluster, shell, machine) = start_cluster_with_machine().await?;
+    machine.run(SHORT_WATCHDOG).await?;
+    let upgrade = |binary: &std::path::Path, options: &str| {
+        format!("saltern minion upgrade web-1 --binary {} {options}", binary.display())
+    };
+
+    // A reboot during a trial starts the old program.
+    let hanging = broken_minion(cluster.dir.path(), r#"system("touch /srv/trial"); pause();"#)?;
+    shell.run(&upgrade(&hanging, "--connect-timeout 10m --async"))?;
+    eventually(async || machine.run("test -e /srv/trial").await).await?;
+    machine.reboot().await?;
+    shell.retry("salt web-1 test.ping && ! saltern job active | grep agent.upgrade")?;
+    assert_eq!(machine.run(SERVICE_PROGRAM).await?, "/opt/saltern-minion");
+    let service = machine.run(SERVICE_STATE).await?;
+
+    // The unit would not restart after the codes 0 and 78, and a hang outlasts its watchdog.
+    for (body, reason) in [
+        ("abort();", "SIGABRT"),
+        ("return 0;", "exit status: 0"),
+        ("return 78;", "exit status: 78"),
+        ("pause();", "did not connect"),
+    ] {
+        let binary = broken_minion(cluster.dir.path(), body)?;
+        shell.check_output(&upgrade(&binary, "--connect-timeout 30s"), 1, &[reason])?;
+        assert_eq!(machine.run(SERVICE_STATE).await?, service, "{body}");
+    }
+
+    // The new agent feeds the watchdog in its turn, and runs again after a reboot.
+    let (binary, id) = other_minion(&cluster)?;
+    let uploaded = format!("/var/lib/saltern/minion/programs/{id}/saltern-minion");
+    shell.run(&upgrade(&binary, ""))?;
+    let last_ping = "systemctl show -p WatchdogTimestampMonotonic --value saltern-minion";
+    let earlier_ping = machine.run(last_ping).await?;
+    eventually(async || machine.run(&format!("[ $({last_ping}) != {earlier_ping} ]")).await)
+        .await?;
+    assert_eq!(machine.run(SERVICE_STATE).await?, service);
+    assert_eq!(machine.run(SERVICE_PROGRAM).await?, uploaded);
+
+    machine.reboot().await?;
+    shell.retry("salt web-1 test.ping")?;
+    assert_eq!(machine.run(SERVICE_PROGRAM).await?, uploaded);
+
+    // A package that installs another program wins over the upload.
+    let package = "cp --remove-destination /opt/saltern-minion /usr/bin/saltern-minion
+        echo >> /usr/bin/saltern-minion
+        systemctl restart saltern-minion";
+    machine.run(package).await?;
+    assert_eq!(machine.run(SERVICE_PROGRAM).await?, "/usr/bin/saltern-minion");
+    machine.run(&format!("test ! -e {uploaded}")).await?;
+    shell.retry("salt web-1 test.ping").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
