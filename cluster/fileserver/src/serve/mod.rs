@@ -347,8 +347,8 @@ mod tests {
     use super::*;
     use crate::testing::TestCluster;
     use saltern_store::command::{Command, SettingsCommand};
-    use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
     use saltern_wire::binary::{Architecture, BinaryId, FILE_NAME};
+    use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
 
     const TREE: TreeKind = TreeKind::Files;
 

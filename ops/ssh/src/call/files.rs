@@ -96,7 +96,10 @@ impl ServedFiles {
     /// of zero returns the sizes of all objects.
     ///
     /// Fails if the request is invalid, or if a file has changed since the scan.
-    pub(super) fn read(&self, read: &ObjectReadRequest) -> Result<Vec<ObjectPart>, RepositoryError> {
+    pub(super) fn read(
+        &self,
+        read: &ObjectReadRequest,
+    ) -> Result<Vec<ObjectPart>, RepositoryError> {
         let mut ranges = ResponseRanges::of(read)?;
         let revision = self.served.get(&read.revision).ok_or_else(|| {
             RepositoryError::Refused(format!("{} is not a revision of file_roots", read.revision))
@@ -113,12 +116,19 @@ impl ServedFiles {
     }
 
     /// Reads the next of the `ranges` from the object `id`.
-    fn part(&self, id: ObjectId, ranges: &mut ResponseRanges) -> Result<ObjectPart, RepositoryError> {
+    fn part(
+        &self,
+        id: ObjectId,
+        ranges: &mut ResponseRanges,
+    ) -> Result<ObjectPart, RepositoryError> {
         for (directory, hashed) in &self.directories {
             let Some(size) = hashed.file_size(id) else { continue };
             let range = ranges.take(size);
-            let body =
-                if range.is_empty() { Vec::new() } else { directory.read_range(hashed, id, range)? };
+            let body = if range.is_empty() {
+                Vec::new()
+            } else {
+                directory.read_range(hashed, id, range)?
+            };
             return Ok(ObjectPart { size, body });
         }
 

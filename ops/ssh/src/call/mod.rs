@@ -68,7 +68,9 @@ pub async fn run(
         }
         Err(TunnelError::Closed | TunnelError::Ended) => unknown(&login.ssh.explain_exit().await),
         Err(
-            error @ (TunnelError::Silent { .. } | TunnelError::Protocol(_) | TunnelError::Message(_)),
+            error @ (TunnelError::Silent { .. }
+            | TunnelError::Protocol(_)
+            | TunnelError::Message(_)),
         ) => unknown(&error.to_string()),
     }
 }

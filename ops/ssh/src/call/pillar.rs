@@ -76,7 +76,8 @@ impl PillarTree {
     /// Fails with a message that only the operator may read.
     pub(super) async fn render(&self, task: &PillarTask) -> Result<Vec<u8>, String> {
         let is_missing = |dir: &PathBuf| matches!(dir.try_exists(), Ok(false));
-        if self.roots.values().flatten().all(is_missing) && !task.options.contains_key("pillarenv") {
+        if self.roots.values().flatten().all(is_missing) && !task.options.contains_key("pillarenv")
+        {
             return Ok(encode(&Pillar { data: Map::new().into(), ..Pillar::default() }));
         }
 
@@ -132,7 +133,8 @@ fn requested_environment(
     let names_it = |value: &Value| {
         value.as_str().map_or_else(|| value.to_string(), str::to_owned) == requested.as_str()
     };
-    let is_chosen = |key: &str| call.keywords.get(key).into_iter().chain(options.get(key)).any(names_it);
+    let is_chosen =
+        |key: &str| call.keywords.get(key).into_iter().chain(options.get(key)).any(names_it);
     if is_chosen("pillarenv") || (follows_saltenv && is_chosen("saltenv")) {
         return Ok(Some(requested.to_string()));
     }

@@ -14,6 +14,7 @@ use saltern_wire::Value;
 use saltern_wire::fetch::ObjectReadRequest;
 use saltern_wire::function::Invocation;
 use std::convert::Infallible;
+use tokio::sync::Semaphore;
 
 /// The maximum number of questions of one host that are answered at the same time. A minion has no
 /// more reads in flight.
@@ -35,9 +36,9 @@ pub(super) struct Server<'a> {
     trees: &'a Trees,
     call: &'a Invocation,
     /// The permits for the remaining renderings. None is ever given back.
-    renderings: tokio::sync::Semaphore,
+    renderings: Semaphore,
     /// The single permit for rendering, so that a host occupies one process at a time.
-    renderer: tokio::sync::Semaphore,
+    renderer: Semaphore,
     /// The errors that the host has not been told, in the order of their placeholders.
     withheld: Mutex<Vec<String>>,
 }
@@ -49,18 +50,20 @@ impl<'a> Server<'a> {
             host,
             trees,
             call,
-            renderings: tokio::sync::Semaphore::new(RENDERINGS_MAX),
-            renderer: tokio::sync::Semaphore::new(1),
+            renderings: Semaphore::new(RENDERINGS_MAX),
+            renderer: Semaphore::new(1),
             withheld: Mutex::default(),
         }
     }
 
     /// Answers the questions that arrive through `tunnel`, until the future is dropped.
     pub(super) async fn serve(&self, tunnel: &Tunnel) -> Infallible {
-        let streams = futures::stream::unfold((), |()| async { Some((tunnel.accept().await.ok()?, ())) });
-        let serve_one = |stream| async move {
+        let accept = move |()| async move { Some((tunnel.accept().await.ok()?, ())) };
+        let streams = futures::stream::unfold((), accept);
+        let serve_one = move |stream| async move {
             if let Err(error) = self.serve_stream(stream).await {
-                tracing::debug!(host = %self.host.id, error = one_line(&error.to_string()), "a question got no answer");
+                let error = one_line(&error.to_string());
+                tracing::debug!(host = %self.host.id, error, "a question got no answer");
             }
         };
         streams.for_each_concurrent(QUESTIONS_MAX, serve_one).await;
@@ -69,7 +72,7 @@ impl<'a> Server<'a> {
         std::future::pending().await
     }
 
-    /// Replaces the placeholders in `value`, the host's result, with the errors that they stand for.
+    /// Replaces the placeholders in `value`, the host's result, with the errors behind them.
     pub(super) fn reveal_reasons(&self, value: &mut Value) {
         let mut replacements_left = REPLACEMENTS_MAX;
         for (index, reason) in self.withheld.lock().iter().enumerate() {

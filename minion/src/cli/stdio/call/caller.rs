@@ -78,7 +78,8 @@ impl Caller {
                 FileRequest::Read(read) => (Question::Read(read), false),
                 FileRequest::Push(_) => return Box::new(|| Err(needs_cluster("cp.push"))),
             }
-        } else if let Call::Pillar(PillarRequest { environment, saltenv, controls_only, .. }) = call {
+        } else if let Call::Pillar(PillarRequest { environment, saltenv, controls_only, .. }) = call
+        {
             let question = PillarQuestion { grains: self.grains(), environment, saltenv };
             (Question::Pillar(question), controls_only)
         } else if let Call::Freeze { .. } = call {

@@ -8,8 +8,8 @@ mod caller;
 mod directory;
 
 use crate::cli::MinionCliError;
-use crate::config::{Config, roster};
 use crate::config::load::build_config;
+use crate::config::{Config, roster};
 use crate::modules::{Context, with_reported_failure};
 use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
 use caller::Caller;
@@ -59,7 +59,9 @@ pub(super) async fn run(
 /// installed agent play no part, so the same roster gives the same run on every host.
 fn prepare(start: &CallStart) -> Result<(Config, CallDirectory), String> {
     if let Some(key) = RESERVED_KEYS.iter().find(|key| start.minion_opts.contains_key(**key)) {
-        return Err(format!("minion_opts cannot set `{key}` for a call; remove it from the roster"));
+        return Err(format!(
+            "minion_opts cannot set `{key}` for a call; remove it from the roster"
+        ));
     }
 
     let mut keys = roster::keys(&start.minion_opts, &start.grains)?;
@@ -120,7 +122,8 @@ mod tests {
         let value = "x".repeat(REPORT_BYTES_MAX).into();
         let kind = OutcomeKind::Finished;
 
-        let outcome = within_limits(Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 });
+        let outcome =
+            within_limits(Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 });
 
         assert!(!outcome.success);
         let message = outcome.value.as_str().unwrap();
