@@ -12,7 +12,7 @@ mod tree;
 mod upgrade;
 mod watchdog;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, AgentHandle};
 use crate::config::Config;
 use crate::config::keys::{MinionKeys, OneOrMany};
 use crate::config::source::Configured;
@@ -29,7 +29,7 @@ use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_states::upgrade::Attempt;
 use saltern_wire::MinionId;
 use saltern_wire::exit_code::{self, ExitCodes};
-use saltern_wire::io::Io;
+use saltern_wire::io::{Io, Transport};
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -37,6 +37,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use upgrade::{Ending, Upgrades};
 
 /// The exit code for an invalid command line (`EX_USAGE` in sysexits.h).
@@ -325,11 +326,20 @@ fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
 /// Sends the log to standard error. `level` is a log level or a `tracing` filter, and `format` is
 /// `text` or `json`. Fails if either is invalid.
 fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
+    start_logging_to(level, format, StderrLog)
+}
+
+/// Sends the log to `writer`. Otherwise behaves like [`start_logging`].
+fn start_logging_to(
+    level: &str,
+    format: &str,
+    writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
+) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
 
     let filter = log_filter(level)?;
     log_panics_as_errors();
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrLog);
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     let subscriber = subscriber.with_target(false);
     if log_is_json(format)? {
         subscriber.json().flatten_event(true).with_span_list(false).init();
@@ -473,22 +483,13 @@ async fn run_agent(
         ..ConnectionLimits::default()
     };
 
-    let io = Io {
-        transport: Arc::new(ZmqTransport::new(limits).map_err(MinionCliError::other)?),
-        clock: Arc::new(SystemClock::new()),
-        entropy: Arc::new(SystemEntropy),
-        disk: Arc::new(Reserve::of(&config.data_dir)),
-    };
+    let transport = ZmqTransport::new(limits).map_err(MinionCliError::other)?;
 
-    // Start the agent, which runs each job in a supervisor process, and report readiness to
-    // systemd.
-    let dir =
-        MinionDataDir::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
-    let executor = Arc::new(SupervisedExecutor::new("/proc/self/exe", dir));
+    // Start the agent, and report readiness to systemd.
     let id = config.id.clone();
     let masters = config.masters.clone();
     let data_dir = config.data_dir.clone();
-    let agent = Agent::start(config, io, executor).map_err(MinionCliError::config)?;
+    let agent = start_agent(config, Arc::new(transport))?;
     tracing::info!(
         %id,
         fingerprint = %agent.status().fingerprint,
@@ -524,6 +525,25 @@ async fn run_agent(
     }
     agent.stop().await;
     Ok(attempt)
+}
+
+/// Starts an agent that reaches its masters through `transport`, and runs each job in a supervisor
+/// process. Fails if the data directory cannot be opened.
+fn start_agent(
+    config: Config,
+    transport: Arc<dyn Transport>,
+) -> Result<AgentHandle, MinionCliError> {
+    let io = Io {
+        transport,
+        clock: Arc::new(SystemClock::new()),
+        entropy: Arc::new(SystemEntropy),
+        disk: Arc::new(Reserve::of(&config.data_dir)),
+    };
+
+    let dir =
+        MinionDataDir::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
+    let executor = Arc::new(SupervisedExecutor::new("/proc/self/exe", dir));
+    Agent::start(config, io, executor).map_err(MinionCliError::config)
 }
 
 /// Prints the fingerprint of the minion's key, generating the key first if there is none.

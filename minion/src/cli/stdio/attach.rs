@@ -1,15 +1,291 @@
-//! The host's side of an attachment.
+//! The host's side of `saltern ssh attach`: an ordinary agent whose transport is the tunnel.
+//!
+//! The agent lives as long as the login. Its key, journal and outbox are in a data directory on the
+//! host, and its jobs run in supervisors that outlive it. The agent of the next login therefore
+//! delivers the outcome of a job whose login has died, and never starts that job again.
+//!
+//! The lock of the data directory lets one agent work at a time. A second login waits for the lock.
 
-use crate::cli::MinionCliError;
-use saltern_tunnel::attach::AttachStart;
+use crate::agent::{AgentHandle, Status};
+use crate::cli::{MinionCliError, start_agent, start_logging_to};
+use crate::config::keys::OneOrMany;
+use crate::config::load::build_config;
+use crate::config::source::Configured;
+use crate::config::{Config, roster};
+use crate::dir::{DataDirError, DataDirLock, MinionDataDir, lock};
+use crate::disk_reserve::Reserve;
+use saltern_pubsub::clock::SystemEntropy;
+use saltern_pubsub::signals::StopSignals;
+use saltern_tunnel::attach::{
+    AgentStatus, AttachStart, CallerMessage, HostMessage, MESSAGE_BYTES_MAX, TEXT_CHARS_MAX,
+};
+use saltern_tunnel::relay::TunnelTransport;
 use saltern_tunnel::{Stream, Tunnel};
+use saltern_wire::crypto::Fingerprint;
+use saltern_wire::enrolment::EnrolmentSecret;
+use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
 
-/// Serves the request `start`, which has arrived on `stream`.
+/// The data directory of a user other than root, below the directory of the program.
+const USER_DATA_DIR: &str = "attached";
+
+/// The options that the caller decides: the minion's id, its cluster, and how it reaches that.
+const RESERVED_OPTIONS: [&str; 7] = [
+    "id",
+    "append_domain",
+    "master",
+    "ca_fingerprint",
+    "enrolment_token",
+    "publish_port",
+    "tcp_congestion",
+];
+
+/// The pause between two attempts to lock the data directory.
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The number of log lines that may wait for the caller. Further lines are dropped.
+const LOG_LINES_MAX: usize = 64;
+
+/// A writer that queues each log message for the caller.
+struct LogWriter(mpsc::Sender<String>);
+
+/// Runs an agent until the caller stops it or the tunnel closes. Reports a failure to the caller.
 pub(super) async fn run(
-    _start: AttachStart,
-    _stream: Stream,
-    _tunnel: &Tunnel,
+    start: AttachStart,
+    mut stream: Stream,
+    tunnel: &Tunnel,
 ) -> Result<ExitCode, MinionCliError> {
-    Err(MinionCliError::other("this program does not support an attachment"))
+    let Err(error) = attach(start, &mut stream, tunnel).await else {
+        return Ok(ExitCode::SUCCESS);
+    };
+
+    // Sending fails if the caller has left, which is also how the caller stops the agent.
+    let _ = stream.send(&HostMessage::Failed(shorten(&error.message))).await;
+    Ok(error.code.into())
+}
+
+async fn attach(
+    start: AttachStart,
+    stream: &mut Stream,
+    tunnel: &Tunnel,
+) -> Result<(), MinionCliError> {
+    let mut config = configure(&start)?;
+    let (log_sender, log) = mpsc::channel(LOG_LINES_MAX);
+    start_logging_to(&config.log_level, &config.log_format, move || LogWriter(log_sender.clone()))?;
+
+    let Some(_lock) = wait_for_lock(&config.data_dir, stream).await? else {
+        return send(stream, HostMessage::HasAgent).await;
+    };
+    let fingerprint = claim_data_dir(&config)?;
+    send(stream, HostMessage::Ready { fingerprint }).await?;
+
+    // The caller knows only now whether the key needs a token.
+    match stream.receive(MESSAGE_BYTES_MAX).await.map_err(MinionCliError::other)? {
+        CallerMessage::Run { enrolment_token } => {
+            config.startup.enrolment_token =
+                enrolment_token.and_then(|text| EnrolmentSecret::parse_token(&text));
+        }
+        CallerMessage::StopIfIdle => return send(stream, HostMessage::Stopped).await,
+    }
+
+    let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
+    let data_dir = config.data_dir.clone();
+    let agent = start_agent(config, Arc::new(TunnelTransport::new(tunnel.clone())))?;
+    let result = tokio::select! {
+        result = report(&agent, log, stream) => result,
+        () = saltern_states::masters::serve(&data_dir, agent.relay()) => Ok(()),
+        () = stop_signals.next() => Err(MinionCliError::other("a signal has stopped the agent")),
+    };
+
+    agent.stop().await;
+    result?;
+    send(stream, HostMessage::Stopped).await
+}
+
+/// Builds the agent's configuration from the request alone. No file on the host contributes to it.
+fn configure(start: &AttachStart) -> Result<Config, MinionCliError> {
+    if let Some(name) = RESERVED_OPTIONS.iter().find(|name| start.minion_opts.contains_key(**name))
+    {
+        return Err(MinionCliError::config(format!(
+            "minion_opts cannot set `{name}`, because an attached host gets its id from the \
+             roster and its connections from `saltern ssh attach`; remove it"
+        )));
+    }
+
+    let mut keys =
+        roster::keys(&start.minion_opts, &start.grains).map_err(MinionCliError::config)?;
+    keys.id = Some(start.id.to_string());
+    keys.master = Some(OneOrMany::Many(start.masters.iter().map(ToString::to_string).collect()));
+    keys.log_level.get_or_insert_with(|| "warn".into());
+    let uses_own_dir = keys.data_dir.is_none() && !rustix::process::geteuid().is_root();
+
+    let mut config = build_config(keys, start.id.as_str()).map_err(MinionCliError::config)?;
+    config.ca_fingerprint = Some(start.ca_fingerprint);
+    if uses_own_dir {
+        let program = std::env::current_exe().map_err(MinionCliError::other)?;
+        config.data_dir = program.with_file_name(USER_DATA_DIR);
+    }
+    Ok(config)
+}
+
+/// Locks `data_dir`, and waits while another login holds the lock. Returns `None` if the host has
+/// an installed agent. That agent must find its directory unlocked even if it is stopped right now.
+///
+/// Fails if the directory is not writable, or if the caller leaves.
+async fn wait_for_lock(
+    data_dir: &Path,
+    stream: &mut Stream,
+) -> Result<Option<DataDirLock>, MinionCliError> {
+    let mut has_reported = false;
+    while !has_installed_agent() {
+        match lock(data_dir) {
+            Err(DataDirError::Locked { .. }) => {}
+            other => return other.map(Some).map_err(MinionCliError::config),
+        }
+
+        if !std::mem::replace(&mut has_reported, true) {
+            send(stream, HostMessage::Busy).await?;
+        }
+
+        // The caller sends nothing at this point, so this only notices that it has left.
+        let leaving = stream.receive_bytes(0);
+        if let Ok(Err(error)) = tokio::time::timeout(LOCK_RETRY_PAUSE, leaving).await {
+            return Err(MinionCliError::other(error));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the host's own configuration names a master.
+fn has_installed_agent() -> bool {
+    Configured::read(None, None).keys.master.is_some()
+}
+
+/// Saves the minion's id in the locked data directory, and returns the fingerprint of its key.
+///
+/// Fails if the directory belongs to another id, whose jobs and pillar this one must not inherit.
+fn claim_data_dir(config: &Config) -> Result<Fingerprint, MinionCliError> {
+    let root = &config.data_dir;
+    let dir = MinionDataDir::at(Arc::new(Reserve::of(root)), root);
+    match dir.id().map_err(MinionCliError::config)? {
+        Some(owner) if owner == config.id => {}
+        Some(owner) => {
+            return Err(MinionCliError::config(format!(
+                "{} on the host belongs to minion {owner}; use that id in the roster, or move the \
+                 directory aside",
+                root.display()
+            )));
+        }
+        None => dir.store_id(&config.id).map_err(MinionCliError::config)?,
+    }
+
+    let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
+    Ok(identity.public_key().fingerprint())
+}
+
+/// Sends the agent's status and `log` to the caller, until the caller stops the idle agent.
+///
+/// Fails if the caller has left, or if the agent's loop has ended.
+async fn report(
+    agent: &AgentHandle,
+    mut log: mpsc::Receiver<String>,
+    stream: &mut Stream,
+) -> Result<(), MinionCliError> {
+    let mut changes = agent.watch();
+    let mut reported = None;
+    loop {
+        let status = summarize(&changes.borrow_and_update());
+        if reported.as_ref() != Some(&status) {
+            send(stream, HostMessage::Status(status.clone())).await?;
+            reported = Some(status);
+        }
+
+        tokio::select! {
+            changed = changes.changed() => changed.map_err(|_| {
+                MinionCliError::other("the agent has stopped with an internal error; this is a bug")
+            })?,
+            Some(line) = log.recv() => send(stream, HostMessage::Log(line)).await?,
+            message = stream.receive(MESSAGE_BYTES_MAX) => {
+                match message.map_err(MinionCliError::other)? {
+                    CallerMessage::StopIfIdle if summarize(&agent.status()).is_idle => {
+                        return Ok(());
+                    }
+                    CallerMessage::StopIfIdle | CallerMessage::Run { .. } => {}
+                }
+            }
+        }
+    }
+}
+
+fn summarize(status: &Status) -> AgentStatus {
+    AgentStatus {
+        master: status.attached.as_ref().map(|attached| attached.name.clone()),
+        key: status.key_status,
+        is_subscribed: status.subscribed,
+        is_idle: status.running == 0 && status.waiting == 0,
+    }
+}
+
+async fn send(stream: &mut Stream, message: HostMessage) -> Result<(), MinionCliError> {
+    stream.send(&message).await.map_err(MinionCliError::other)
+}
+
+/// Cuts `text` to the length that the caller accepts.
+fn shorten(text: &str) -> String {
+    text.trim().chars().take(TEXT_CHARS_MAX).collect()
+}
+
+impl Write for LogWriter {
+    fn write(&mut self, message: &[u8]) -> io::Result<usize> {
+        let _ = self.0.try_send(shorten(&String::from_utf8_lossy(message)));
+        Ok(message.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::io::Address;
+    use saltern_wire::{Map, MinionId, Value};
+    use serde_json::json;
+
+    fn config(id: &str, minion_opts: &Value) -> Result<Config, String> {
+        let start = AttachStart {
+            id: MinionId::new(id).unwrap(),
+            masters: vec![Address::new("m1", 4506)],
+            ca_fingerprint: Fingerprint([1; 32]),
+            minion_opts: minion_opts.as_object().unwrap().clone(),
+            grains: Map::new(),
+        };
+        configure(&start).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn an_option_that_the_caller_decides_is_refused() {
+        let error = config("web1", &json!({"publish_port": 14505})).unwrap_err();
+
+        assert!(error.contains("cannot set `publish_port`"), "{error}");
+        assert!(error.contains("because an attached host gets its id"), "{error}");
+    }
+
+    #[test]
+    fn a_data_directory_keeps_its_key_and_refuses_another_id() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = json!({"data_dir": dir.path()});
+        let claim = |id| claim_data_dir(&config(id, &options)?).map_err(|error| error.message);
+
+        let first = claim("web1").unwrap();
+
+        assert_eq!(claim("web1"), Ok(first));
+        let error = claim("web2").unwrap_err();
+        assert!(error.contains("on the host belongs to minion web1; use that id"), "{error}");
+    }
 }

@@ -1,0 +1,214 @@
+//! `saltern ssh attach` makes a host without an agent an ordinary minion, whose jobs survive the
+//! death of `ssh`.
+
+use crate::support::shell::Shell;
+use anyhow::Context;
+use rustix::process::{Pid, Signal, kill_process};
+use saltern_jepsen::real::{RealCluster, eventually};
+use saltern_lab::ssh::{SshHost, System};
+use serde_json::json;
+use std::fs;
+use std::process::Child;
+
+const ATTACH: &str = "saltern ssh attach web1 --roster-file $LAB/roster";
+
+/// A command that counts its starts, and runs until the file `/tmp/go` exists.
+const GATED: &str =
+    "'echo start >> /tmp/starts; until [ -e /tmp/go ]; do sleep 0.1; done; echo opened-$((6*7))'";
+
+/// A cluster without minions, and the host `web1` in the roster `$LAB/roster`.
+struct Lab {
+    cluster: RealCluster,
+    shell: Shell,
+    host: SshHost,
+}
+
+/// A running `saltern ssh attach`, which is stopped when this value is dropped.
+struct Attach(Child);
+
+impl Lab {
+    /// Starts the cluster and the host. `entry` changes the host's entry in the roster.
+    async fn start(masters: usize, entry: serde_json::Value) -> anyhow::Result<Self> {
+        let cluster = RealCluster::start(masters, 0).await?;
+        let shell = Shell::of(&cluster)?;
+        let host = SshHost::start("web1", System::Debian)?;
+        fs::write(cluster.dir.path().join("roster"), host.access.roster_with("web1", entry))?;
+        Ok(Self { cluster, shell, host })
+    }
+
+    /// Starts attaching the host, with all output in the file `$LAB/{log}`.
+    fn attach(&self, log: &str) -> anyhow::Result<Attach> {
+        Ok(Attach(self.shell.command(&format!("exec {ATTACH} > $LAB/{log} 2>&1")).spawn()?))
+    }
+
+    /// Waits until the file `$LAB/{log}` has at least `count` lines that begin with `start`.
+    fn wait_for_lines(&self, log: &str, start: &str, count: usize) -> anyhow::Result<()> {
+        let counted = format!("[ $(grep -c '^{start}' $LAB/{log}) -ge {count} ]");
+        self.shell.retry(&format!("{counted} || ! cat $LAB/{log}")).map(drop)
+    }
+
+    /// Waits until the shell `condition` holds on the host.
+    async fn wait_on_host(&self, condition: &str) -> anyhow::Result<()> {
+        eventually(async || self.host.run(condition)).await.map(drop)
+    }
+
+    /// Pushes a state `motd`, which writes the pillar's greeting to `/etc/motd`.
+    fn push_trees(&self) -> anyhow::Result<()> {
+        let state = "/etc/motd: {file.managed: [source: salt://motd.txt, template: jinja]}";
+        for (name, content) in [
+            ("salt/motd.sls", state),
+            ("salt/motd.txt", "{{ pillar.greeting }} {{ grains.id }}\n"),
+            ("pillar/top.sls", "base: {web1: [web]}"),
+            ("pillar/web.sls", "greeting: hello"),
+        ] {
+            let path = self.cluster.dir.path().join(name);
+            fs::create_dir_all(path.parent().context("a directory")?)?;
+            fs::write(path, content)?;
+        }
+
+        self.shell.retry("saltern files push $LAB/salt")?;
+        self.shell.retry("saltern files push --pillar $LAB/pillar").map(drop)
+    }
+}
+
+impl Attach {
+    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+
+    /// Kills the `ssh` process that the command has started.
+    fn kill_ssh(&self) -> anyhow::Result<()> {
+        let processes = procfs::process::all_processes()?.flatten();
+        let ssh = processes
+            .filter_map(|process| process.stat().ok())
+            .find(|stat| stat.comm == "ssh" && u32::try_from(stat.ppid) == Ok(self.0.id()));
+        let pid = ssh.and_then(|stat| Pid::from_raw(stat.pid)).context("no ssh is running")?;
+        Ok(kill_process(pid, Signal::KILL)?)
+    }
+}
+
+impl Drop for Attach {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            let _ = self.signal(Signal::TERM);
+            let _ = self.signal(Signal::CONT);
+            let _ = self.0.wait();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_attached_host_is_an_ordinary_minion_that_fails_over() -> anyhow::Result<()> {
+    let mut lab = Lab::start(3, json!({"grains": {"role": "web"}})).await?;
+    lab.push_trees()?;
+
+    let mut attach = lab.attach("log")?;
+    lab.wait_for_lines("log", "web1: attached: connected to master", 1)?;
+    lab.shell.retry("salt -G role:web test.ping")?;
+    lab.shell.run("salt web1 state.apply motd")?;
+    assert_eq!(fs::read_to_string(lab.host.path("/etc/motd"))?, "hello web1\n");
+    lab.shell.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
+
+    // The agent changes its master within the same login.
+    let master = lab.cluster.master_of(0, "web1").await?;
+    lab.cluster.kill_master(master)?;
+    lab.shell.retry("salt web1 test.ping")?;
+    assert_eq!(lab.host.log().matches("Accepted").count(), 1);
+
+    // Nothing runs on the host after the command has stopped.
+    attach.signal(Signal::TERM)?;
+    assert!(attach.0.wait()?.success());
+    lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_runs_once_and_returns_after_ssh_was_killed() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({})).await?;
+    let attach = lab.attach("log")?;
+    lab.wait_for_lines("log", "web1: attached", 1)?;
+    let jid = lab.shell.start_job(&format!("web1 cmd.run {GATED}"))?;
+    lab.wait_on_host("test -e /tmp/starts").await?;
+
+    // The next login finds the job still running.
+    attach.kill_ssh()?;
+    lab.wait_for_lines("log", "web1: failed: the SSH connection was lost", 1)?;
+    lab.wait_for_lines("log", "web1: attached", 2)?;
+
+    // The job ends while there is no login, because the command is suspended.
+    attach.signal(Signal::STOP)?;
+    attach.kill_ssh()?;
+    lab.wait_on_host("flock -n /var/lib/saltern/minion/lock touch /tmp/go").await?;
+    lab.wait_on_host(&format!("test -e /var/lib/saltern/minion/outbox/{jid}")).await?;
+    let returned = format!("saltern job show {jid} -o json | grep opened-42");
+    lab.shell.check_output(&returned, 1, &[])?;
+
+    attach.signal(Signal::CONT)?;
+    lab.shell.retry(&returned)?;
+    assert_eq!(fs::read_to_string(lab.host.path("/tmp/starts"))?, "start\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_process_takes_over_from_the_first() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({"user": "plain"})).await?;
+    let first = lab.attach("first")?;
+    lab.wait_for_lines("first", "web1: attached", 1)?;
+    let _second = lab.attach("second")?;
+    lab.wait_for_lines("second", "web1: waiting: another process has attached the host", 1)?;
+    lab.shell.check_output(&format!("{ATTACH} --once"), 0, &["web1: skipped: another process"])?;
+
+    drop(first);
+
+    lab.wait_for_lines("second", "web1: attached", 1)?;
+    lab.shell.check_output("salt web1 cmd.run 'id -un'", 0, &["plain"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn once_catches_up_on_deployments_and_leaves() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({"user": "deploy", "sudo": true})).await?;
+    let once = format!("{ATTACH} --once");
+    lab.push_trees()?;
+    lab.shell.check_output(&once, 0, &["web1: attached", "web1: done: no job is open"])?;
+
+    lab.shell.check_output("saltern deploy web1 motd -t 1", 3, &[])?;
+    lab.shell.check_output(&once, 0, &["web1: done"])?;
+
+    assert_eq!(fs::read_to_string(lab.host.path("/etc/motd"))?, "hello web1\n");
+    lab.shell.run("saltern job active -o json > $LAB/open && ! grep jid $LAB/open")?;
+    lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await?;
+
+    // A job that does not end cannot keep the command waiting.
+    lab.shell.run(&format!("saltern run --async --ttl 10m web1 cmd.run {GATED}"))?;
+    let limited = format!("{once} --time-limit 3s");
+    lab.shell.check_output(&limited, 1, &["jobs are still open after the time limit"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_with_a_deleted_key_does_not_enrol_again_by_itself() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({})).await?;
+    let attach = lab.attach("log")?;
+    lab.wait_for_lines("log", "web1: attached", 1)?;
+
+    lab.shell.run("saltern key delete web1 --yes")?;
+    attach.kill_ssh()?;
+
+    lab.wait_for_lines("log", "web1: failed", 1)?;
+    lab.wait_for_lines("log", "web1: waiting: the key is not accepted yet", 1)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_that_cannot_be_attached_says_why() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({})).await?;
+    let once = format!("{ATTACH} --once");
+    lab.shell.run(&once)?;
+
+    lab.shell.run("sed s/web1/web2/ $LAB/roster > $LAB/renamed")?;
+    let renamed = "saltern ssh attach web2 --once --roster-file $LAB/renamed";
+    lab.shell.check_output(renamed, 1, &["web2: failed", "belongs to minion web1"])?;
+
+    lab.host.run("rm -r /var/lib/saltern/minion")?;
+    lab.shell.check_output(&once, 1, &["the cluster has another key for minion web1"])?;
+
+    lab.host.run("mkdir -p /etc/saltern && echo 'master: m1' > /etc/saltern/minion.yaml")?;
+    lab.shell.check_output(&once, 0, &["web1: skipped: the host has an installed agent"]).map(drop)
+}
