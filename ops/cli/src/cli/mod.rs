@@ -470,7 +470,10 @@ impl Command {
                     | ApiCommand::Orchestration(orchestration::OrchestrationCommand::Follow(_))
                     | ApiCommand::Secret(secret::SecretCommand::List)
             );
-        !is_upload && !is_read
+
+        // An installation has several writes for each host, and can simply be repeated.
+        let is_install = matches!(command, ApiCommand::Minion(minion::MinionCommand::Install(_)));
+        !is_upload && !is_read && !is_install
     }
 
     /// Runs a command that needs no API session or opens its own, and returns the exit code.

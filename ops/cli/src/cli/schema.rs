@@ -84,6 +84,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("mine-get", with_lines::<Map, MineEntry>()),
         ("minion-binaries", list::<saltern_wire::binary::BinaryView>()),
         ("minion-grain-changes", list::<saltern_wire::api::host::GrainChange>()),
+        ("minion-install", list::<minion::install::HostReport>()),
         ("minion-inventory", list::<saltern_wire::api::host::HostView>()),
         ("minion-runs", list::<saltern_wire::api::host::StateRun>()),
         ("minion-list", with_lines::<MinionList, MinionView>()),

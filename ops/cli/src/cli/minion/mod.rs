@@ -2,6 +2,7 @@
 
 mod binaries;
 mod health;
+pub(super) mod install;
 pub(super) mod label;
 pub(super) mod moving;
 mod upgrade;
@@ -76,6 +77,14 @@ pub enum MinionCommand {
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
     },
+    /// Install or upgrade the minion on hosts over SSH, and get their keys accepted
+    ///
+    /// The hosts come from a roster, as for `salt-ssh`. Each one gets the program, a systemd unit
+    /// and a configuration, and is done when its minion answers a ping. A host that is up to date
+    /// stays as it is.
+    #[command(after_help = "Examples:\n  saltern minion install 'web-*' --roster-file roster\n  \
+                            saltern minion install deploy@db-1.example.org --sudo")]
+    Install(Box<install::InstallArgs>),
     /// Upgrade minions to another binary, a few at a time
     ///
     /// The masters distribute the binary, which only an admin can upload. A host whose new agent
@@ -170,6 +179,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
         MinionCommand::Runs { id } => health::runs(&id, session).await?,
         MinionCommand::GrainChanges { id } => health::grain_changes(&id, session).await?,
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
+        MinionCommand::Install(args) => return install::run(*args, session).await,
         MinionCommand::Upgrade(arguments) => return upgrade::run(arguments, session).await,
         MinionCommand::Binaries { action } => binaries::run(action, session).await?,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,

@@ -1,0 +1,161 @@
+//! `saltern minion install TARGET`: installs or upgrades the agent over SSH, and enrols it.
+//!
+//! The hosts are independent of each other, so one that fails does not stop the others. The command
+//! keeps no state. Repeating it finishes whatever an earlier run has left undone.
+
+mod host;
+mod ping;
+mod report;
+
+pub(in crate::cli) use report::HostReport;
+
+use super::{CliError, Session};
+use crate::cli::ssh::HostArgs;
+use crate::output::progress::{Frame, ProgressDisplay};
+use crate::termination::termination_signal;
+use futures::StreamExt;
+use host::Installer;
+use report::{InstallReport, Stage};
+use saltern_ssh::login::Programs;
+use saltern_ssh::roster::Host;
+use saltern_wire::api::ClusterStatus;
+use saltern_wire::duration;
+use saltern_wire::io::{Address, AddressError};
+use saltern_wire::master::MasterState;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// The port of a master's sessions, unless `--master` names another.
+const SESSION_PORT_DEFAULT: u16 = 4506;
+
+/// The longest `--connect-timeout`. A host's enrolment token has to outlive it.
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+/// The time between two frames of the progress display.
+const FRAME_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The arguments of `saltern minion install`.
+#[derive(Debug, clap::Args)]
+pub struct InstallArgs {
+    /// The addresses at which the hosts reach the masters, separated by commas [default: the
+    /// addresses that the masters advertise]
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = parse_master)]
+    master: Vec<Address>,
+    /// How long a minion may take to connect and to answer a ping, at most 10m
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_timeout)]
+    connect_timeout: Duration,
+    /// On hosts without systemd, start the agent as a background process instead of failing.
+    /// Nothing starts that process again after a reboot
+    #[arg(long)]
+    without_systemd: bool,
+    #[command(flatten)]
+    hosts: HostArgs,
+}
+
+/// Installs the agent on the selected hosts, and prints a report. Returns the exit code, which is 1
+/// if any host has failed.
+///
+/// Fails if the roster is invalid or no host matches, if the cluster's status or keys cannot be
+/// read, or if the output cannot be written.
+pub(super) async fn run(args: InstallArgs, session: &mut Session) -> Result<u8, CliError> {
+    let selection = args.hosts.select()?;
+    let programs =
+        Programs::beside_current().map_err(|error| CliError::Usage(error.to_string()))?;
+
+    // Without a quorum no minion could enrol or answer, so fail before any host is changed.
+    let mut client = session.client.clone();
+    client.set_consistent(true);
+    let keys = session.unwrap_response(client.get("/v1/keys", "").await?)?;
+    let status: ClusterStatus = client.get("/v1/cluster/status", "").await?.value;
+
+    let are_masters_chosen = !args.master.is_empty();
+    let installer = Installer {
+        masters: if are_masters_chosen { args.master } else { advertised_masters(&status) },
+        are_masters_chosen,
+        ca_fingerprint: status.ca_fingerprint,
+        allows_background: args.without_systemd,
+        connect_timeout: args.connect_timeout,
+        keys,
+        programs,
+        client: session.client.clone(),
+        stop: CancellationToken::new(),
+    };
+
+    let (report, signal_code) =
+        install_all(&installer, &selection.hosts, selection.max_procs, session).await?;
+    session.screen.show(&report)?;
+    Ok(signal_code.unwrap_or(report.exit_code()))
+}
+
+/// Installs on `hosts`, at most `parallel_max` at a time, and shows the progress. Also returns the
+/// exit code of a signal that has interrupted the work.
+async fn install_all(
+    installer: &Installer,
+    hosts: &[Host],
+    parallel_max: usize,
+    session: &mut Session,
+) -> Result<(InstallReport, Option<u8>), CliError> {
+    let stages = watch::Sender::new(vec![Stage::Pending; hosts.len()]);
+    let work = futures::stream::iter(hosts.iter().enumerate())
+        .map(|(position, host)| {
+            let stages = &stages;
+            let set_stage = move |stage: Stage| stages.send_modify(|all| all[position] = stage);
+            async move {
+                let report = installer.install(host, &set_stage).await;
+                set_stage(Stage::Ended(report.clone()));
+                report
+            }
+        })
+        .buffer_unordered(parallel_max)
+        .collect::<Vec<HostReport>>();
+    let mut work = std::pin::pin!(work);
+
+    let mut display = ProgressDisplay::default();
+    let mut frames = tokio::time::interval(FRAME_INTERVAL);
+    let mut signal = termination_signal();
+    let mut signal_code = None;
+    loop {
+        tokio::select! {
+            reports = &mut work => return Ok((InstallReport::new(reports), signal_code)),
+            // The hosts still have to revoke their tokens, so the loop goes on.
+            code = &mut signal, if signal_code.is_none() => {
+                signal_code = Some(code);
+                installer.stop.cancel();
+            }
+            _ = frames.tick() => {
+                let frame = frame(hosts, &stages.borrow());
+                display.show(&frame, &mut session.screen)?;
+            }
+        }
+    }
+}
+
+/// Returns the progress display for `hosts`, each of which is at the stage in the same position.
+fn frame(hosts: &[Host], stages: &[Stage]) -> Frame {
+    let plural = if hosts.len() == 1 { "" } else { "s" };
+    Frame {
+        title: format!("Installing the minion on {} host{plural}", hosts.len()),
+        rows: hosts.iter().zip(stages).map(|(host, stage)| stage.row(&host.id)).collect(),
+        notes: Vec::new(),
+    }
+}
+
+/// Returns the addresses for sessions of the masters that have finished joining.
+fn advertised_masters(status: &ClusterStatus) -> Vec<Address> {
+    let members = status.members.iter().filter(|member| member.state != MasterState::Joining);
+    members.map(|member| member.endpoints.session.clone()).collect()
+}
+
+fn parse_master(text: &str) -> Result<Address, AddressError> {
+    Address::parse(text, Some(SESSION_PORT_DEFAULT))
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = duration::parse(text).map_err(|error| error.to_string())?;
+    if (Duration::from_secs(1)..=CONNECT_TIMEOUT_MAX).contains(&timeout) {
+        Ok(timeout)
+    } else {
+        Err("use a duration from 1s to 10m".into())
+    }
+}
