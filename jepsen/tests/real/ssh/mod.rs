@@ -1,5 +1,6 @@
 //! Hosts without an agent, which are reached through a real OpenSSH server in a throwaway root.
 
+mod attach;
 mod call;
 pub mod caller;
 mod hostile;

@@ -109,6 +109,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("schedule-list", list::<AutomationView>()),
         ("schedule-list-minions", list::<MinionEntry>()),
         ("schedule-run", single::<ReactionRecord>()),
+        ("ssh-attach", single::<super::ssh::AttachEvent>()),
         ("ssh-plan", single::<super::ssh::PlanDocument>()),
         ("ssh-run", with_lines::<super::ssh::RunDocument, super::ssh::RunLine>()),
         ("schedule-show", single::<AutomationView>()),

@@ -187,6 +187,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("minion-runs", vec!["minion", "runs", "minion-1"]),
         ("minion-list", vec!["minion", "list"]),
         ("minion-show", vec!["minion", "show", "minion-1"]),
+        ("ssh-attach", vec!["ssh", "attach", "a@127.0.0.1", "--once", "--ssh-option", "Port=1"]),
         ("stats-host", vec!["stats", "minion-1", "--graph", "load"]),
         ("stats-group", vec!["stats", "*", "--graph", "load"]),
         ("stats-top", vec!["stats", "--top", "memory"]),
@@ -245,6 +246,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let code = |name: &str| match name {
         "plan" => 1,
         "mine-get" => 2,
+        // No SSH server listens on that port.
+        "ssh-attach" => 1,
         // The rule's reaction file is missing.
         "reactor-try" | "reactor-retry" => 1,
         // Drills are disabled on this cluster, and the plan reports that.

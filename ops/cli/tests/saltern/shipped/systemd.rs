@@ -108,3 +108,26 @@ fn systemd_accepts_every_line() {
     let text = describe_output(&run("systemd-analyze", &["verify", "--man=no", &paths[0]]));
     assert!(text.contains("NoSuchSetting") || text.contains("Unknown key"), "{text}");
 }
+
+#[test]
+fn the_units_for_ssh_hosts_have_valid_arguments_and_lines() {
+    use clap::Parser;
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut paths = Vec::new();
+    for suffix in [".service", "-once.service", "-once.timer"] {
+        let name = format!("saltern-ssh-attach{suffix}");
+        let text = unit(&name);
+        for line in values(&text, "ExecStart") {
+            saltern_cli::cli::Cli::try_parse_from(line.split(' ')).expect(line);
+        }
+
+        let path = dir.path().join(name);
+        std::fs::write(&path, text.replace("/usr/bin/saltern", "/bin/true")).expect("written");
+        paths.push(path.display().to_string());
+    }
+
+    let output = run("systemd-analyze", &["verify", "--man=no", &paths[0], &paths[1], &paths[2]]);
+    let text = describe_output(&output);
+    assert!(output.status.success() && !text.contains("saltern"), "{text}");
+}

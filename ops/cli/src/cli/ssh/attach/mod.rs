@@ -7,7 +7,7 @@
 //! The command stores nothing. Keys, journals and unsent returns are on the hosts.
 
 mod cluster;
-pub(in crate::cli) mod event;
+pub(super) mod event;
 mod host;
 
 use super::HostArgs;
