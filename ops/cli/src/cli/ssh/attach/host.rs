@@ -1,8 +1,8 @@
 //! The attachment of one host: logging in, enrolling, following the agent, and logging in again.
 //!
-//! The host is not trusted. It gets at most one enrolment token per command, so it cannot
-//! come back by itself after an operator has deleted its key. Its output is limited, and so is the
-//! time for which it can keep `--once` waiting.
+//! The host is not trusted. It gets at most one enrolment token per command, so it cannot come
+//! back by itself after an operator has deleted its key. Its output is limited, and so is the time
+//! for which it can keep `--once` waiting.
 
 use super::event::{AttachEvent, AttachState, Output};
 use super::{Context, cluster};
@@ -131,16 +131,7 @@ struct Agent {
 /// Attaches `host` until the command stops or the host needs no further login. Returns `false` if
 /// `--once` could not finish the host.
 pub(super) async fn attach(host: &Host, context: &Context) -> bool {
-    let mut client = context.client.clone();
-    client.set_consistent(true);
-    let mut attachment = Attachment {
-        host,
-        context,
-        client,
-        enrolment: Enrolment::Undecided,
-        failures: 0,
-        shown: None,
-    };
+    let mut attachment = Attachment::new(host, context);
 
     // Ctrl-C also reaches `ssh`, whose exit must not be reported as a lost connection.
     let finished = tokio::select! {
@@ -161,7 +152,14 @@ pub(super) async fn attach(host: &Host, context: &Context) -> bool {
     finished.unwrap_or(context.once.is_none())
 }
 
-impl Attachment<'_> {
+impl<'a> Attachment<'a> {
+    fn new(host: &'a Host, context: &'a Context) -> Self {
+        // A master that lags could miss a job or a key that was just committed.
+        let mut client = context.client.clone();
+        client.set_consistent(true);
+        Self { host, context, client, enrolment: Enrolment::Undecided, failures: 0, shown: None }
+    }
+
     /// Logs in again after each failure, or only once with `--once`. Returns `false` on a failure.
     async fn run(&mut self) -> bool {
         loop {
@@ -443,6 +441,70 @@ fn pause_after(failure: &Failure, earlier: u32, random: u8) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_pubsub::clock::SystemEntropy;
+    use saltern_pubsub::memory::MemoryNetwork;
+    use saltern_tunnel::End;
+    use std::sync::Arc;
+    use tokio::sync::{Semaphore, mpsc, watch};
+
+    /// Follows a host that sends `messages` and fails three seconds later. Returns the failure, and
+    /// the number of lines that were printed.
+    async fn follow_host(messages: &[HostMessage]) -> (Failure, usize) {
+        let dir = tempfile::tempdir().unwrap();
+        let (output, lines) = mpsc::channel(1000);
+        let context = Context {
+            programs: login::Programs::in_directory(dir.path()).unwrap(),
+            client: Client::new(Vec::new(), Arc::new(SystemEntropy), None),
+            transport: Arc::new(MemoryNetwork::new().host("caller")),
+            ca_fingerprint: Fingerprint([1; 32]),
+            first_masters: Vec::new(),
+            masters: watch::channel(relay::MasterAddresses::default()).1,
+            keys: Vec::new(),
+            once: None,
+            slots: Semaphore::new(1),
+            output,
+            stop: tokio_util::sync::CancellationToken::new(),
+        };
+        let host = Host::new(MinionId::new("web1").unwrap(), "web1");
+        let mut attachment =
+            Attachment { enrolment: Enrolment::WithoutToken, ..Attachment::new(&host, &context) };
+
+        let start = |pipe: tokio::io::DuplexStream, end| {
+            let (reader, writer) = tokio::io::split(pipe);
+            Tunnel::new(reader, writer, end)
+        };
+        let (near, far) = tokio::io::duplex(4096);
+        let near = start(near, End::Caller);
+        let far = start(far, End::Host);
+        let act_as_host = async {
+            let mut stream = far.accept().await.unwrap();
+            for message in messages {
+                let _ = stream.send(message).await;
+            }
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            let _ = stream.send(&HostMessage::Failed("the end".into())).await;
+        };
+
+        let (result, ()) = tokio::join!(attachment.follow(&near), act_as_host);
+        (result.unwrap_err(), lines.len())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_cannot_present_a_second_key() {
+        let ready = [1, 2].map(|byte| HostMessage::Ready { fingerprint: Fingerprint([byte; 32]) });
+
+        let (failure, _) = follow_host(&ready).await;
+
+        assert!(matches!(failure, Failure::OutOfOrder), "{failure}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_in_a_hosts_log_is_cut_short() {
+        let (failure, lines) = follow_host(&vec![HostMessage::Log("noise".into()); 500]).await;
+
+        assert_eq!(failure.to_string(), "the end");
+        assert!((LINES_PER_SECOND_MAX..=3 * LINES_PER_SECOND_MAX).contains(&lines), "{lines}");
+    }
 
     /// Returns an agent that has had this master and key status for `seconds`.
     fn agent_after(seconds: u32, master: Option<&str>, key: Option<KeyStatus>) -> Agent {

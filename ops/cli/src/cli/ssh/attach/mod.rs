@@ -139,6 +139,7 @@ pub(super) async fn run(
         printed
     };
 
+    let follow_masters = cluster::follow_masters(client, &arguments.master, masters_sender);
     let watch_signals = async {
         stop_signals.next().await;
         stop.cancel();
@@ -152,7 +153,7 @@ pub(super) async fn run(
         }
         // A second signal does not wait for the masters.
         () = watch_signals => Ok(1),
-        never = cluster::follow_masters(client, &arguments.master, masters_sender) => match never {},
+        never = follow_masters => match never {},
     }
 }
 
