@@ -132,6 +132,6 @@ fn the_output_of_a_raw_command_is_bounded() -> anyhow::Result<()> {
     let host = SshHost::start("web1", System::BusyBox)?;
     let caller = Caller::new(&host.access.roster())?;
 
-    caller.check_output("salt-ssh web1 -r yes", 1, &["the command printed more than 16 MiB"])?;
+    caller.check_output("salt-ssh web1 -r yes", 3, &["the command printed more than 16 MiB"])?;
     Ok(())
 }

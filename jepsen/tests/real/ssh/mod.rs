@@ -3,6 +3,7 @@
 mod attach;
 mod call;
 pub mod caller;
+mod commands;
 mod hostile;
 mod login;
 mod login_failures;

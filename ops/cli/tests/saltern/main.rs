@@ -17,6 +17,7 @@ mod long;
 mod markdown;
 mod migration;
 mod operator;
+mod roster;
 mod shell;
 mod shipped;
 mod signals;

@@ -9,7 +9,7 @@ use crate::cli::{CliError, EXIT_MISSING};
 use crate::output::Screen;
 use crate::termination::termination_signal;
 use saltern_ssh::call::{self, HostResult, Trees};
-use saltern_ssh::login::{self, Programs};
+use saltern_ssh::login::{self, LoginError, Programs};
 use saltern_ssh::roster::Host;
 use saltern_wire::function::{Invocation, check_name};
 use saltern_wire::job::{Outcome, OutcomeKind};
@@ -20,6 +20,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::task::JoinSet;
+
+/// The exit code with which `ssh` reports an error of its own.
+const EXIT_SSH_FAILED: i32 = 255;
 
 /// The work that a command line asks for.
 pub(crate) enum Action {
@@ -176,6 +179,11 @@ impl Work {
 /// Runs a shell command, and returns its output under the keys that Salt uses.
 async fn run_raw(host: &Host, programs: &Programs, command: &str) -> Reply {
     match login::raw(host, programs, command).await {
+        Ok(output) if output.exit_code == EXIT_SSH_FAILED => Reply::Unknown(format!(
+            "ssh exited with {EXIT_SSH_FAILED}, so either the link broke or the command chose that \
+             code; its last error was {:?}",
+            output.stderr.lines().last().unwrap_or_default()
+        )),
         Ok(output) => Reply::Returned(Outcome {
             kind: OutcomeKind::Finished,
             success: output.exit_code == 0,
@@ -187,6 +195,7 @@ async fn run_raw(host: &Host, programs: &Programs, command: &str) -> Reply {
             }),
             duration_ms: 0,
         }),
+        Err(error @ LoginError::TooMuchOutput) => Reply::Unknown(error.to_string()),
         Err(error) => Reply::NotStarted(error.to_string()),
     }
 }

@@ -333,7 +333,8 @@ fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-fn expand_home(path: &str) -> PathBuf {
+/// Replaces a leading `~/` with the home directory.
+pub(super) fn expand_home(path: &str) -> PathBuf {
     match (path.strip_prefix("~/"), std::env::home_dir()) {
         (Some(rest), Some(home)) => home.join(rest),
         (None, _) | (_, None) => path.into(),

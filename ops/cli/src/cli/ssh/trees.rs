@@ -4,7 +4,7 @@
 //! error, because states that are applied with incomplete data can do damage.
 
 use super::hosts::Selection;
-use super::settings::SaltSettings;
+use super::settings::{SaltSettings, expand_home};
 use crate::cli::CliError;
 use crate::cli::import::{check_master, load_master};
 use saltern_salt_config::SaltConfig;
@@ -126,10 +126,10 @@ fn rendering_options(settings: &SaltSettings) -> Result<Map, CliError> {
 /// Returns the files with passwords and keys, which no host may read even if a root contains them.
 fn private_paths(selection: &Selection, gpg_keydir: &Path) -> Result<Vec<PathBuf>, CliError> {
     let settings = &selection.settings;
-    let mut paths = vec![settings.pki_dir()?, gpg_keydir.into()];
+    let mut paths = vec![settings.pki_dir()?, gpg_keydir.into(), expand_home("~/.ssh")];
     paths.extend(["master", "master.d", "roster"].map(|name| settings.dir().join(name)));
     paths.extend(settings.config.origins.values().cloned());
-    paths.extend(selection.roster_files.iter().cloned());
+    paths.extend(selection.roster_files.iter().map(|path| expand_home(&path.to_string_lossy())));
 
     let mut paths: Vec<PathBuf> = paths.iter().map(|path| absolute(path)).collect();
     paths.sort();

@@ -142,6 +142,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let salt_config = tempfile::tempdir()?;
     std::fs::write(salt_config.path().join("minion"), "master: salt")?;
     let salt_dir = salt_config.path().display().to_string();
+    let closed_port = ["root@127.0.0.1", "--ssh-option", "Port=1", "--config-dir", &salt_dir];
     let freeze = ["freeze", "minion-1", "--reason", "repair"];
 
     let rules = env.cluster.fleet.masters[0].dir.join("rules.yaml").display().to_string();
@@ -233,6 +234,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("peer-list", vec!["peer", "list"]),
         ("window-list", vec!["window", "list"]),
         ("holds", vec!["holds"]),
+        ("ssh-run", [&["ssh", "run"], &closed_port[..], &["test.ping"]].concat()),
+        ("ssh-plan", [&["ssh", "plan"], &closed_port[..]].concat()),
         ("drill-list", vec!["drill", "list"]),
         ("drill-plan", vec!["drill", "plan", "leader-crash"]),
         ("drill-report", vec!["drill", "report", "--reports", &reports]),
@@ -247,7 +250,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         "plan" => 1,
         "mine-get" => 2,
         // No SSH server listens on that port.
-        "ssh-attach" => 1,
+        "ssh-attach" | "ssh-run" | "ssh-plan" => 1,
         // The rule's reaction file is missing.
         "reactor-try" | "reactor-retry" => 1,
         // Drills are disabled on this cluster, and the plan reports that.
