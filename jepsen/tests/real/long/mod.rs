@@ -1,6 +1,7 @@
 //! Tests at full size, which only `ops/test --all` runs.
 
 mod commits;
+mod install;
 mod machine;
 mod pillar;
 mod plan;

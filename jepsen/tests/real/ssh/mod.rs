@@ -5,6 +5,7 @@ mod call;
 pub mod caller;
 mod commands;
 mod hostile;
+mod install;
 mod login;
 mod login_failures;
 mod static_minion;

@@ -15,6 +15,7 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::{
     Enrolment, EnrolmentRequest, EnrolmentSecret, SECRETS_PER_REQUEST_MAX, secret_id_of,
 };
+use saltern_wire::io::{Address, AddressError};
 use saltern_wire::key::KeyState;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
@@ -26,6 +27,9 @@ const PATH: &str = "/v1/enrolments";
 /// The lifetime of a [`MinionToken`]. It is issued just before its minion starts, and this limits
 /// the harm if the command is killed before it can revoke the token.
 const MINION_TOKEN_TTL: Duration = Duration::from_secs(15 * 60);
+
+/// The port of a master's sessions, unless `--master` names another.
+const SESSION_PORT_DEFAULT: u16 = 4506;
 
 /// The subcommands of `saltern enrolment`.
 #[derive(Debug, clap::Subcommand)]
@@ -197,6 +201,12 @@ pub(super) fn needs_token(
         KeyState::Pending | KeyState::Denied => Ok(true),
         KeyState::Rejected => Err(KeyConflict::Rejected(minion.clone())),
     }
+}
+
+/// Parses a value of `--master`, the address at which new minions look for a master. Fails unless
+/// `text` is `HOST` or `HOST:PORT`.
+pub(super) fn parse_master(text: &str) -> Result<Address, AddressError> {
+    Address::parse(text, Some(SESSION_PORT_DEFAULT))
 }
 
 /// Generates a token for the ids that match the glob `minions`, and registers only its public key

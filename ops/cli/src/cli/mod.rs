@@ -238,7 +238,7 @@ enum ApiCommand {
     /// Read the data that minions publish to the mine
     #[command(subcommand)]
     Mine(mine::MineCommand),
-    /// List, label and move minions
+    /// List, label, move, install and upgrade minions
     #[command(subcommand)]
     Minion(minion::MinionCommand),
     /// Draw graphs of the processors, memory, disks and network of hosts

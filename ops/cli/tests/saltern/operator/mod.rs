@@ -184,6 +184,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("minion-binaries", vec!["minion", "binaries", "upload", "/bin/sh"]),
         ("minion-binaries", vec!["minion", "binaries"]),
         ("minion-grain-changes", vec!["minion", "grain-changes", "minion-1"]),
+        ("minion-install", vec!["minion", "install", "a@b", "--ssh-option", "ProxyCommand=false"]),
         ("minion-inventory", vec!["minion", "inventory", "--grains", "os"]),
         ("minion-runs", vec!["minion", "runs", "minion-1"]),
         ("minion-list", vec!["minion", "list"]),
@@ -249,6 +250,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let code = |name: &str| match name {
         "plan" => 1,
         "mine-get" => 2,
+        // The login fails.
+        "minion-install" => 1,
         // No SSH server listens on that port.
         "ssh-attach" | "ssh-run" | "ssh-plan" => 1,
         // The rule's reaction file is missing.

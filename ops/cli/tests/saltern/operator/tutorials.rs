@@ -1,9 +1,10 @@
 //! Runs the tutorials exactly as they are written, and checks the output that they show.
 //!
-//! The `sh` and `console` blocks of all tutorials run in one shell, in the order of `SUMMARY.md`.
-//! The shell has its own network and PID namespaces, so the tutorials' fixed ports are free and no
-//! process outlives it. Only `ops/setup` and `cargo` do nothing. The compiled programs are linked
-//! to the place where Cargo would have put them.
+//! The `sh` and `console` blocks of the tutorials on a cluster run in one shell, in the order of
+//! `SUMMARY.md`. The shell has its own network and PID namespaces, so the tutorials' fixed ports
+//! are free and no process outlives it. The tutorial on `salt-ssh` has a shell of its own, and a
+//! throwaway host. Only `ops/setup` and `cargo` do nothing. The compiled programs are linked to the
+//! place where Cargo would have put them.
 //!
 //! The pages are the only source of expectations:
 //!
@@ -17,9 +18,14 @@
 use anyhow::{Context, ensure};
 use regex::Regex;
 use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::ssh::{SshHost, System};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::LazyLock;
+
+/// The tutorial that needs a host instead of a cluster.
+const SSH_TUTORIAL: &str = "tutorials/salt-ssh.md";
 
 /// The line that the script prints before each step, to separate their output.
 const STEP_SEPARATOR: &str = "---- step ----";
@@ -56,14 +62,19 @@ struct Step {
     shown: Option<String>,
 }
 
-/// Returns the steps of all tutorials, in the order of the site's table of contents.
-fn read_tutorials() -> anyhow::Result<Vec<Step>> {
+/// Returns the steps of the tutorials for whose path `is_wanted` is true, in the order of the
+/// site's table of contents.
+fn read_tutorials(is_wanted: fn(&str) -> bool) -> anyhow::Result<Vec<Step>> {
     let site = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let summary = std::fs::read_to_string(site.join("SUMMARY.md"))?;
 
     let mut steps = Vec::new();
     for link in Regex::new(r"tutorials/[\w-]+\.md")?.find_iter(&summary) {
         let page = link.as_str();
+        if !is_wanted(page) {
+            continue;
+        }
+
         let page_steps = parse_steps(page, &std::fs::read_to_string(site.join(page))?)?;
         ensure!(!page_steps.is_empty(), "{page} contains no commands");
         steps.extend(page_steps);
@@ -117,7 +128,6 @@ fn build_script(steps: &[Step]) -> String {
     let mut script = format!(
         "exec 2>&1\n\
          set -e\ntrap 'tail -n 15 \"$TMPDIR\"/*/*.log 2>/dev/null || true' EXIT\n\
-         ip link set lo up\n\
          ops/setup() {{ :; }}\n\
          cargo() {{ :; }}\n\
          sleep() {{\n\
@@ -143,14 +153,15 @@ fn build_script(steps: &[Step]) -> String {
     script
 }
 
-/// Returns a `bash -c` command that runs in new network and PID namespaces. The caller appends the
-/// script.
-fn isolated_shell() -> Command {
+/// Returns a `bash -c` command that runs in a new PID namespace, and in those that the further
+/// `options` of `unshare` ask for. The caller appends the script.
+fn isolated_shell(options: &[&str]) -> Command {
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
         command.arg("--map-root-user");
     }
-    command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]);
+    command.args(options);
+    command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]);
 
     // The developer's own settings, such as SALTERN_TOKEN, must not reach the programs.
     for (name, _) in std::env::vars_os() {
@@ -245,19 +256,46 @@ fn output_matches(shown: &str, printed: &str) -> bool {
 
 #[test]
 fn tutorials_work_as_written() -> anyhow::Result<()> {
-    let probe = isolated_shell().arg("ip link set lo up").output();
+    let probe = isolated_shell(&["--net"]).arg("ip link set lo up").output();
     ensure!(
         probe.as_ref().is_ok_and(|output| output.status.success()),
         "this user cannot create a network namespace ({probe:?}): \
          `ops/test` skips this test on such machines"
     );
 
+    let steps = read_tutorials(|page| page != SSH_TUTORIAL)?;
+    check_steps(isolated_shell(&["--net"]), "ip link set lo up", &steps)
+}
+
+#[test]
+fn the_ssh_tutorial_works_as_written() -> anyhow::Result<()> {
+    // The reader's `ssh` knows the host and has a key for it. `ssh` ignores the variable HOME.
+    let host = SshHost::start("web-1.example.org", System::Debian)?;
+    let dir = tempfile::tempdir()?;
+    let config = dir.path().join("config");
+    let ssh = dir.path().join("ssh");
+    std::fs::write(&config, host.access.ssh_config())?;
+    std::fs::write(&ssh, format!("#!/bin/sh\nexec /usr/bin/ssh -F {} \"$@\"\n", config.display()))?;
+    std::fs::set_permissions(&ssh, std::fs::Permissions::from_mode(0o755))?;
+
+    let steps = read_tutorials(|page| page == SSH_TUTORIAL)?;
+    let preparation = format!("export PATH={0}:$PATH XDG_CACHE_HOME={0}", dir.path().display());
+    check_steps(isolated_shell(&[]), &preparation, &steps)?;
+
+    for path in ["/srv/saltern-tutorial", "/var/lib/saltern/ssh"] {
+        ensure!(!host.path(path).exists(), "the tutorial left {path} on the host");
+    }
+    Ok(())
+}
+
+/// Runs the shell code `preparation` and then `steps` in `shell`. Fails if a step fails or prints
+/// something else than its page shows, or if files are left.
+fn check_steps(mut shell: Command, preparation: &str, steps: &[Step]) -> anyhow::Result<()> {
     // Run all steps, and split the output by step.
-    let steps = read_tutorials()?;
     let home = tempfile::Builder::new().prefix("saltern-").tempdir()?;
     link_programs(home.path())?;
-    let output = isolated_shell()
-        .arg(build_script(&steps))
+    let output = shell
+        .arg(format!("{preparation}\n{}", build_script(steps)))
         .envs(["HOME", "TMPDIR", "CARGO_TARGET_DIR"].map(|name| (name, home.path())))
         .current_dir(home.path())
         .output()?;
@@ -358,9 +396,7 @@ fn script_stops_at_a_failure_unless_the_page_shows_the_exit_code() -> anyhow::Re
     let page = "```console\n$ (exit 75)\n$ echo $?\n$ false\n$ echo unreachable\n```";
     let script = build_script(&parse_steps("page", page)?);
 
-    // This shell is not isolated, so it must not configure the network.
     let dir = tempfile::tempdir()?;
-    let script = format!("ip() {{ :; }}\n{script}");
     let output = Command::new("bash").args(["-c", &script]).env("TMPDIR", dir.path()).output()?;
 
     let printed = String::from_utf8(output.stdout)?.replace(&format!("{STEP_SEPARATOR}\n"), "");

@@ -10,6 +10,7 @@ mod report;
 pub(in crate::cli) use report::HostReport;
 
 use super::{CliError, Session};
+use crate::cli::enrolment::parse_master;
 use crate::cli::ssh::HostArgs;
 use crate::output::progress::{Frame, ProgressDisplay};
 use crate::termination::termination_signal;
@@ -20,14 +21,11 @@ use saltern_ssh::login::Programs;
 use saltern_ssh::roster::Host;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::duration;
-use saltern_wire::io::{Address, AddressError};
+use saltern_wire::io::Address;
 use saltern_wire::master::MasterState;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-/// The port of a master's sessions, unless `--master` names another.
-const SESSION_PORT_DEFAULT: u16 = 4506;
 
 /// The longest `--connect-timeout`. A host's enrolment token has to outlive it.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
@@ -145,10 +143,6 @@ fn frame(hosts: &[Host], stages: &[Stage]) -> Frame {
 fn advertised_masters(status: &ClusterStatus) -> Vec<Address> {
     let members = status.members.iter().filter(|member| member.state != MasterState::Joining);
     members.map(|member| member.endpoints.session.clone()).collect()
-}
-
-fn parse_master(text: &str) -> Result<Address, AddressError> {
-    Address::parse(text, Some(SESSION_PORT_DEFAULT))
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {

@@ -11,6 +11,7 @@ pub(super) mod event;
 mod host;
 
 use super::HostArgs;
+use crate::cli::enrolment::parse_master;
 use crate::cli::{CliError, GlobalOptions};
 use crate::output::Screen;
 use event::Output;
@@ -22,14 +23,11 @@ use saltern_tunnel::relay::MasterAddresses;
 use saltern_wire::api::KeyView;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::duration::parse as parse_duration;
-use saltern_wire::io::{Address, AddressError, Entropy, Transport};
+use saltern_wire::io::{Address, Entropy, Transport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
-
-/// The session port of a master if `--master` names none.
-const SESSION_PORT_DEFAULT: u16 = 4506;
 
 /// The default of `--time-limit`. A host that never finishes must not block a timer for long.
 const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60 * 60);
@@ -155,8 +153,4 @@ pub(super) async fn run(
         () = watch_signals => Ok(1),
         never = follow_masters => match never {},
     }
-}
-
-fn parse_master(text: &str) -> Result<Address, AddressError> {
-    Address::parse(text, Some(SESSION_PORT_DEFAULT))
 }
