@@ -48,8 +48,7 @@ async fn check_that_no_token_is_left(shell: &Shell, host: &SshHost) -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_command_enrols_hosts_and_a_second_one_upgrades_only_where_needed() -> anyhow::Result<()>
-{
+async fn one_run_enrols_hosts_and_a_second_upgrades_where_needed() -> anyhow::Result<()> {
     let debian = SshHost::start("web1", System::Debian)?;
     let busybox = SshHost::start("box1", System::BusyBox)?;
     let entry = json!({"user": "deploy", "sudo": true, "grains": {"role": "web"}});
@@ -120,8 +119,7 @@ async fn an_attached_host_keeps_its_key_and_no_other_host_gets_its_id() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_minion_that_does_not_connect_fails_with_its_log_and_loses_its_token()
--> anyhow::Result<()> {
+async fn a_silent_minion_fails_with_its_log_and_loses_its_token() -> anyhow::Result<()> {
     let host = SshHost::start("web1", System::Debian)?;
     let (_cluster, shell) = start_cluster(&host.access.roster()).await?;
 
