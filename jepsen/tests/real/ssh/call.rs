@@ -182,7 +182,7 @@ fn a_call_whose_link_dies_is_unknown_and_runs_exactly_once() -> anyhow::Result<(
     let printed = String::from_utf8_lossy(&output.stdout);
     started?;
     ensure!(killed? > 0 && !output.status.success(), "{printed}");
-    assert!(printed.contains("the result is unknown"), "{printed}");
+    assert!(printed.contains("The result is unknown"), "{printed}");
 
     host.run("touch /go")?;
     wait_until(&host, "grep -q second /runs")?;

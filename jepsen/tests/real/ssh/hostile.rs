@@ -183,7 +183,7 @@ async fn the_messages_of_a_hostile_host_are_bounded() -> anyhow::Result<()> {
 
     let (has_succeeded, printed) = attacker.finish().await?;
     assert!(!has_succeeded, "{printed}");
-    assert!(printed.contains("the result is unknown"), "{printed}");
+    assert!(printed.contains("The result is unknown"), "{printed}");
     assert!(printed.contains("exceeds the limit"), "{printed}");
     Ok(())
 }

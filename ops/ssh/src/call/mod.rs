@@ -115,8 +115,8 @@ async fn run_through(
 /// Returns the result of a call whose report was lost because of `cause`.
 fn unknown(cause: &str) -> HostResult {
     HostResult::Unknown(format!(
-        "the result is unknown ({}); the function may have run or may still be running, so check \
-         the host before you run it again",
+        "{}; the function may have run or may still be running, so check the host before you run \
+         it again",
         one_line(cause)
     ))
 }
