@@ -157,8 +157,7 @@ async fn a_binary_that_exits_hangs_or_fails_later_is_rolled_back() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_agent_does_not_stop_for_a_binary_that_is_no_minion_for_this_host() -> anyhow::Result<()>
-{
+async fn the_agent_does_not_stop_for_a_binary_that_cannot_be_its_minion() -> anyhow::Result<()> {
     let lab = UpgradeLab::start(1).await?;
 
     // Byte 18 of an ELF file names its processor, and 183 is aarch64.
@@ -226,7 +225,8 @@ async fn with_a_real_binary_the_upgrade_keeps_jobs_and_survives_a_restart() -> a
     let mut lab = UpgradeLab::start(1).await?;
     let (binary, id) = other_minion(&lab.cluster)?;
     let installed = BinaryId::of(fs::File::open(lab.installed_program()?)?)?;
-    let script = "echo >> $LAB/ran; until [ -e $LAB/go ]; do sleep 0.2; done; echo SEEN | rev";
+    let script =
+        "echo >> $LAB/ran; until [ -e $LAB/go ]; do sleep 0.2; done; echo finished | tr a-z A-Z";
     let jid = lab.shell.start_job(&format!("minion-1 cmd.run \"{script}\""))?;
     lab.shell.retry("test -e $LAB/ran")?;
 
@@ -242,7 +242,7 @@ async fn with_a_real_binary_the_upgrade_keeps_jobs_and_survives_a_restart() -> a
 
     // The job of the old agent ends normally, and leaves no zombie.
     lab.shell.run("touch $LAB/go")?;
-    lab.wait_for_result(&jid, "NEES")?;
+    lab.wait_for_result(&jid, "FINISHED")?;
     assert_eq!(lab.shell.run("wc -l < $LAB/ran")?, "1");
     let pid = lab.process()?.id();
     lab.shell.retry(&format!("! cat /proc/[0-9]*/stat 2> /dev/null | grep ') Z {pid} '"))?;

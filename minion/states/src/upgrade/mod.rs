@@ -7,8 +7,8 @@
 //!   programs/lock                    locked by the process that adds or deletes programs
 //! ```
 //!
-//! The *installed* program is the file that the service manager starts. It is never written, because
-//! a package may own it. It hands over to the *current* program at its start.
+//! The *installed* program is the file that the service manager starts. It is never written,
+//! because a package may own it. It hands over to the *current* program at its start.
 //!
 //! Three processes take part in an upgrade. The job of `agent.upgrade` stores the new program and
 //! then waits for the result. The old agent runs the new program on trial. The new agent reports

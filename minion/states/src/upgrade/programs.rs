@@ -45,7 +45,7 @@ pub struct ProgramsLock<'a> {
 }
 
 impl Programs {
-    /// Returns a handle to the programs in the data directory `data_dir`, without creating anything.
+    /// Returns a handle to the programs in the data directory `data_dir`. Creates nothing.
     pub fn at(data_dir: impl AsRef<Path>) -> Self {
         Self { dir: data_dir.as_ref().join("programs") }
     }
