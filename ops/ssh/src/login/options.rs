@@ -5,14 +5,13 @@ use crate::roster::{Host, HostKeys};
 use std::ffi::OsString;
 
 /// The options that every login gets, unless the roster's `ssh_options` say otherwise.
-const DEFAULTS: [&str; 7] = [
+const DEFAULTS: [&str; 6] = [
     // Prompts go to our own askpass program, and the one for a host key shows its fingerprint.
     "BatchMode=no",
     "NumberOfPasswordPrompts=1",
     // This level hides the server's banner, and keeps the reason for a failure.
     "LogLevel=ERROR",
-    // These settings of `~/.ssh/config` are meant for interactive sessions.
-    "ClearAllForwardings=yes",
+    // A command in `~/.ssh/config` is meant for interactive sessions.
     "RemoteCommand=none",
     // A dead link ends `ssh` after a minute.
     "ServerAliveInterval=15",
@@ -68,6 +67,13 @@ fn own_options(host: &Host) -> Vec<String> {
     if host.identities_only {
         options.push("IdentitiesOnly=yes".into());
     }
+
+    // The forwarded ports of `~/.ssh/config` are meant for interactive sessions too. The option
+    // that clears them would also clear those of the roster.
+    if !host.ssh_options.iter().any(|option| forwards_port(option)) {
+        options.push("ClearAllForwardings=yes".into());
+    }
+
     options.extend(DEFAULTS.map(String::from));
     options
 }
@@ -78,6 +84,13 @@ fn accepts_changed_keys(option: &str) -> bool {
     let mut words = option.split([' ', '\t', '=', '"', '\'']).filter(|word| !word.is_empty());
     words.next() == Some("stricthostkeychecking")
         && matches!(words.next(), Some("no" | "off" | "false"))
+}
+
+/// Returns whether `option` forwards a port or a tunnel device.
+fn forwards_port(option: &str) -> bool {
+    let option = option.trim_start().to_ascii_lowercase();
+    let names = ["localforward", "remoteforward", "dynamicforward", "tunnel"];
+    names.iter().any(|name| option.starts_with(name))
 }
 
 #[cfg(test)]
@@ -113,6 +126,15 @@ mod tests {
         let line = line(&host);
 
         assert!(line.starts_with("-T -o ServerAliveInterval=5 -o "), "{line}");
+    }
+
+    #[test]
+    fn forwarded_ports_are_cleared_unless_the_roster_asks_for_one() {
+        let mut host = host();
+        assert!(line(&host).contains("ClearAllForwardings=yes"));
+
+        host.ssh_options = vec!["RemoteForward=8080 127.0.0.1:80".into()];
+        assert!(!line(&host).contains("ClearAllForwardings"));
     }
 
     #[test]
