@@ -5,7 +5,6 @@
 //! a running job, a terminal, child processes, a partly written file or faults that they injected
 //! into a cluster. Such a command awaits [`termination_signal`] alongside its work, and then drops
 //! its resources. A process that was started with `nohup` keeps ignoring SIGHUP.
-//! process that was started with `nohup` keeps ignoring SIGHUP.
 
 use std::pin::Pin;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -97,6 +97,19 @@ async fn a_refused_host_stays_as_it_was() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_is_listed_twice_gets_only_one_id() -> anyhow::Result<()> {
+    let host = SshHost::start("web1", System::BusyBox)?;
+    let roster = host.access.roster() + &host.access.roster_with("alias", json!({}));
+    let (_cluster, shell) = start_cluster(&roster).await?;
+
+    let parts = ["the host is already the minion ", "Hosts: 1 installed, 1 failed."];
+    shell.check_output(&format!("{INSTALL} '*'"), 1, &parts)?;
+
+    shell.run("salt '*' test.ping")?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_attached_host_keeps_its_key_and_no_other_host_gets_its_id() -> anyhow::Result<()> {
     let host = SshHost::start("web1", System::Debian)?;
     let (cluster, shell) = start_cluster(&host.access.roster()).await?;

@@ -11,6 +11,12 @@ pub(super) enum InstallError {
     #[error("installing the agent needs root; log in as root, or set `sudo: true` in the roster")]
     NotRoot,
 
+    #[error("cannot find the uploaded program: {0}; mount /proc on the host")]
+    OwnProgram(io::Error),
+
+    #[error("another installation is running on this host; repeat the command when it has ended")]
+    Concurrent,
+
     #[error(
         "the host does not run systemd; pass --without-systemd to start the agent as a background \
          process, or use `saltern ssh attach`"

@@ -7,6 +7,7 @@
 
 mod configuration;
 mod error;
+mod exclusion;
 mod files;
 mod layout;
 mod service;
@@ -28,6 +29,7 @@ use saltern_tunnel::install::{
 use saltern_tunnel::{Stream, Tunnel, TunnelError};
 use saltern_wire::crypto::Fingerprint;
 use service::Service;
+use std::fs::File;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -42,6 +44,15 @@ struct Installation {
     layout: Layout,
     configuration: Configuration,
     service: Service,
+}
+
+/// An installation that may begin.
+struct Prepared {
+    installation: Installation,
+    /// The fingerprint of the minion's key, or `None` if the host has no key yet.
+    fingerprint: Option<Fingerprint>,
+    /// The lock that keeps other installations off this host.
+    lock: File,
 }
 
 /// The changes that writing the files of an installation has made.
@@ -59,7 +70,7 @@ pub(super) async fn run(
     _tunnel: &Tunnel,
 ) -> Result<ExitCode, MinionCliError> {
     let last_reply = match prepare(start).await {
-        Ok((installation, fingerprint)) => {
+        Ok(Prepared { installation, fingerprint, lock: _lock }) => {
             let exchange = installation.serve(fingerprint, &mut stream).await;
 
             // The agent has read the token at its start, and no later start may need it.
@@ -74,12 +85,15 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Checks that this host can run the agent as `start` describes it. Also returns the fingerprint of
-/// the minion's key, if there is one.
-async fn prepare(start: InstallStart) -> Result<(Installation, Option<Fingerprint>), InstallError> {
+/// Waits for other installations, and checks that this host can run the agent as `start` describes.
+async fn prepare(start: InstallStart) -> Result<Prepared, InstallError> {
     if !rustix::process::geteuid().is_root() {
         return Err(InstallError::NotRoot);
     }
+
+    // The login has put this program into a directory that only root can open.
+    let program = std::env::current_exe().map_err(InstallError::OwnProgram)?;
+    let lock = exclusion::lock(program.parent().unwrap_or(&program), exclusion::WAIT_MAX).await?;
 
     let (installation, fingerprint) = blocking(move || {
         let installation = Installation::check(Path::new("/"), &start)?;
@@ -89,7 +103,7 @@ async fn prepare(start: InstallStart) -> Result<(Installation, Option<Fingerprin
     .await?;
 
     installation.service.check_lock(installation.data_dir()).await?;
-    Ok((installation, fingerprint))
+    Ok(Prepared { installation, fingerprint, lock })
 }
 
 impl Installation {

@@ -13,6 +13,7 @@ use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 const PACKAGE_UNIT: &str = "lib/systemd/system/saltern-minion.service";
 
@@ -236,4 +237,17 @@ async fn a_data_directory_that_another_kind_of_process_has_locked_is_refused() {
     let error = Service::Background.check_lock(&root.path("data")).await.unwrap_err();
 
     assert!(error.to_string().contains("is using the minion's data directory"), "{error}");
+}
+
+#[tokio::test]
+async fn an_installation_waits_for_another_but_not_forever() {
+    let root = Root::new();
+    let first = exclusion::lock(root.0.path(), exclusion::WAIT_MAX).await.unwrap();
+
+    let error = exclusion::lock(root.0.path(), Duration::ZERO).await.unwrap_err();
+    assert!(error.to_string().starts_with("another installation is running on this host"));
+
+    let second = exclusion::lock(root.0.path(), exclusion::WAIT_MAX);
+    let (second, ()) = tokio::join!(biased; second, async { drop(first) });
+    second.unwrap();
 }
