@@ -185,9 +185,20 @@ impl ProgramsLock<'_> {
     /// Stores a copy of the file `source` as the program with the hash `sha256`, and returns the
     /// path of the copy.
     ///
-    /// Fails with [`ErrorKind::InvalidData`] if the copy has another hash. Also fails if a file
+    /// Fails with [`ErrorKind::InvalidData`] if the copy has another hash, and with
+    /// [`ErrorKind::PermissionDenied`] if another user could replace it. Also fails if a file
     /// cannot be read or written.
     pub fn add(&self, source: &Path, sha256: &str) -> io::Result<PathBuf> {
+        // The next start would refuse such a program, and so undo the upgrade.
+        let mut dirs = self.programs.dir.ancestors().take(2);
+        if let Some(dir) = dirs.find(|dir| !is_writable_only_by_this_user(dir)) {
+            return Err(in_file(dir)(io::Error::new(
+                ErrorKind::PermissionDenied,
+                "other users can write to this directory; give it to the minion's user with \
+                 `chown`, and run `chmod go-w` on it",
+            )));
+        }
+
         let path = self.programs.path(sha256);
         if sha256_of(&path).is_ok_and(|stored| stored == sha256) {
             return Ok(path);
@@ -331,6 +342,18 @@ mod tests {
         fs::set_permissions(dir.path().join("data"), Permissions::from_mode(0o777)).unwrap();
 
         assert_eq!(programs.replacement_for(&installed), None);
+    }
+
+    #[test]
+    fn a_program_that_other_users_could_replace_is_not_stored() {
+        let Fixture { dir, programs, installed, newer } = fixture();
+        drop(programs.lock().unwrap());
+        fs::set_permissions(dir.path().join("data"), Permissions::from_mode(0o770)).unwrap();
+
+        let error = programs.select(&installed, &newer).unwrap_err();
+
+        assert!(error.to_string().contains("data: other users can write to this directory"));
+        assert_eq!(programs.current().unwrap(), None);
     }
 
     #[test]
