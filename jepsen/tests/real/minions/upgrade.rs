@@ -4,7 +4,7 @@
 //! `long::machine` tests the same under systemd.
 
 use crate::support::minion_builds::{broken_minion, other_minion};
-use crate::support::shell::Shell;
+use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::fleet::process::Process;
@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// A cluster of one master, whose minions record each of their starts.
+/// A cluster whose minions record each of their starts.
 struct UpgradeLab {
     cluster: RealCluster,
     shell: Shell,
@@ -23,18 +23,18 @@ struct UpgradeLab {
 
 impl UpgradeLab {
     async fn start(minions: usize) -> anyhow::Result<Self> {
+        Self::with_masters(1, minions).await
+    }
+
+    async fn with_masters(masters: usize, minions: usize) -> anyhow::Result<Self> {
         let records = tempfile::tempdir()?;
         let minion_extra = format!(
             "schedule:\n  start: {{function: cmd.run, args: ['echo >> {}/starts'], days: 1, \
              run_on_start: true}}\n",
             records.path().display()
         );
-        let options = RealClusterOptions {
-            masters: 1,
-            minions,
-            minion_extra,
-            ..RealClusterOptions::default()
-        };
+        let options =
+            RealClusterOptions { masters, minions, minion_extra, ..RealClusterOptions::default() };
         let cluster = RealCluster::start_with(options).await?;
 
         let lab = Self { shell: Shell::of(&cluster)?, cluster, records };
@@ -271,4 +271,32 @@ async fn with_a_real_binary_the_upgrade_keeps_jobs_and_survives_a_restart() -> a
     lab.restart_minion()?;
     assert_eq!(lab.running_program()?, lab.installed_program()?);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_real_binary_the_batch_and_the_command_outlive_the_leader() -> anyhow::Result<()> {
+    let mut lab = UpgradeLab::with_masters(3, 2).await?;
+    let (binary, id) = other_minion(&lab.cluster)?;
+
+    // The command uploads to the leader, and follows the job there.
+    let leader = lab.cluster.leader(0).await?;
+    let fleet = &lab.cluster.cluster.fleet;
+    let servers =
+        format!("unix://{},{}", fleet.masters[leader].socket().display(), fleet.server_list());
+    let line = format!("saltern minion upgrade '*' --batch 1 --binary {}", binary.display());
+    let mut command = lab.shell.command(&line);
+    command.env("SALTERN_SERVER", servers);
+    let upgrade = tokio::task::spawn_blocking(move || command.output());
+
+    // The leader dies when the first agent has stopped, and before the second has the binary.
+    let record = lab.programs("attempt.json");
+    let other_record = fleet.minions[1].data().join("programs/attempt.json");
+    lab.shell.retry(&format!("test -e {} -o -e {}", record.display(), other_record.display()))?;
+    lab.cluster.kill_master(leader)?;
+
+    check_command_output(&line, &upgrade.await??, 0, &["# of minions returned: 2"])?;
+    for minion in ["minion-1", "minion-2"] {
+        lab.shell.retry(&format!("salt {minion} grains.get saltern_sha256 | grep {id}"))?;
+    }
+    lab.wait_for_starts(4).await
 }
