@@ -25,6 +25,10 @@ pub const QUESTION_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX;
 /// The maximum size of an encoded [`Answer`], which is that of the largest pillar and its envelope.
 pub const ANSWER_BYTES_MAX: usize = PILLAR_BYTES_MAX + 1024;
 
+/// The maximum number of lines of a host's log that the caller shows for one call. The host sends
+/// one more, from which the caller learns that the log is incomplete.
+pub const LOG_LINES_MAX: usize = 100;
+
 /// The request that begins a call without a cluster.
 #[derive(Serialize, Deserialize)]
 pub struct CallStart {
@@ -40,13 +44,15 @@ pub struct CallStart {
     pub wipe: bool,
 }
 
-/// The host's last message, which ends the call.
+/// A message of the host on the first stream. Any but `Log` ends the call.
 #[derive(Serialize, Deserialize)]
 pub enum CallReport {
     /// The function has run.
     Returned(Outcome),
     /// The function has not started, for this reason.
     NotStarted(String),
+    /// A line of the host's log.
+    Log(String),
 }
 
 impl Encoded for CallReport {

@@ -1,9 +1,11 @@
 //! Calls without a cluster: files, pillar, grains, and what happens when the link dies.
 
 use super::caller::Caller;
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use saltern_lab::ssh::{SshHost, System};
+use saltern_tunnel::GREETING;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::process::Stdio;
 
 /// Starts the host `web1`, and a caller whose roster entry for it has these `changes`.
@@ -24,6 +26,72 @@ fn value_of(caller: &Caller, words: &str) -> anyhow::Result<Value> {
 fn wait_until(host: &SshHost, condition: &str) -> anyhow::Result<()> {
     let script = format!("timeout 120 sh -c 'until {condition}; do sleep 0.1; done'");
     host.run(&script).map(drop)
+}
+
+/// Counts the streams in `output`, which is all that a host has sent during one login.
+fn count_streams(output: &[u8]) -> anyhow::Result<usize> {
+    let greeting = output.windows(GREETING.len()).position(|text| text == GREETING.as_bytes());
+    let mut frames = &output[greeting.context("there is no greeting")? + GREETING.len()..];
+
+    // A header of yamux has a version, a type, two bytes of flags, the stream and a length. Only
+    // type 0 has a body, and stream 0 is the connection itself.
+    let mut streams = BTreeSet::new();
+    while let Some((header, rest)) = frames.split_first_chunk::<12>() {
+        streams.insert(u32::from_be_bytes(header[4..8].try_into()?));
+        let length = u32::from_be_bytes(header[8..].try_into()?) as usize;
+        frames = if header[1] == 0 { &rest[length..] } else { rest };
+    }
+    streams.remove(&0);
+    Ok(streams.len())
+}
+
+#[test]
+fn fifty_unchanged_files_take_three_round_trips_after_the_login() -> anyhow::Result<()> {
+    let (host, caller) = start(json!({}))?;
+    caller.write("pillar/top.sls", "base: {'*': [site]}\n")?;
+    caller.write("pillar/site.sls", "count: 50\n")?;
+    caller.write("salt/top.sls", "base: {'*': [site]}\n")?;
+    caller.write(
+        "salt/site.sls",
+        "{% for n in range(pillar.count) %}\n\
+         /etc/file{{ n }}: {file.managed: [source: 'salt://files/{{ n }}']}\n\
+         {% endfor %}\n",
+    )?;
+    for number in 0..50 {
+        caller.write(&format!("salt/files/{number}"), &format!("content {number}"))?;
+    }
+
+    // This `ssh` records what the host sends.
+    caller.write("bin/ssh", "#!/bin/sh\nPATH=${PATH#*:}\nssh \"$@\" | tee \"$HOME/output\"\n")?;
+    caller.run("chmod +x bin/ssh")?;
+    let streams_of_run = || {
+        caller.run("salt-ssh web1 state.apply")?;
+        count_streams(&std::fs::read(caller.path("output"))?)
+    };
+
+    let first = streams_of_run()?;
+    let second = streams_of_run()?;
+
+    // Each stream is one round trip: the call, the revisions and the pillar. The first run also
+    // reads the directories, and then all fifty files at once.
+    assert_eq!(host.run("cat /etc/file49")?, "content 49");
+    assert_eq!(second, 3);
+    assert!((4..=12).contains(&first), "{first}");
+    Ok(())
+}
+
+#[test]
+fn the_warnings_of_a_host_are_shown_on_standard_error() -> anyhow::Result<()> {
+    let (_host, caller) = start(json!({}))?;
+    let sls = "{% do salt.log.info('sprats') %}{% do salt.log.warning('herring') %}\n\
+               nothing: test.nop\n";
+    caller.write("salt/loud.sls", sls)?;
+
+    let log = caller.run("salt-ssh web1 state.apply loud 2>&1 > /dev/null")?;
+
+    assert!(log.starts_with("web1: ") && log.ends_with("WARN herring"), "{log}");
+    assert_eq!(log.lines().count(), 1, "{log}");
+    Ok(())
 }
 
 #[test]
@@ -109,12 +177,26 @@ fn functions_that_need_a_cluster_fail_and_say_so() -> anyhow::Result<()> {
 }
 
 #[test]
-fn minion_opts_cannot_change_the_id() -> anyhow::Result<()> {
+fn a_call_that_minion_opts_would_give_another_id_is_refused_and_wiped() -> anyhow::Result<()> {
     let (host, caller) = start(json!({"minion_opts": {"id": "db1"}}))?;
 
-    caller.check_output("! salt-ssh web1 cmd.run 'touch /ran'", 0, &["minion_opts", "`id`"])?;
+    caller.check_output("! salt-ssh -w web1 cmd.run 'touch /ran'", 0, &["minion_opts", "`id`"])?;
 
     assert!(!host.path("/ran").exists());
+    assert!(!host.path("/var/lib/saltern/ssh").exists());
+    Ok(())
+}
+
+#[test]
+fn the_configured_pillar_is_not_served_as_files_even_if_another_is_named() -> anyhow::Result<()> {
+    let (_host, caller) = start(json!({}))?;
+    caller.write("tree/motd", "hello")?;
+    caller.write("tree/pillar/db.sls", "password: herring")?;
+    caller.write("etc/master", "pillar_roots: {base: [tree/pillar]}")?;
+
+    let files = value_of(&caller, "--file-root tree --pillar-root pillar cp.list_master")?;
+
+    assert_eq!(files, json!(["motd"]));
     Ok(())
 }
 

@@ -5,8 +5,8 @@ use super::caller::Caller;
 use anyhow::{Context, bail};
 use saltern_lab::ssh::{SshHost, System};
 use saltern_tunnel::call::{
-    ANSWER_BYTES_MAX, Answer, CallReport, PillarQuestion, QUESTION_BYTES_MAX, Question,
-    REPORT_BYTES_MAX,
+    ANSWER_BYTES_MAX, Answer, CallReport, LOG_LINES_MAX, PillarQuestion, QUESTION_BYTES_MAX,
+    Question, REPORT_BYTES_MAX,
 };
 use saltern_tunnel::{End, GREETING, START_BYTES_MAX, Start, Stream, Tunnel};
 use saltern_wire::fetch::{ObjectName, ObjectReadRequest};
@@ -109,7 +109,7 @@ async fn a_hostile_host_gets_only_its_own_pillar() -> anyhow::Result<()> {
     let top = "base:\n  web1: [web]\n  db1: [db]\n  'role:db': [{match: grain}, db]\n  \
                'id:db1': [{match: grain}, db]\n  'labels:tier:db': [{match: grain}, db]\n";
     let web = format!(
-        "own: sprats\n\
+        "own: sprats\nrack: {{{{ grains.get('rack', 'r1') }}}}\n\
          {{% if grains.id == 'db1' or opts.id == 'db1' %}}other: {SECRET}{{% endif %}}\n\
          {{% if grains.get('fail') %}}{{{{ raise('{SECRET}') }}}}{{% endif %}}\n"
     );
@@ -127,6 +127,10 @@ async fn a_hostile_host_gets_only_its_own_pillar() -> anyhow::Result<()> {
     // Only the operator sees an error that quotes a value.
     let error = attacker.pillar(json!({"fail": true}), None).await?;
     assert!(error.contains("(error 1 of salt-ssh)") && !error.contains(SECRET), "{error}");
+
+    let injected = attacker.pillar(json!({"rack": "r1\ninclude: [db]"}), None).await?;
+    assert!(injected.contains("of salt-ssh)") && !injected.contains(SECRET), "{injected}");
+
     let (_, printed) = attacker.report("(error 1 of salt-ssh)".into()).await?;
     assert!(printed.contains(SECRET), "{printed}");
     Ok(())
@@ -179,12 +183,17 @@ async fn the_messages_of_a_hostile_host_are_bounded() -> anyhow::Result<()> {
     assert!(attacker.pillar(grains, None).await.is_err());
     assert!(matches!(attacker.ask(Question::Revisions).await?, Answer::Revisions(_)));
 
+    for _ in 0..3 * LOG_LINES_MAX {
+        attacker.first.send(&CallReport::Log("noise".into())).await?;
+    }
     assert!(attacker.first.send_bytes(&vec![0; REPORT_BYTES_MAX + 1]).await.is_err());
 
     let (has_succeeded, printed) = attacker.finish().await?;
     assert!(!has_succeeded, "{printed}");
     assert!(printed.contains("The result is unknown"), "{printed}");
     assert!(printed.contains("exceeds the limit"), "{printed}");
+    assert_eq!(printed.matches("noise").count(), LOG_LINES_MAX);
+    assert_eq!(printed.matches("the rest of this host's log is left out").count(), 1);
     Ok(())
 }
 
@@ -194,6 +203,7 @@ async fn the_control_characters_of_a_hostile_host_never_reach_the_terminal() -> 
 
     let returned = Attacker::start(&[]).await?.report(json!({ text: [text] })).await?;
     let mut attacker = Attacker::start(&[]).await?;
+    attacker.first.send(&CallReport::Log(text.into())).await?;
     attacker.first.send(&CallReport::NotStarted(text.into())).await?;
     let refused = attacker.finish().await?;
 

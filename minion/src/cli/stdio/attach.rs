@@ -6,8 +6,9 @@
 //!
 //! The lock of the data directory lets one agent work at a time. A second login waits for the lock.
 
+use super::log::{self, shorten};
 use crate::agent::{AgentHandle, Status};
-use crate::cli::{MinionCliError, start_agent, start_logging_to};
+use crate::cli::{MinionCliError, start_agent};
 use crate::config::keys::OneOrMany;
 use crate::config::load::build_config;
 use crate::config::source::Configured;
@@ -17,13 +18,12 @@ use crate::disk_reserve::Reserve;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::signals::StopSignals;
 use saltern_tunnel::attach::{
-    AgentStatus, AttachStart, CallerMessage, HostMessage, MESSAGE_BYTES_MAX, TEXT_CHARS_MAX,
+    AgentStatus, AttachStart, CallerMessage, HostMessage, MESSAGE_BYTES_MAX,
 };
 use saltern_tunnel::relay::TunnelTransport;
 use saltern_tunnel::{Stream, Tunnel};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::EnrolmentSecret;
-use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -50,9 +50,6 @@ const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The number of log lines that may wait for the caller. Further lines are dropped.
 const LOG_LINES_MAX: usize = 64;
 
-/// A writer that queues each log message for the caller.
-struct LogWriter(mpsc::Sender<String>);
-
 /// Runs an agent until the caller stops it or the tunnel closes. Reports a failure to the caller.
 pub(super) async fn run(
     start: AttachStart,
@@ -74,8 +71,7 @@ async fn attach(
     tunnel: &Tunnel,
 ) -> Result<(), MinionCliError> {
     let mut config = configure(&start)?;
-    let (log_sender, log) = mpsc::channel(LOG_LINES_MAX);
-    start_logging_to(&config.log_level, &config.log_format, move || LogWriter(log_sender.clone()))?;
+    let log = log::start(&config, LOG_LINES_MAX)?;
 
     let Some(_lock) = wait_for_lock(&config.data_dir, stream).await? else {
         return send(stream, HostMessage::HasAgent).await;
@@ -232,22 +228,6 @@ fn summarize(status: &Status) -> AgentStatus {
 
 async fn send(stream: &mut Stream, message: HostMessage) -> Result<(), MinionCliError> {
     stream.send(&message).await.map_err(MinionCliError::other)
-}
-
-/// Cuts `text` to the length that the caller accepts.
-fn shorten(text: &str) -> String {
-    text.trim().chars().take(TEXT_CHARS_MAX).collect()
-}
-
-impl Write for LogWriter {
-    fn write(&mut self, message: &[u8]) -> io::Result<usize> {
-        let _ = self.0.try_send(shorten(&String::from_utf8_lossy(message)));
-        Ok(message.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 mod attach;
 mod call;
 mod install;
+mod log;
 
 use super::{MinionCliError, run_once};
 use rustix::fs::Mode;

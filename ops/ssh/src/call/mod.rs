@@ -22,12 +22,13 @@ pub use trees::{TreeSettings, Trees};
 
 use crate::login::{LoginError, Programs, connect};
 use crate::roster::Host;
-use saltern_tunnel::call::{CallReport, CallStart, REPORT_BYTES_MAX};
-use saltern_tunnel::{Start, Tunnel, TunnelError};
+use saltern_tunnel::call::{CallReport, CallStart, LOG_LINES_MAX, REPORT_BYTES_MAX};
+use saltern_tunnel::{Start, Stream, Tunnel, TunnelError};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Outcome;
 use saltern_wire::value::{check_return_depth, is_hidden};
 use server::Server;
+use std::cmp::Ordering;
 
 /// The maximum length of a message from a host or a template, in characters.
 const MESSAGE_CHARS_MAX: usize = 1000;
@@ -46,7 +47,8 @@ pub enum HostResult {
 }
 
 /// Logs in to `host` and runs `call` there, with files and pillar from `trees`. With `wipe`, the
-/// host then removes the program and its data.
+/// host then removes the program and its data. `log` gets each line of the host's log as it
+/// arrives, without control characters.
 ///
 /// Dropping the future ends `ssh`, but a function that has started runs to its end.
 pub async fn run(
@@ -55,13 +57,14 @@ pub async fn run(
     trees: &Trees,
     call: &Invocation,
     wipe: bool,
+    log: &(dyn Fn(&str) + Send + Sync),
 ) -> HostResult {
     let mut login = match connect(host, programs).await {
         Ok(login) => login,
         Err(error) => return HostResult::LoginFailed(error),
     };
 
-    match run_through(&login.tunnel, host, trees, call, wipe).await {
+    match run_through(&login.tunnel, host, trees, call, wipe, log).await {
         Ok(result) => {
             login.close().await;
             result
@@ -84,6 +87,7 @@ async fn run_through(
     trees: &Trees,
     call: &Invocation,
     wipe: bool,
+    log: &(dyn Fn(&str) + Send + Sync),
 ) -> Result<HostResult, TunnelError> {
     let start = CallStart {
         id: host.id.clone(),
@@ -96,20 +100,38 @@ async fn run_through(
     stream.send(&Start::Call(Box::new(start))).await?;
 
     let server = Server::new(host, trees, call);
-    let report = tokio::select! {
-        report = stream.receive(REPORT_BYTES_MAX) => report?,
+    tokio::select! {
+        result = receive_result(&mut stream, &server, log) => result,
         never = server.serve(tunnel) => match never {},
-    };
+    }
+}
 
-    Ok(match report {
-        CallReport::NotStarted(reason) => HostResult::NotStarted(one_line(&reason)),
-        CallReport::Returned(mut outcome) => {
-            check_return_depth(&outcome.value)
-                .map_err(|error| TunnelError::Protocol(error.to_string()))?;
-            server.reveal_reasons(&mut outcome.value);
-            HostResult::Returned(outcome)
+/// Passes the lines of the host's log from `stream` to `log`, until the result arrives.
+async fn receive_result(
+    stream: &mut Stream,
+    server: &Server<'_>,
+    log: &(dyn Fn(&str) + Send + Sync),
+) -> Result<HostResult, TunnelError> {
+    let mut lines: usize = 0;
+    loop {
+        match stream.receive(REPORT_BYTES_MAX).await? {
+            CallReport::Log(line) => {
+                match lines.cmp(&LOG_LINES_MAX) {
+                    Ordering::Less => log(&one_line(&line)),
+                    Ordering::Equal => log("the rest of this host's log is left out"),
+                    Ordering::Greater => {}
+                }
+                lines += 1;
+            }
+            CallReport::NotStarted(reason) => return Ok(HostResult::NotStarted(one_line(&reason))),
+            CallReport::Returned(mut outcome) => {
+                check_return_depth(&outcome.value)
+                    .map_err(|error| TunnelError::Protocol(error.to_string()))?;
+                server.reveal_reasons(&mut outcome.value);
+                return Ok(HostResult::Returned(outcome));
+            }
         }
-    })
+    }
 }
 
 /// Returns the result of a call whose report was lost because of `cause`.

@@ -182,7 +182,8 @@ async fn refusals_of_pillar(settings: TreeSettings, count: usize) -> (String, St
     let host = host();
     let trees = trees(settings);
     let call = Invocation::default();
-    let (told, result) = tokio::join!(play_host, run_through(&caller, &host, &trees, &call, false));
+    let run = run_through(&caller, &host, &trees, &call, false, &|_| {});
+    let (told, result) = tokio::join!(play_host, run);
     let Ok(HostResult::Returned(outcome)) = result else { panic!("{result:?}") };
     (told, outcome.value[0].as_str().unwrap().to_owned())
 }

@@ -26,14 +26,14 @@ pub(super) struct CallDirectory {
 }
 
 impl CallDirectory {
-    /// Creates the data directory beside the running program, if it is missing.
+    /// Returns the directory of the running program.
     ///
-    /// Fails with a message for the operator if it cannot be created.
+    /// Fails with a message for the operator if the program's path is unknown.
     pub(super) fn beside_program() -> Result<Self, String> {
         let program = std::env::current_exe().map_err(|error| {
             format!("cannot find the directory of the program: {error}; mount /proc on the host")
         })?;
-        Self::create(program.parent().unwrap_or(&program), &agent_data_dir())
+        Ok(Self::at(program.parent().unwrap_or(&program)))
     }
 
     /// Returns the data directory.
@@ -46,7 +46,9 @@ impl CallDirectory {
     /// Fails with a message for the operator if a file cannot be removed.
     pub(super) fn wipe(&self) -> Result<(), String> {
         let remove = || -> io::Result<()> {
-            fs::remove_dir_all(self.data.root())?;
+            if self.data.root().try_exists()? {
+                fs::remove_dir_all(self.data.root())?;
+            }
             for entry in fs::read_dir(&self.parent)? {
                 let entry = entry?;
                 let name = entry.file_name().to_string_lossy().into_owned();
@@ -64,22 +66,29 @@ impl CallDirectory {
         Ok(())
     }
 
-    /// Creates the data directory in `parent`. `agent_dir` is where an agent would keep its data.
-    fn create(parent: &Path, agent_dir: &Path) -> Result<Self, String> {
-        let root = parent.join(DATA_DIR);
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&root);
-        created.and_then(|()| share_run_lock(&root, agent_dir)).map_err(|error| {
+    /// Creates the data directory if it is missing. `agent_dir` is where an agent would keep its
+    /// data.
+    ///
+    /// Fails with a message for the operator if it cannot be created.
+    pub(super) fn create(&self, agent_dir: &Path) -> Result<(), String> {
+        let root = self.data.root();
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(root);
+        created.and_then(|()| share_run_lock(root, agent_dir)).map_err(|error| {
             format!(
                 "cannot prepare the data directory {}: {error}; free some space, or set thin_dir",
                 root.display()
             )
-        })?;
-        Ok(Self { parent: parent.into(), data: MinionDataDir::at(Arc::new(SystemDisk), root) })
+        })
+    }
+
+    fn at(parent: &Path) -> Self {
+        let data = MinionDataDir::at(Arc::new(SystemDisk), parent.join(DATA_DIR));
+        Self { parent: parent.into(), data }
     }
 }
 
 /// Returns the data directory of the agent on this host, whether or not there is one.
-fn agent_data_dir() -> PathBuf {
+pub(super) fn agent_data_dir() -> PathBuf {
     let configured = Configured::read(None, None).keys.data_dir;
     configured.as_deref().unwrap_or(DATA_DIR_DEFAULT).into()
 }
@@ -111,7 +120,8 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let agent = parent.path().join("agent");
         let target_of_lock = || {
-            let directory = CallDirectory::create(parent.path(), &agent).unwrap();
+            let directory = CallDirectory::at(parent.path());
+            directory.create(&agent).unwrap();
             fs::read_link(directory.data().root().join(RUN_LOCK_FILE)).ok()
         };
 
@@ -128,20 +138,23 @@ mod tests {
         for name in ["saltern-minion-x86_64-1", "notes"] {
             fs::write(parent.path().join(name), "").unwrap();
         }
-        let directory = CallDirectory::create(parent.path(), Path::new("/missing")).unwrap();
+        let directory = CallDirectory::at(parent.path());
+        directory.create(Path::new("/missing")).unwrap();
 
         directory.wipe().unwrap();
 
         let names = fs::read_dir(parent.path()).unwrap().map(|entry| entry.unwrap().file_name());
         assert_eq!(Vec::from_iter(names), ["notes"]);
-        assert!(directory.wipe().unwrap_err().starts_with("cannot wipe "));
     }
 
     #[test]
-    fn a_directory_that_cannot_be_created_is_named() {
-        let error = CallDirectory::create(Path::new("/dev/null"), Path::new("/missing")).err();
+    fn a_directory_that_cannot_be_created_or_wiped_is_named() {
+        let directory = CallDirectory::at(Path::new("/dev/null"));
+
+        let error = directory.create(Path::new("/missing")).err();
 
         let expected = "cannot prepare the data directory /dev/null/call";
         assert!(error.unwrap().starts_with(expected));
+        assert!(directory.wipe().unwrap_err().starts_with("cannot wipe /dev/null"));
     }
 }

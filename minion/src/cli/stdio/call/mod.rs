@@ -7,16 +7,17 @@
 mod caller;
 mod directory;
 
+use super::log;
 use crate::cli::MinionCliError;
 use crate::config::load::build_config;
 use crate::config::{Config, roster};
 use crate::modules::{Context, with_reported_failure};
 use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
 use caller::Caller;
-use directory::CallDirectory;
+use directory::{CallDirectory, agent_data_dir};
 use saltern_pubsub::clock::SystemClock;
 use saltern_states::RunLocation;
-use saltern_tunnel::call::{CallReport, CallStart, REPORT_BYTES_MAX};
+use saltern_tunnel::call::{CallReport, CallStart, LOG_LINES_MAX, REPORT_BYTES_MAX};
 use saltern_tunnel::{Stream, Tunnel};
 use saltern_wire::encode;
 use saltern_wire::function::Invocation;
@@ -25,6 +26,7 @@ use saltern_wire::value::check_return_depth;
 use serde_json::json;
 use std::process::ExitCode;
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// The keys that `minion_opts` cannot set, because the roster's id and `thin_dir` decide them.
 const RESERVED_KEYS: [&str; 3] = ["id", "append_domain", "data_dir"];
@@ -37,17 +39,15 @@ pub(super) async fn run(
     mut stream: Stream,
     tunnel: &Tunnel,
 ) -> Result<ExitCode, MinionCliError> {
-    let report = match prepare(&start) {
+    let wipes = start.wipe;
+    let report = match CallDirectory::beside_program() {
         Err(reason) => CallReport::NotStarted(reason),
-        Ok((config, directory)) => {
-            let mut outcome = run_function(config, start.call, &directory, tunnel).await;
-            if start.wipe
-                && let Err(error) = directory.wipe()
-            {
-                let value = json!({ "return": outcome.value, "error": error });
-                outcome = Outcome { success: false, retcode: 1, value, ..outcome };
+        Ok(directory) => {
+            let mut result = run_in(&directory, start, &mut stream, tunnel).await;
+            if wipes && let Err(error) = directory.wipe() {
+                result = with_failed_wipe(result, &error);
             }
-            CallReport::Returned(within_limits(outcome))
+            result.map(within_limits).map_or_else(CallReport::NotStarted, CallReport::Returned)
         }
     };
 
@@ -55,9 +55,46 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the configuration from the roster alone, and creates the data directory. The files of an
-/// installed agent play no part, so the same roster gives the same run on every host.
-fn prepare(start: &CallStart) -> Result<(Config, CallDirectory), String> {
+/// Runs the call of `start` with the data in `directory`, and sends its log on `stream`.
+///
+/// Fails with a message for the operator if the function cannot start.
+async fn run_in(
+    directory: &CallDirectory,
+    start: CallStart,
+    stream: &mut Stream,
+    tunnel: &Tunnel,
+) -> Result<Outcome, String> {
+    let config = configure(&start)?;
+    let mut lines = log::start(&config, LOG_LINES_MAX + 1).map_err(|error| error.message)?;
+    directory.create(&agent_data_dir())?;
+
+    // The function must not wait for a caller that does not read.
+    let finished = Notify::new();
+    let function = async {
+        let outcome = run_function(config, start.call, directory, tunnel).await;
+        finished.notify_one();
+        outcome
+    };
+    let send_log = async {
+        for _ in 0..=LOG_LINES_MAX {
+            let line = tokio::select! {
+                biased;
+                Some(line) = lines.recv() => line,
+                () = finished.notified() => break,
+            };
+            if stream.send(&CallReport::Log(line)).await.is_err() {
+                break;
+            }
+        }
+    };
+
+    let (outcome, ()) = tokio::join!(function, send_log);
+    Ok(outcome)
+}
+
+/// Builds the configuration from the roster alone. The files of an installed agent play no part, so
+/// the same roster gives the same run on every host.
+fn configure(start: &CallStart) -> Result<Config, String> {
     if let Some(key) = RESERVED_KEYS.iter().find(|key| start.minion_opts.contains_key(**key)) {
         return Err(format!(
             "minion_opts cannot set `{key}` for a call; remove it from the roster"
@@ -66,10 +103,16 @@ fn prepare(start: &CallStart) -> Result<(Config, CallDirectory), String> {
 
     let mut keys = roster::keys(&start.minion_opts, &start.grains)?;
     keys.id = Some(start.id.to_string());
-    let config = build_config(keys, start.id.as_str())
-        .map_err(|error| format!("{error}; check minion_opts and grains in the roster"))?;
+    keys.log_level.get_or_insert_with(|| "warn".into());
+    build_config(keys, start.id.as_str())
+        .map_err(|error| format!("{error}; check minion_opts and grains in the roster"))
+}
 
-    Ok((config, CallDirectory::beside_program()?))
+/// Returns a failure that holds both the `result` of the call and the `error` of the wipe.
+fn with_failed_wipe(result: Result<Outcome, String>, error: &str) -> Result<Outcome, String> {
+    let outcome = result.map_err(|reason| format!("{reason}; {error}"))?;
+    let value = json!({ "return": outcome.value, "error": error });
+    Ok(Outcome { success: false, retcode: 1, value, ..outcome })
 }
 
 /// Runs `call`, and returns its outcome.

@@ -8,6 +8,7 @@ use super::trees::CallOptions;
 use crate::cli::{CliError, EXIT_MISSING};
 use crate::output::Screen;
 use crate::termination::termination_signal;
+use saltern_pubsub::stdio::print_warning;
 use saltern_ssh::call::{self, HostResult, Trees};
 use saltern_ssh::login::{self, LoginError, Programs};
 use saltern_ssh::roster::Host;
@@ -159,11 +160,12 @@ impl Action {
 }
 
 impl Work {
-    /// Logs in to `host` and does the work there.
+    /// Logs in to `host` and does the work there. The host's log goes to standard error.
     async fn run(self: Arc<Self>, host: Host, programs: Programs) -> (MinionId, Reply) {
         let reply = match &*self {
             Self::Call { invocation, trees, wipe } => {
-                match call::run(&host, &programs, trees, invocation, *wipe).await {
+                let log = |line: &str| print_warning(format_args!("{}: {line}", host.id));
+                match call::run(&host, &programs, trees, invocation, *wipe, &log).await {
                     HostResult::Returned(outcome) => Reply::Returned(outcome),
                     HostResult::LoginFailed(error) => Reply::NotStarted(error.to_string()),
                     HostResult::NotStarted(reason) => Reply::NotStarted(reason),

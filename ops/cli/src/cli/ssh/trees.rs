@@ -19,12 +19,14 @@ const USE_A_CLUSTER: &str =
     "use a cluster and `saltern ssh attach`, or name another configuration with --config-dir";
 
 /// The keys of Salt's master that add to the trees or take from them, each with the alternative.
-const UNSUPPORTED_KEYS: [(&str, &str); 5] = [
+const UNSUPPORTED_KEYS: [(&str, &str); 7] = [
     ("ext_pillar", USE_A_CLUSTER),
     ("gitfs_remotes", USE_A_CLUSTER),
     ("master_tops", "assign the states in the top file"),
     ("file_ignore_regex", "exclude the files with `file_ignore_glob`"),
     ("decrypt_pillar", "begin the pillar file with `#!yaml|gpg`"),
+    ("pillar_opts", "put the values that the states need into the pillar"),
+    ("fileserver_ignoresymlinks", "exclude the links with `file_ignore_glob`"),
 ];
 
 /// The options of a command that runs functions on hosts without a cluster.
@@ -128,6 +130,9 @@ fn private_paths(selection: &Selection, gpg_keydir: &Path) -> Result<Vec<PathBuf
     let settings = &selection.settings;
     let mut paths = vec![settings.pki_dir()?, gpg_keydir.into(), expand_home("~/.ssh")];
     paths.extend(["master", "master.d", "roster"].map(|name| settings.dir().join(name)));
+
+    // `--pillar-root` replaces these directories, but they still hold the pillar of other hosts.
+    paths.extend(settings.roots("pillar_roots")?.into_values().flatten());
     paths.extend(settings.config.origins.values().cloned());
     paths.extend(selection.roster_files.iter().map(|path| expand_home(&path.to_string_lossy())));
 
