@@ -46,9 +46,9 @@ fn a_raw_command_returns_its_output_and_leaves_no_program() -> anyhow::Result<()
     assert_eq!(output, json!({"web1": {"retcode": 7, "stderr": "err\n", "stdout": "out\n"}}));
     assert!(!host.path("/var/lib/saltern/ssh").exists());
 
-    // `ssh` reports a lost link with the same code.
+    // This command has run, although its exit code and its message are those of a failed login.
     caller.check_output(
-        "salt-ssh web1 -r 'exit 255'",
+        "salt-ssh web1 -r 'ssh -p 1 127.0.0.1'",
         3,
         &["the result of 1 of 1 host is unknown"],
     )?;
@@ -117,6 +117,20 @@ fn the_options_of_salts_master_decide_how_states_render() -> anyhow::Result<()> 
 
     caller.check_output("salt-ssh web1 state.apply", 0, &["ID: chosen", "Succeeded: 1"])?;
     caller.check_output("salt-ssh -s web1 state.apply none", 1, &["Data failed to compile"])?;
+    Ok(())
+}
+
+#[test]
+fn the_options_of_a_host_are_merged_with_ssh_minion_opts() -> anyhow::Result<()> {
+    let host = SshHost::start("web1", System::BusyBox)?;
+    let own = json!({"minion_opts": {"failhard": false}});
+    let caller = Caller::new(&host.access.roster_with("web1", own))?;
+    let shared = "ssh_minion_opts: {failhard: True, grains: {site: north}}\n";
+    caller.write("etc/master.d/ssh.conf", shared)?;
+    let states = "a: test.fail_without_changes\n{{ grains.site }}: test.succeed_without_changes\n";
+    caller.write("salt/site.sls", states)?;
+
+    caller.check_output("salt-ssh web1 state.apply site", 1, &["ID: north", "Succeeded: 1"])?;
     Ok(())
 }
 

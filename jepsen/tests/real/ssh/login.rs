@@ -6,21 +6,27 @@ use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+/// Applies a state with a template and pillar to the roster's host `id`, which is `host`. Checks
+/// the file that the state writes, and returns the name of its owner.
+fn apply_state(caller: &Caller, host: &SshHost, id: &str) -> anyhow::Result<String> {
+    caller.write("pillar/top.sls", "base: {'*': [motd]}\n")?;
+    caller.write("pillar/motd.sls", "greeting: welcome\n")?;
+    caller.write("salt/motd.jinja", "{{ pillar.greeting }} to {{ grains.id }}\n")?;
+    let state = "/tmp/{{ grains.id }}:\n  file.managed:\n    - source: salt://motd.jinja\n";
+    caller.write("salt/motd.sls", &format!("{state}    - template: jinja\n"))?;
+
+    caller.run(&format!("salt-ssh {id} state.apply motd"))?;
+
+    assert_eq!(host.run(&format!("cat /tmp/{id}"))?, format!("welcome to {id}"));
+    host.run(&format!("stat -c %U /tmp/{id}"))
+}
+
 #[test]
 fn a_host_with_only_busybox_applies_states_and_keeps_the_program() -> anyhow::Result<()> {
     let host = SshHost::start("web1", System::BusyBox)?;
     let caller = Caller::new(&host.access.roster())?;
-    caller.write("pillar/top.sls", "base: {web1: [motd]}\n")?;
-    caller.write("pillar/motd.sls", "greeting: welcome\n")?;
-    caller.write("salt/motd.jinja", "{{ pillar.greeting }} to {{ grains.id }}\n")?;
-    caller.write(
-        "salt/motd.sls",
-        "/etc/motd:\n  file.managed:\n    - source: salt://motd.jinja\n    - template: jinja\n",
-    )?;
 
-    caller.run("salt-ssh web1 state.apply motd")?;
-
-    assert_eq!(host.run("cat /etc/motd")?, "welcome to web1");
+    assert_eq!(apply_state(&caller, &host, "web1")?, "root");
     assert_eq!(host.run("stat -c '%a %U' /var/lib/saltern/ssh")?, "700 root");
 
     // Another upload would make a new file.
@@ -40,8 +46,8 @@ fn sudo_runs_the_minion_as_root_or_as_the_sudo_user() -> anyhow::Result<()> {
     ];
     let caller = Caller::new(&roster.map(|(id, keys)| host.access.roster_with(id, keys)).concat())?;
 
-    caller.check_output("salt-ssh as-root cmd.run id", 0, &["uid=0(root)"])?;
-    caller.check_output("salt-ssh as-plain cmd.run id", 0, &["uid=1002(plain)"])?;
+    assert_eq!(apply_state(&caller, &host, "as-root")?, "root");
+    assert_eq!(apply_state(&caller, &host, "as-plain")?, "plain");
 
     // The login user owns neither of the programs.
     let owners = "stat -c %U /var/lib/saltern/ssh/saltern-* ~plain/.cache/saltern/saltern-*";
@@ -61,7 +67,7 @@ fn a_password_logs_in_and_is_in_no_argument_and_no_environment() -> anyhow::Resu
         .write("bin/ssh", "#!/bin/sh\n(echo \"$@\"; env) >>~/seen\nexec /usr/bin/ssh \"$@\"\n")?;
     fs::set_permissions(caller.path("bin/ssh"), fs::Permissions::from_mode(0o755))?;
 
-    caller.check_output("salt-ssh right cmd.run id", 0, &["uid=1002(plain)"])?;
+    assert_eq!(apply_state(&caller, &host, "right")?, "plain");
     let refusal =
         caller.check_output("salt-ssh wrong test.ping 2>&1", 1, &["Permission denied"])?;
 
@@ -98,11 +104,29 @@ fn a_jump_host_carries_the_login_and_never_gets_the_password() -> anyhow::Result
     });
     let caller = Caller::new(&roster.concat())?;
 
-    caller.check_output("salt-ssh web1 cmd.run hostname", 0, &["    web1"])?;
+    assert_eq!(apply_state(&caller, &host, "web1")?, "root");
     assert!(jump.log().contains("Accepted publickey"), "{}", jump.log());
+
+    // A service account has no shell in which `ssh` could start the second process.
+    caller.check_output("SHELL=/usr/sbin/nologin salt-ssh web1 -r hostname", 0, &["    web1"])?;
 
     // Both hosts have the same password, so the jump host would accept it.
     caller.check_output("salt-ssh asking test.ping", 1, &["jump host to ssh-agent"])?;
     assert!(!jump.log().contains("Accepted password"), "{}", jump.log());
+    Ok(())
+}
+
+#[test]
+fn only_the_roster_can_forward_the_agent() -> anyhow::Result<()> {
+    let host = SshHost::start("web1", System::Debian)?;
+    let caller = Caller::new("")?;
+    let config = host.access.ssh_config().replace("IdentityAgent none", "ForwardAgent yes");
+    caller.write("ssh_config", &config)?;
+    let line = "ssh-agent salt-ssh --roster sshconfig --roster-file ssh_config web1 -r env";
+
+    let has_agent = |line: &str| caller.run(line).map(|output| output.contains("SSH_AUTH_SOCK"));
+
+    assert!(!has_agent(line)?);
+    assert!(has_agent(&format!("{line} --ssh-option ForwardAgent=yes"))?);
     Ok(())
 }

@@ -49,13 +49,14 @@ fn a_changed_host_key_never_passes() -> anyhow::Result<()> {
 }
 
 #[test]
-fn up_to_64_kib_from_the_login_shell_are_skipped() -> anyhow::Result<()> {
+fn a_banner_and_up_to_64_kib_from_the_login_shell_are_skipped() -> anyhow::Result<()> {
     let host = SshHost::start("web1", System::Debian)?;
     let caller = Caller::new(&host.access.roster())?;
     let print_at_login = |bytes: u32| {
         host.run(&format!("echo 'yes noise | head -c {bytes}; echo warning >&2' >~root/.bashrc"))
     };
 
+    host.run("echo 'noise from the banner' >/etc/banner")?;
     print_at_login(65_536)?;
     let printed = caller.check_output("salt-ssh web1 test.ping 2>&1", 0, &["True"])?;
     assert!(!printed.contains("noise"), "{printed}");

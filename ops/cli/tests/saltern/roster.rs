@@ -67,6 +67,23 @@ fn the_key_that_salt_has_generated_is_used_unless_another_is_named() {
 }
 
 #[test]
+fn ssh_reads_the_known_hosts_file_of_salts_master() {
+    let output = run(&[("etc/master", "known_hosts_file: /a b\n")], "salt-ssh web -r true");
+
+    assert!(output.out.contains("-o UserKnownHostsFile \"/a b\" "), "{output:?}");
+}
+
+#[test]
+fn the_soft_limit_on_open_files_does_not_limit_the_number_of_logins() {
+    let roster = ("etc/roster", "{% for number in range(25) %}\nweb-{{ number }}:\n{% endfor %}");
+    let slow_ssh = ("bin/ssh", "#!/bin/sh\nsleep 1\n");
+
+    let output = run(&[roster, slow_ssh], "ulimit -Sn 40; salt-ssh '*' -r true");
+
+    assert_eq!(output.code, 0, "{output:?}");
+}
+
+#[test]
 fn the_saltfile_sets_output_options_that_the_command_line_does_not() {
     let saltfile = "salt-ssh: {roster_file: hosts, output: json, output_indent: -1, verbose: True}";
     let files = [("Saltfile", saltfile), ("hosts", "web: 192.0.2.1\ndb:\n")];

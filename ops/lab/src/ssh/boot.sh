@@ -85,11 +85,13 @@ hostname "$name"
 echo "$name" >/etc/hostname
 printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$name" >/etc/hosts
 
+# The server shows a banner only if a test creates the file.
 cat >/run/sshd/config <<EOF
 ListenAddress 127.0.0.1:$port
 HostKey /run/keys/host_key
 AuthorizedKeysFile /run/keys/client_key.pub
 PidFile /run/sshd/pid
+Banner /etc/banner
 PermitRootLogin yes
 StrictModes no
 UsePAM no

@@ -5,7 +5,7 @@ use crate::roster::{Host, HostKeys};
 use std::ffi::OsString;
 
 /// The options that every login gets, unless the roster's `ssh_options` say otherwise.
-const DEFAULTS: [&str; 6] = [
+const DEFAULTS: [&str; 8] = [
     // Prompts go to our own askpass program, and the one for a host key shows its fingerprint.
     "BatchMode=no",
     "NumberOfPasswordPrompts=1",
@@ -13,6 +13,9 @@ const DEFAULTS: [&str; 6] = [
     "LogLevel=ERROR",
     // A command in `~/.ssh/config` is meant for interactive sessions.
     "RemoteCommand=none",
+    // So is forwarding, which would give the host the caller's keys and display.
+    "ForwardAgent=no",
+    "ForwardX11=no",
     // A dead link ends `ssh` after a minute.
     "ServerAliveInterval=15",
     "ServerAliveCountMax=4",

@@ -4,6 +4,7 @@ use super::askpass::Askpass;
 use super::error::{LoginError, quote};
 use super::options;
 use crate::roster::Host;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -99,7 +100,15 @@ pub(super) fn spawn(
     askpass: &Askpass,
     command: &str,
 ) -> Result<(Child, Pipes), LoginError> {
-    let mut child = Command::new("ssh")
+    let mut ssh = Command::new("ssh");
+
+    // `ssh` starts a jump host's process through `$SHELL`, which a service account lacks.
+    let shell = PathBuf::from(std::env::var_os("SHELL").unwrap_or_default());
+    if shell.ends_with("nologin") || shell.ends_with("false") {
+        ssh.env("SHELL", "/bin/sh");
+    }
+
+    let mut child = ssh
         .args(options::arguments(host, command)?)
         .env("SSH_ASKPASS", askpass.program())
         .env("SSH_ASKPASS_REQUIRE", "force")

@@ -11,6 +11,12 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// The maximum size of each of a command's two outputs, which are held in memory.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
+/// The line that `ssh` prints when it has logged in, before the command's output.
+///
+/// A command can fail with the exit code and the messages of `ssh`, for example by running `ssh`.
+/// Only this line tells that from a failed login. A shared connection does not print it.
+const LOGGED_IN: &str = "saltern-logged-in\n";
+
 /// The result of a shell command. Its text comes from the host and is not sanitized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawOutput {
@@ -27,8 +33,12 @@ pub struct RawOutput {
 ///
 /// Fails if `ssh` cannot log in, or if the command prints too much.
 pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawOutput, LoginError> {
+    let mut host = host.clone();
+    host.ssh_options.push("PermitLocalCommand=yes".into());
+    host.ssh_options.push(format!("LocalCommand=echo {}", LOGGED_IN.trim_end()));
+
     let mut askpass = Askpass::new(programs.askpass())?;
-    let (mut child, pipes) = process::spawn(host, &askpass, command)?;
+    let (mut child, pipes) = process::spawn(&host, &askpass, command)?;
     let ssh_id = child.id();
     drop(pipes.stdin);
 
@@ -50,20 +60,21 @@ pub async fn raw(host: &Host, programs: &Programs, command: &str) -> Result<RawO
     };
     tokio::select! {
         result = run => result?,
-        error = askpass.serve(host, ssh_id) => return Err(error),
+        error = askpass.serve(&host, ssh_id) => return Err(error),
     }
 
     let code = child.wait().await.ok().and_then(|status| status.code());
     let exit = Exit { code, stderr: String::from_utf8_lossy(&stderr).into_owned() };
     if code == Some(SSH_FAILED)
         && stdout.is_empty()
-        && let Some(error) = ssh_failure(host, &exit, askpass.unanswered())
+        && let Some(error) = ssh_failure(&host, &exit, askpass.unanswered())
     {
         return Err(error);
     }
 
+    let stdout = String::from_utf8_lossy(&stdout);
     Ok(RawOutput {
-        stdout: String::from_utf8_lossy(&stdout).into_owned(),
+        stdout: stdout.split_once(LOGGED_IN).map_or(&*stdout, |(_, rest)| rest).to_owned(),
         stderr: exit.stderr,
         exit_code: code.unwrap_or(SSH_FAILED),
     })

@@ -10,11 +10,12 @@ const TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
 /// The keys that Salt has and Saltern lacks, each with the alternative. They are accepted if they
 /// are off or empty.
-const UNSUPPORTED: [(&str, &str); 10] = [
+const UNSUPPORTED: [(&str, &str); 11] = [
     ("tty", "a terminal would corrupt the connection, so remove `requiretty` from sudoers"),
     ("winrm", "only Linux hosts are supported"),
     ("ssh_pre_flight", "the host needs no Python, and `salt-ssh -r` runs any other preparation"),
     ("ssh_pre_flight_args", "remove it together with `ssh_pre_flight`"),
+    ("ssh_pre_hook", "run the preparation with `salt-ssh -r`"),
     ("remote_port_forwards", "put `RemoteForward=PORT HOST:PORT` into `ssh_options`"),
     ("cmd_umask", "set `umask` or `mode` in the states that need it"),
     ("set_path", "set `prepend_path` in the states that need it"),

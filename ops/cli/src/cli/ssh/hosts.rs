@@ -7,6 +7,7 @@ use super::settings::{DEFAULT_KEYS, SaltSettings};
 use crate::cli::{CliError, target};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::terminal::prompt_secret;
+use saltern_pubsub::zmq::raise_descriptor_limit;
 use saltern_ssh::roster::{Defaults, Host, HostKeys, Password, Roster, Setting};
 use saltern_wire::Value;
 use saltern_wire::target::{Target, TargetKind};
@@ -113,7 +114,8 @@ pub struct Selection {
 
 impl HostArgs {
     /// Reads Salt's settings and the roster, and returns the hosts that the target matches. With
-    /// `--askpass`, it waits for the operator to type the password.
+    /// `--askpass`, it waits for the operator to type the password. It also raises the limit on
+    /// open files, for the logins that follow.
     ///
     /// Fails if no host matches, if a file cannot be read, or if a setting cannot be obeyed.
     pub fn select(&self) -> Result<Selection, CliError> {
@@ -135,6 +137,16 @@ impl HostOptions {
         let roster = self.read_roster(&settings)?;
         let defaults = self.defaults(&settings)?;
         let mut hosts = roster.select(&target, &defaults)?;
+
+        // Unlike `roster_defaults`, this setting is merged with a host's own options.
+        let shared_options = settings.mapping("ssh_minion_opts")?;
+        for host in &mut hosts {
+            let own_options = std::mem::replace(&mut host.minion_opts, shared_options.clone());
+            host.minion_opts.extend(own_options);
+        }
+
+        // Each login needs several descriptors. If the limit stays too low, logins fail and say so.
+        let _ = raise_descriptor_limit();
 
         // Ask only now, so that the operator does not type a password for a command that fails.
         if self.askpass || settings.is_on("ssh_askpass")? {
@@ -205,6 +217,12 @@ impl HostOptions {
         let mut all = Vec::new();
         if let Some(key) = settings.generated_key()? {
             all.push(Setting::new("pki_dir", "priv", key.to_string_lossy()));
+        }
+
+        if let Some(file) = settings.path("known_hosts_file")? {
+            // Without the quotes, `ssh` would split the path at white space.
+            let option = format!("UserKnownHostsFile \"{}\"", file.display());
+            all.push(Setting::new(settings.origin("known_hosts_file"), "ssh_options", option));
         }
 
         for (name, key) in DEFAULT_KEYS {

@@ -51,7 +51,7 @@ const OUTPUT_KEYS: [(&str, &str); 14] = [
 ];
 
 /// The remaining keys that a Saltfile may have. The last three ask for what always happens.
-const OTHER_KEYS: [&str; 19] = [
+const OTHER_KEYS: [&str; 21] = [
     "config_dir",
     "roster",
     "roster_file",
@@ -63,6 +63,8 @@ const OTHER_KEYS: [&str; 19] = [
     "ssh_wipe",
     "ssh_askpass",
     "ignore_host_keys",
+    "known_hosts_file",
+    "ssh_minion_opts",
     "file_roots",
     "pillar_roots",
     "root_dir",

@@ -17,7 +17,7 @@ use crate::output::Screen;
 use event::Output;
 use saltern_client::Client;
 use saltern_pubsub::signals::StopSignals;
-use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport, raise_descriptor_limit};
+use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_ssh::login::Programs;
 use saltern_tunnel::relay::MasterAddresses;
 use saltern_wire::api::KeyView;
@@ -92,9 +92,6 @@ pub(super) async fn run(
     let status = cluster::status(&mut client).await?;
     let keys = cluster::keys(&mut client).await?;
 
-    // Each host takes pipes to its `ssh` and sockets to its masters. With the old limit, fewer
-    // hosts fit, and the others report that.
-    let _ = raise_descriptor_limit();
     let transport = ZmqTransport::new(ConnectionLimits::default()).map_err(|error| {
         CliError::Input { path: std::env::temp_dir(), cause: error.to_string() }
     })?;
