@@ -22,6 +22,7 @@ const SOURCE_DIRS: &[&str] = &[
     "ops/drill/src",
     "ops/lab/src",
     "ops/lab/bench/src",
+    "ops/ssh/src",
     "ops/swarm/src",
     "cluster/src",
     "cluster/api/src",
@@ -45,6 +46,7 @@ const SOURCE_DIRS: &[&str] = &[
     "pubsub/src",
     "pubsub/config-loader/src",
     "pubsub/salt-config/src",
+    "pubsub/tunnel/src",
     "pubsub/wire/src",
 ];
 
