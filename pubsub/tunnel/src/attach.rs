@@ -51,6 +51,8 @@ pub enum HostMessage {
     Ready {
         /// The fingerprint of the minion's key.
         fingerprint: Fingerprint,
+        /// Whether this cluster has accepted the key before.
+        was_accepted: bool,
     },
     /// The host has an installed agent, and starts no second one.
     HasAgent,

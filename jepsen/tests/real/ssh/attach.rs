@@ -4,7 +4,7 @@
 use crate::support::shell::Shell;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
-use saltern_jepsen::real::{RealCluster, eventually};
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
 use saltern_lab::ssh::{SshHost, System};
 use serde_json::json;
 use std::fs;
@@ -16,7 +16,8 @@ const ATTACH: &str = "saltern ssh attach web1 --roster-file $LAB/roster";
 const GATED: &str =
     "'echo start >> /tmp/starts; until [ -e /tmp/go ]; do sleep 0.1; done; echo opened-$((6*7))'";
 
-/// A cluster without minions, and the host `web1` in the roster `$LAB/roster`.
+/// A cluster without minions, and the host `web1` in the roster `$LAB/roster`. The host's sessions
+/// have no network, so `ssh` is their only way to a master.
 struct Lab {
     cluster: RealCluster,
     shell: Shell,
@@ -29,9 +30,14 @@ struct Attach(Child);
 impl Lab {
     /// Starts the cluster and the host. `entry` changes the host's entry in the roster.
     async fn start(masters: usize, entry: serde_json::Value) -> anyhow::Result<Self> {
-        let cluster = RealCluster::start(masters, 0).await?;
+        Self::around(RealCluster::start(masters, 0).await?, entry)
+    }
+
+    /// Starts the host for a `cluster` that is already running.
+    fn around(cluster: RealCluster, mut entry: serde_json::Value) -> anyhow::Result<Self> {
         let shell = Shell::of(&cluster)?;
         let host = SshHost::start("web1", System::Debian)?;
+        entry["ssh_options"] = json!([host.offline_option()]);
         fs::write(cluster.dir.path().join("roster"), host.access.roster_with("web1", entry))?;
         Ok(Self { cluster, shell, host })
     }
@@ -130,6 +136,12 @@ async fn a_job_runs_once_and_returns_after_ssh_was_killed() -> anyhow::Result<()
     let lab = Lab::start(1, json!({})).await?;
     let attach = lab.attach("log")?;
     lab.wait_for_lines("log", "web1: attached", 1)?;
+
+    // The job cannot have come by another way than through `ssh`.
+    let fleet = &lab.cluster.cluster.fleet;
+    let port = format!("/dev/tcp/{}/{}", fleet.masters[0].address, fleet.ports().session);
+    let connect = format!("salt web1 cmd.run 'bash -c \": > {port}\"'");
+    lab.shell.check_output(&connect, 1, &["Network is unreachable"])?;
     let jid = lab.shell.start_job(&format!("web1 cmd.run {GATED}"))?;
     lab.wait_on_host("test -e /tmp/starts").await?;
 
@@ -184,7 +196,7 @@ async fn once_catches_up_on_deployments_and_leaves() -> anyhow::Result<()> {
     // A job that does not end cannot keep the command waiting.
     lab.shell.run(&format!("saltern run --async --ttl 10m web1 cmd.run {GATED}"))?;
     let limited = format!("{once} --time-limit 3s");
-    lab.shell.check_output(&limited, 1, &["jobs are still open after the time limit"]).map(drop)
+    lab.shell.check_output(&limited, 1, &["was not done within the time limit"]).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -192,12 +204,78 @@ async fn a_host_with_a_deleted_key_does_not_enrol_again_by_itself() -> anyhow::R
     let lab = Lab::start(1, json!({})).await?;
     let attach = lab.attach("log")?;
     lab.wait_for_lines("log", "web1: attached", 1)?;
+    lab.wait_on_host("test -e /var/lib/saltern/minion/facts").await?;
 
+    // A running command gives no second token, even to a host that pretends to be new.
     lab.shell.run("saltern key delete web1 --yes")?;
+    lab.host.run("mv /var/lib/saltern/minion/facts /tmp")?;
     attach.kill_ssh()?;
-
     lab.wait_for_lines("log", "web1: failed", 1)?;
-    lab.wait_for_lines("log", "web1: waiting: the key is not accepted yet", 1)
+    lab.wait_for_lines("log", "web1: waiting: the key is not accepted yet", 1)?;
+    drop(attach);
+
+    // Neither does a new command, such as the next run of a timer.
+    lab.wait_on_host("flock -n /var/lib/saltern/minion/lock mv /tmp/facts /var/lib/saltern/minion")
+        .await?;
+    let once = format!("{ATTACH} --once");
+    lab.shell.check_output(
+        &once,
+        1,
+        &["because its key was deleted", "saltern key accept web1"],
+    )?;
+
+    // The id of a rejected key is closed to any other key.
+    lab.shell.run("saltern key reject web1 --yes")?;
+    lab.host.run("rm -r /var/lib/saltern/minion")?;
+    lab.shell.check_output(&once, 1, &["the cluster has another key for minion web1"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_viewer_attaches_the_hosts_that_an_admin_accepts() -> anyhow::Result<()> {
+    let lab = Lab::start(1, json!({})).await?;
+    lab.shell.run("saltern token create eve --role viewer --target 'web*' > $LAB/eve")?;
+    let as_eve = format!("{ATTACH} --token-file $LAB/eve");
+
+    let attach = Attach(lab.shell.command(&format!("exec {as_eve} > $LAB/log 2>&1")).spawn()?);
+    lab.wait_for_lines("log", "web1: not enrolling the host, because", 1)?;
+    lab.wait_for_lines("log", "web1: .*saltern key accept web1", 1)?;
+    lab.shell.retry("saltern key accept web1 --yes")?;
+    lab.wait_for_lines("log", "web1: attached", 1)?;
+    drop(attach);
+    lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await?;
+
+    // A token for other minions would not see this job, and leave too early.
+    lab.shell.run("saltern run --async --ttl 10m web1 cmd.run 'touch /tmp/ran'")?;
+    lab.shell.run("saltern token create dba --role viewer --target 'db*' > $LAB/dba")?;
+    let as_dba = format!("{ATTACH} --once --token-file $LAB/dba");
+    lab.shell.check_output(&as_dba, 1, &["web1: failed", "not allowed to read minion web1"])?;
+
+    lab.shell.check_output(&format!("{as_eve} --once"), 0, &["web1: done"])?;
+    lab.host.run("test -e /tmp/ran").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn masters_are_reached_under_other_addresses_than_they_advertise() -> anyhow::Result<()> {
+    let master_extra = "advertise: 127.255.255.254\n".to_owned();
+    let options = RealClusterOptions { masters: 1, master_extra, ..RealClusterOptions::default() };
+    let lab = Lab::around(RealCluster::start_with(options).await?, json!({}))?;
+    let fleet = &lab.cluster.cluster.fleet;
+    let master = format!("{}:{}", fleet.masters[0].address, fleet.ports().session);
+
+    let attach = lab.attach("log")?;
+    lab.wait_for_lines("log", "web1: .*127.255.255.254.*cannot reach the master", 1)?;
+    drop(attach);
+
+    // At the second login, the host has stored the list with the advertised address.
+    for _ in 0..2 {
+        lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await?;
+        lab.shell.check_output(
+            &format!("{ATTACH} --once --master {master}"),
+            0,
+            &["web1: done"],
+        )?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ use crate::config::keys::OneOrMany;
 use crate::config::load::build_config;
 use crate::config::source::Configured;
 use crate::config::{Config, roster};
-use crate::dir::{DataDirError, DataDirLock, MinionDataDir, lock};
+use crate::dir::{DataDirError, DataDirLock, MinionDataDir, ReportedFacts, lock};
 use crate::disk_reserve::Reserve;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::signals::StopSignals;
@@ -22,6 +22,7 @@ use saltern_tunnel::attach::{
 };
 use saltern_tunnel::relay::TunnelTransport;
 use saltern_tunnel::{Stream, Tunnel};
+use saltern_wire::MinionId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::enrolment::EnrolmentSecret;
 use std::path::Path;
@@ -76,8 +77,10 @@ async fn attach(
     let Some(_lock) = wait_for_lock(&config.data_dir, stream).await? else {
         return send(stream, HostMessage::HasAgent).await;
     };
-    let fingerprint = claim_data_dir(&config)?;
-    send(stream, HostMessage::Ready { fingerprint }).await?;
+    let dir = MinionDataDir::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
+    let fingerprint = claim_data_dir(&dir, &config.id)?;
+    let was_accepted = was_accepted(&dir, start.ca_fingerprint).map_err(MinionCliError::config)?;
+    send(stream, HostMessage::Ready { fingerprint, was_accepted }).await?;
 
     // The caller knows only now whether the key needs a token.
     match stream.receive(MESSAGE_BYTES_MAX).await.map_err(MinionCliError::other)? {
@@ -164,23 +167,28 @@ fn has_installed_agent() -> bool {
 /// Saves the minion's id in the locked data directory, and returns the fingerprint of its key.
 ///
 /// Fails if the directory belongs to another id, whose jobs and pillar this one must not inherit.
-fn claim_data_dir(config: &Config) -> Result<Fingerprint, MinionCliError> {
-    let root = &config.data_dir;
-    let dir = MinionDataDir::at(Arc::new(Reserve::of(root)), root);
+fn claim_data_dir(dir: &MinionDataDir, id: &MinionId) -> Result<Fingerprint, MinionCliError> {
     match dir.id().map_err(MinionCliError::config)? {
-        Some(owner) if owner == config.id => {}
+        Some(owner) if owner == *id => {}
         Some(owner) => {
             return Err(MinionCliError::config(format!(
                 "{} on the host belongs to minion {owner}; use that id in the roster, or move the \
                  directory aside",
-                root.display()
+                dir.root().display()
             )));
         }
-        None => dir.store_id(&config.id).map_err(MinionCliError::config)?,
+        None => dir.store_id(id).map_err(MinionCliError::config)?,
     }
 
     let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
     Ok(identity.public_key().fingerprint())
+}
+
+/// Returns whether the cluster whose CA has the fingerprint `ca` has ever accepted the key in
+/// `dir`. Masters take grains only from an accepted minion.
+fn was_accepted(dir: &MinionDataDir, ca: Fingerprint) -> Result<bool, DataDirError> {
+    let is_same_cluster = dir.master_list()?.is_some_and(|list| list.ca.fingerprint() == ca);
+    Ok(is_same_cluster && dir.reported_facts()? != ReportedFacts::default())
 }
 
 /// Sends the agent's status and `log` to the caller, until the caller stops the idle agent.
@@ -233,13 +241,14 @@ async fn send(stream: &mut Stream, message: HostMessage) -> Result<(), MinionCli
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_pubsub::disk::SystemDisk;
     use saltern_wire::io::Address;
-    use saltern_wire::{Map, MinionId, Value};
+    use saltern_wire::{Map, Value};
     use serde_json::json;
 
-    fn config(id: &str, minion_opts: &Value) -> Result<Config, String> {
+    fn config(minion_opts: &Value) -> Result<Config, String> {
         let start = AttachStart {
-            id: MinionId::new(id).unwrap(),
+            id: MinionId::new("web1").unwrap(),
             masters: vec![Address::new("m1", 4506)],
             ca_fingerprint: Fingerprint([1; 32]),
             minion_opts: minion_opts.as_object().unwrap().clone(),
@@ -250,7 +259,7 @@ mod tests {
 
     #[test]
     fn an_option_that_the_caller_decides_is_refused() {
-        let error = config("web1", &json!({"publish_port": 14505})).unwrap_err();
+        let error = config(&json!({"publish_port": 14505})).unwrap_err();
 
         assert!(error.contains("cannot set `publish_port`"), "{error}");
         assert!(error.contains("because an attached host gets its id"), "{error}");
@@ -259,8 +268,9 @@ mod tests {
     #[test]
     fn a_data_directory_keeps_its_key_and_refuses_another_id() {
         let dir = tempfile::tempdir().unwrap();
-        let options = json!({"data_dir": dir.path()});
-        let claim = |id| claim_data_dir(&config(id, &options)?).map_err(|error| error.message);
+        let dir = MinionDataDir::at(Arc::new(SystemDisk), dir.path());
+        let claim =
+            |id| claim_data_dir(&dir, &MinionId::new(id).unwrap()).map_err(|error| error.message);
 
         let first = claim("web1").unwrap();
 

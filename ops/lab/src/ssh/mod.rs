@@ -145,6 +145,19 @@ impl SshHost {
         Ok(sessions.len())
     }
 
+    /// Returns the entry of `ssh_options` with which each login gets a server of its own, in an
+    /// empty network. Whatever the session exchanges with this machine then passes through `ssh`.
+    /// [`Self::kill_sessions`] does not see such logins.
+    pub fn offline_option(&self) -> String {
+        format!(
+            "ProxyCommand=nsenter --target={} --mount --pid --uts --ipc unshare --net \
+             setpriv --bounding-set -sys_time,-sys_module,-sys_boot \
+             /usr/sbin/sshd -i -e -f /run/sshd/config 2>>{}",
+            self.init,
+            self.access.dir().join("log").display()
+        )
+    }
+
     /// Returns the server's log, which has a line with `Accepted` for each login.
     pub fn log(&self) -> String {
         fs::read_to_string(self.access.dir().join("log")).unwrap_or_default()

@@ -1,10 +1,13 @@
 //! The questions that `saltern ssh attach` asks the API: where the masters are, which keys they
 //! know, and whether a host has open jobs.
 
-use saltern_client::{Client, ClientError, query};
+use crate::cli::CliError;
+use saltern_client::{Client, ClientError, query, segment};
 use saltern_tunnel::relay::MasterAddresses;
 use saltern_wire::MinionId;
-use saltern_wire::api::{ClusterStatus, JobHistory, JobPage, JobSummary, KeyView};
+use saltern_wire::api::{
+    ApiErrorCode, ClusterStatus, JobHistory, JobPage, JobSummary, KeyView, MinionView,
+};
 use saltern_wire::io::Address;
 use saltern_wire::job::Progress;
 use std::convert::Infallible;
@@ -23,6 +26,18 @@ pub(super) async fn status(client: &mut Client) -> Result<ClusterStatus, ClientE
 /// Returns the keys of all minions. Fails if the request fails.
 pub(super) async fn keys(client: &mut Client) -> Result<Vec<KeyView>, ClientError> {
     Ok(client.get("/v1/keys", "").await?.value)
+}
+
+/// Fails if the API token is limited to other minions than `minion`, or if the request fails.
+pub(super) async fn require_readable(
+    client: &mut Client,
+    minion: &MinionId,
+) -> Result<(), CliError> {
+    let path = format!("/v1/minions/{}", segment(minion.as_str()));
+    match client.get::<MinionView>(&path, "").await.map_err(CliError::from) {
+        Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Ok(()),
+        other => other.map(drop),
+    }
 }
 
 /// Returns the addresses to which hosts may connect: those of the masters in `status`, and the

@@ -1,8 +1,8 @@
 //! The attachment of one host: logging in, enrolling, following the agent, and logging in again.
 //!
-//! The host is not trusted. It gets at most one enrolment token per command, so it cannot come
-//! back by itself after an operator has deleted its key. Its output is limited, and so is the time
-//! for which it can keep `--once` waiting.
+//! A host whose key an operator has deleted gets no new enrolment token. Only the host remembers
+//! that it was accepted, and the host is not trusted, so it also gets at most one token per
+//! command. Its output is limited, and so is the time for which it can keep `--once` waiting.
 
 use super::event::{AttachEvent, AttachState, Output};
 use super::{Context, cluster};
@@ -72,7 +72,8 @@ enum Failure {
     )]
     NoMaster,
     #[error(
-        "jobs are still open after the time limit; run `saltern job active`, or raise --time-limit"
+        "the host was not done within the time limit; look for its jobs with `saltern job \
+         active`, or raise --time-limit"
     )]
     TimeLimit,
     #[error("the host has sent a message out of order; check what runs there as saltern-minion")]
@@ -94,7 +95,7 @@ enum Ending {
 enum Enrolment {
     /// The host has not shown its key yet.
     Undecided,
-    /// The host needs no token, or the operator may not create one.
+    /// The host needs no token, its key was deleted, or the operator may not create a token.
     WithoutToken,
     /// The host has received this token.
     Token(MinionToken),
@@ -117,6 +118,8 @@ struct Attachment<'a> {
 struct Agent {
     is_busy: bool,
     has_started: bool,
+    /// Whether the agent has received an enrolment token.
+    has_token: bool,
     status: AgentStatus,
     /// The number of seconds since the agent became attached, or 0 if it is not.
     attached_seconds: u32,
@@ -265,9 +268,10 @@ impl<'a> Attachment<'a> {
             HostMessage::Failed(reason) => return Err(Failure::Host(reason)),
 
             HostMessage::Busy => agent.is_busy = true,
-            HostMessage::Ready { fingerprint } if !agent.has_started => {
-                *agent = Agent { has_started: true, ..Agent::default() };
-                let enrolment_token = self.token_for(fingerprint).await?;
+            HostMessage::Ready { fingerprint, was_accepted } if !agent.has_started => {
+                let enrolment_token = self.token_for(fingerprint, was_accepted).await?;
+                let has_token = enrolment_token.is_some();
+                *agent = Agent { has_started: true, has_token, ..Agent::default() };
                 stream.send(&CallerMessage::Run { enrolment_token }).await?;
             }
             HostMessage::Status(status) => agent.status = status,
@@ -293,11 +297,10 @@ impl<'a> Attachment<'a> {
         }
 
         // An agent warns of its pending key even if its token is about to get the key accepted.
-        let has_token = matches!(self.enrolment, Enrolment::Token(_));
-        if has_token && agent.attached_seconds == 1 && self.shown.is_none() {
+        if agent.has_token && agent.attached_seconds == 1 && self.shown.is_none() {
             agent.log.clear();
         }
-        let is_enrolling = has_token && self.shown.is_none() && agent.describe().is_none();
+        let is_enrolling = agent.has_token && self.shown.is_none() && agent.describe().is_none();
         if !is_enrolling {
             for line in std::mem::take(&mut agent.log) {
                 self.note(line).await;
@@ -320,9 +323,13 @@ impl<'a> Attachment<'a> {
     }
 
     /// Returns the token for a host whose key has `fingerprint`, or `None` if it gets none.
-    async fn token_for(&mut self, fingerprint: Fingerprint) -> Result<Option<String>, Failure> {
+    async fn token_for(
+        &mut self,
+        fingerprint: Fingerprint,
+        was_accepted: bool,
+    ) -> Result<Option<String>, Failure> {
         if matches!(self.enrolment, Enrolment::Undecided) {
-            self.enrolment = self.decide_enrolment(fingerprint).await?;
+            self.enrolment = self.decide_enrolment(fingerprint, was_accepted).await?;
         }
 
         Ok(match &self.enrolment {
@@ -331,9 +338,13 @@ impl<'a> Attachment<'a> {
         })
     }
 
-    /// Issues a token if the key with `fingerprint` needs one. Fails if the id belongs to another
-    /// key, or if a request fails.
-    async fn decide_enrolment(&mut self, fingerprint: Fingerprint) -> Result<Enrolment, Failure> {
+    /// Issues a token if the key with `fingerprint` needs one and was never accepted. Fails if the
+    /// id belongs to another key, or if a request fails.
+    async fn decide_enrolment(
+        &mut self,
+        fingerprint: Fingerprint,
+        was_accepted: bool,
+    ) -> Result<Enrolment, Failure> {
         // The usual case of an accepted key needs no request.
         let id = &self.host.id;
         if needs_token(id, Some(fingerprint), &self.context.keys) == Ok(false) {
@@ -344,11 +355,18 @@ impl<'a> Attachment<'a> {
             return Ok(Enrolment::WithoutToken);
         }
 
+        // The keys and jobs of a host that the API token may not read seem not to exist.
+        cluster::require_readable(&mut self.client, id).await?;
+
+        // In both cases without a token, the agent's own warning says how to accept its key.
+        if was_accepted {
+            self.note("not enrolling the host again, because its key was deleted".into()).await;
+            return Ok(Enrolment::WithoutToken);
+        }
         match MinionToken::issue(id, &mut self.client).await {
             Ok(token) => Ok(Enrolment::Token(token)),
-            Err(error) if error.api_error_code() == Some(ApiErrorCode::Denied) => {
-                let advice = format!("an admin has to accept the key {fingerprint}");
-                self.note(format!("{advice}, because {error}")).await;
+            Err(error) if error.api_error_code() == Some(ApiErrorCode::Forbidden) => {
+                self.note(format!("not enrolling the host, because {error}")).await;
                 Ok(Enrolment::WithoutToken)
             }
             Err(error) => Err(error.into()),
@@ -402,8 +420,10 @@ impl Agent {
         let key = self.status.key;
         let is_refused =
             matches!(key, Some(KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned));
-        let stays_pending =
-            key == Some(KeyStatus::Pending) && self.unattached_seconds >= MASTERLESS_SECONDS_MAX;
+
+        // Without a token, a pending key waits for an admin, and other hosts need the slot.
+        let patience = if self.has_token { MASTERLESS_SECONDS_MAX } else { QUIET_SECONDS };
+        let stays_pending = key == Some(KeyStatus::Pending) && self.unattached_seconds >= patience;
         if is_refused || (is_once && stays_pending) {
             return Err(Failure::Key(id.clone()));
         }
@@ -491,7 +511,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_host_cannot_present_a_second_key() {
-        let ready = [1, 2].map(|byte| HostMessage::Ready { fingerprint: Fingerprint([byte; 32]) });
+        let keys = [Fingerprint([1; 32]), Fingerprint([2; 32])];
+        let ready = keys.map(|fingerprint| HostMessage::Ready { fingerprint, was_accepted: false });
 
         let (failure, _) = follow_host(&ready).await;
 
@@ -537,7 +558,11 @@ mod tests {
         assert_eq!(pending(9).describe(), None);
         assert_eq!(pending(10).describe().unwrap().1, "the key is not accepted yet");
         assert!(check(&pending(600), false).is_ok());
-        assert!(matches!(check(&pending(60), true), Err(Failure::Key(_))));
+        assert!(matches!(check(&pending(10), true), Err(Failure::Key(_))));
+
+        let enrolling = |seconds| Agent { has_token: true, ..pending(seconds) };
+        assert!(check(&enrolling(59), true).is_ok());
+        assert!(matches!(check(&enrolling(60), true), Err(Failure::Key(_))));
     }
 
     #[test]
