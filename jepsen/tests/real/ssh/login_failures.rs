@@ -72,20 +72,19 @@ fn a_host_that_cannot_run_the_minion_gets_one_line_and_the_others_go_on() -> any
     host.mount("/opt/noexec", "noexec")?;
     host.mount("/opt/full", "size=64k")?;
     host.run("echo 'Defaults:deploy requiretty' >/etc/sudoers.d/terminal")?;
-    let foreign = SshHost::start("foreign", System::BusyBox)?;
-    foreign.run("rm /bin/uname; printf '#!/bin/sh\\necho Linux m68k\\n' >/bin/uname")?;
-    foreign.run("chmod 755 /bin/uname")?;
+    host.run("cd ~plain; echo 'echo Linux m68k' >uname; chmod 755 uname")?;
+    host.run("echo 'PATH=~:$PATH' >~plain/.bashrc")?;
 
     let entries = [
         ("noexec", json!({"thin_dir": "/opt/noexec/thin"})),
         ("full", json!({"thin_dir": "/opt/full/thin"})),
         ("shared", json!({"thin_dir": "/tmp"})),
         ("password", json!({"user": "guarded", "sudo": true})),
+        ("foreign", json!({"user": "plain"})),
         ("terminal", json!({"user": "deploy", "sudo": true})),
     ];
     let mut roster = entries.map(|(id, keys)| host.access.roster_with(id, keys)).concat();
     roster += &host.access.roster();
-    roster += &foreign.access.roster();
     let caller = Caller::new(&roster)?;
 
     let printed = caller.check_output("salt-ssh '*' cmd.run 'touch /srv/ran' 2>&1", 1, &[])?;

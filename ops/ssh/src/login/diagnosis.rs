@@ -12,15 +12,21 @@ pub(super) const SSH_FAILED: i32 = 255;
 /// The exit code of a shell for a file that it cannot execute.
 const NOT_EXECUTABLE: i32 = 126;
 
-/// Parts of the messages with which `ssh` reports that it has not reached an SSH server, or has
-/// refused its own arguments.
-const UNREACHABLE: [&str; 7] = [
+/// Parts of the messages with which `ssh` reports that it has not reached an SSH server.
+const UNREACHABLE: [&str; 5] = [
     "ssh: ",
     "kex_exchange_identification: ",
     "during banner exchange",
     "open failed: ",
     "Unable to negotiate",
+];
+
+/// Parts of the messages with which `ssh` refuses its arguments or a configuration file.
+const MISCONFIGURED: [&str; 5] = [
     "command-line",
+    "Bad configuration option",
+    "bad configuration options",
+    "Bad owner or permissions",
     "Can't open user config file",
 ];
 
@@ -82,6 +88,10 @@ pub(super) fn ssh_failure(
         return Some(LoginError::Denied(quote(unusable_key.unwrap_or(denial))));
     }
 
+    if let Some(line) = MISCONFIGURED.into_iter().find_map(find) {
+        return Some(LoginError::Configuration(quote(line)));
+    }
+
     let line = UNREACHABLE.into_iter().find_map(find)?;
     if line.contains("timed out") {
         return Some(LoginError::Timeout { seconds: host.timeout.as_secs() });
@@ -111,6 +121,8 @@ mod tests {
 
         let refused = "ssh: connect to host web-1 port 22: Connection refused";
         check(refused, LoginError::Unreachable(refused.into()));
+        let misspelt = "command-line: line 0: Bad configuration option: prot";
+        check(misspelt, LoginError::Configuration(misspelt.into()));
         check("", LoginError::Unreachable("ssh exited with 255".into()));
         check(
             "Connection timed out during banner exchange\r\n",

@@ -21,6 +21,9 @@ pub enum LoginError {
          StrictHostKeyChecking=accept-new or -i to accept new hosts"
     )]
     UnsafeOption(String),
+    /// `ssh` has refused an option or a configuration file.
+    #[error("ssh refused its configuration: {0}; check ssh_options and ~/.ssh/config")]
+    Configuration(String),
     /// `ssh` has failed for a reason that has no variant of its own.
     #[error("cannot log in: {0}; check the host's address and port, and try ssh by hand")]
     Unreachable(String),

@@ -64,9 +64,18 @@ fn render(
     let name = file_name(path);
     let rendered = renderer.render_document(BASE, "", &name, source, &data::Value::UNDEFINED);
     rendered.map_err(|error| {
+        let line = source.lines().nth(error.location.line.saturating_sub(1));
+        let has_password =
+            error.location.file == name && line.is_some_and(|line| line.contains("passwd"));
+
         let problem = if error.needs_bridge() {
             let feature = error.message.replace(saltern_sls::USE_BRIDGE, "is not available");
             format!("{feature}; a roster can use only Jinja and YAML or JSON")
+        } else if has_password {
+            // The parser's message may quote a part of the line.
+            "the line with the password is not valid YAML or Jinja; put the password in single \
+             quotes, and inside `{% raw %}` if it contains braces"
+                .into()
         } else {
             error.message
         };

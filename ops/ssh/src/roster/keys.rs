@@ -112,6 +112,10 @@ impl HostBuilder {
 
 /// Accepts a key that Saltern lacks if it asks for nothing. Fails for any other key.
 fn check_unsupported(key: &str, value: &Value) -> Result<(), String> {
+    if let Some((name, _value)) = key.split_once(':') {
+        return Err(format!("the roster key {name:?} lacks a space after its colon; add one"));
+    }
+
     match UNSUPPORTED.iter().find(|(name, _)| *name == key) {
         Some(_) if !is_true(value) => Ok(()),
         Some((_, instead)) => Err(format!("the roster key `{key}` is not supported; {instead}")),
@@ -125,6 +129,14 @@ fn check_unsupported(key: &str, value: &Value) -> Result<(), String> {
 ///
 /// The configuration of `ssh` may put both into a `ProxyCommand`, which a shell runs.
 pub(super) fn check_word(key: &str, word: &str) -> Result<(), String> {
+    // An IPv6 address has more colons. The word is not quoted, because YAML also reads a line
+    // `passwd:SECRET` as an address.
+    if key == "host" && word.matches(':').count() == 1 {
+        return Err("a host cannot have a port; write `port: NUMBER` in the roster, or pass \
+                    --ssh-option Port=NUMBER"
+            .into());
+    }
+
     let punctuation = if key == "host" { "._-:%" } else { "._-@+" };
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
     if word.is_empty() || word.starts_with('-') || !word.chars().all(is_allowed) {

@@ -242,10 +242,6 @@ impl Entry {
         let invalid = |problem| RosterError::Invalid { origin: origin.into(), problem };
 
         keys::check_word("host", address).map_err(invalid)?;
-        if address.matches(':').count() == 1 {
-            let problem = "a target cannot have a port; pass --ssh-option Port=NUMBER";
-            return Err(invalid(problem.into()));
-        }
 
         let id = MinionId::new(address.replace([':', '%'], "-"));
         let id = id.map_err(|error| invalid(error.to_string()))?;
