@@ -57,7 +57,10 @@ async fn one_run_enrols_hosts_and_a_second_upgrades_where_needed() -> anyhow::Re
     let install = format!("{INSTALL} '*'");
 
     let parts = ["web-1: installed", "Hosts: 2 installed.", "nothing starts the agent after"];
-    shell.check_output(&install, 0, &parts)?;
+    let output = shell.command(&install).output()?;
+    check_command_output("install", &output, 0, &parts)?;
+    let progress = String::from_utf8(output.stderr)?;
+    assert!(progress.ends_with("  installed\n2 of 2 done, 0 failed\n"), "{progress}");
 
     shell.check_output("salt web-1 grains.get role", 0, &["    web"])?;
     shell.run("salt box1 test.ping")?;

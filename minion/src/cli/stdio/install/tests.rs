@@ -26,6 +26,9 @@ impl Root {
         fs::create_dir_all(root.path("run/systemd/system")).unwrap();
         let setting = format!("data_dir: {}", root.path("data").display());
         root.write("etc/saltern/minion.d/data.yaml", &setting);
+
+        // Outside of /etc/saltern, a directory with nothing but `minion.d` counts as Salt's.
+        root.write("etc/saltern/minion.yaml", "# The operator has no settings.");
         root
     }
 

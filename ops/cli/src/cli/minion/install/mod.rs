@@ -12,7 +12,7 @@ pub(in crate::cli) use report::HostReport;
 use super::{CliError, Session};
 use crate::cli::enrolment::parse_master;
 use crate::cli::ssh::HostArgs;
-use crate::output::progress::{Frame, ProgressDisplay};
+use crate::output::progress::{Frame, Mark, ProgressDisplay, Row};
 use crate::termination::termination_signal;
 use futures::StreamExt;
 use host::Installer;
@@ -115,7 +115,11 @@ async fn install_all(
     let mut signal_code = None;
     loop {
         tokio::select! {
-            reports = &mut work => return Ok((InstallReport::new(reports), signal_code)),
+            reports = &mut work => {
+                // In a log, every host should have its last line.
+                display.show(&frame(hosts, &stages.borrow()), &mut session.screen)?;
+                return Ok((InstallReport::new(reports), signal_code));
+            }
             // The hosts still have to revoke their tokens, so the loop goes on.
             code = &mut signal, if signal_code.is_none() => {
                 signal_code = Some(code);
@@ -132,11 +136,16 @@ async fn install_all(
 /// Returns the progress display for `hosts`, each of which is at the stage in the same position.
 fn frame(hosts: &[Host], stages: &[Stage]) -> Frame {
     let plural = if hosts.len() == 1 { "" } else { "s" };
-    Frame {
-        title: format!("Installing the minion on {} host{plural}", hosts.len()),
-        rows: hosts.iter().zip(stages).map(|(host, stage)| stage.row(&host.id)).collect(),
-        notes: Vec::new(),
-    }
+    let title = format!("Installing the minion on {} host{plural}", hosts.len());
+    let rows: Vec<Row> =
+        hosts.iter().zip(stages).map(|(host, stage)| stage.row(&host.id)).collect();
+
+    // A terminal may have room for only some of the rows, so count those that have ended.
+    let count = |mark: Mark| rows.iter().filter(|row| row.mark == mark).count();
+    let failed = count(Mark::Failed);
+    let ended = count(Mark::Succeeded) + failed;
+    let note = (ended > 0).then(|| format!("{ended} of {} done, {failed} failed", rows.len()));
+    Frame { title, rows, notes: Vec::from_iter(note) }
 }
 
 /// Returns the addresses for sessions of the masters that have finished joining.

@@ -77,8 +77,8 @@ async fn poll(
             *ping.insert(submit_ping(minion, ttl, client).await?)
         }
         None => {
-            let advice = "it has not connected; check that the host reaches port 4506 of a \
-                          master, or pass --master";
+            let advice = "it has not connected; check that the host reaches the masters, or name \
+                          other addresses with --master";
             return Ok(Progress::Waiting(advice.into()));
         }
     };
