@@ -30,7 +30,7 @@ struct Attach(Child);
 impl Lab {
     /// Starts the cluster and the host. `entry` changes the host's entry in the roster.
     async fn start(masters: usize, entry: serde_json::Value) -> anyhow::Result<Self> {
-        Self::around(RealCluster::start(masters, 0).await?, entry)
+        Self::around(RealCluster::start_with_slow_elections(masters, 0).await?, entry)
     }
 
     /// Starts the host for a `cluster` that is already running.
@@ -187,7 +187,8 @@ async fn once_catches_up_on_deployments_and_leaves() -> anyhow::Result<()> {
     lab.shell.check_output(&once, 0, &["web1: attached", "web1: done: no job is open"])?;
 
     lab.shell.check_output("saltern deploy web1 motd -t 1", 3, &[])?;
-    lab.shell.check_output(&once, 0, &["web1: done"])?;
+    let as_yaml = format!("{once} -o yaml | grep -c -e '^---$' -e '^state: done$'");
+    assert_eq!(lab.shell.run(&as_yaml)?, "3", "each of the two events is a document");
 
     assert_eq!(fs::read_to_string(lab.host.path("/etc/motd"))?, "hello web1\n");
     lab.shell.run("saltern job active -o json > $LAB/open && ! grep jid $LAB/open")?;
@@ -265,6 +266,7 @@ async fn masters_are_reached_under_other_addresses_than_they_advertise() -> anyh
     let attach = lab.attach("log")?;
     lab.wait_for_lines("log", "web1: .*127.255.255.254.*cannot reach the master", 1)?;
     drop(attach);
+    lab.shell.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
 
     // At the second login, the host has stored the list with the advertised address.
     for _ in 0..2 {

@@ -2,7 +2,7 @@
 
 use crate::output::style::sanitize;
 use crate::output::table::Table;
-use crate::output::{Printable, Screen, document};
+use crate::output::{Format, Printable, Screen, document};
 use saltern_wire::{MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -48,7 +48,12 @@ impl Output {
     /// Prints the line without control characters. Fails if it cannot be written.
     pub(super) fn print(&self, screen: &mut Screen) -> io::Result<()> {
         match self {
-            Self::Event(event) => screen.show(event),
+            // Events arrive one at a time, so no table can align them.
+            Self::Event(event) => match screen.format() {
+                Format::Nested | Format::Table => screen.write_data(&event.nested()),
+                Format::Yaml => screen.write_data("---\n").and_then(|()| screen.show(event)),
+                Format::Json | Format::Ndjson => screen.show(event),
+            },
             Self::Note(minion, text) => screen.note(&format!("{minion}: {}", sanitize(text))),
         }
     }

@@ -32,6 +32,10 @@ use tokio_util::sync::CancellationToken;
 /// The default of `--time-limit`. A host that never finishes must not block a timer for long.
 const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(60 * 60);
 
+/// The time that the revocation of unused tokens gets, even after a second signal. The program
+/// `timeout` sends its signal twice.
+const REVOCATION_TIME_MIN: Duration = Duration::from_secs(2);
+
 /// The number of lines that may wait for the screen. A host with more to say waits.
 const OUTPUT_LINES_MAX: usize = 64;
 
@@ -138,6 +142,7 @@ pub(super) async fn run(
     let watch_signals = async {
         stop_signals.next().await;
         stop.cancel();
+        tokio::time::sleep(REVOCATION_TIME_MIN).await;
         stop_signals.next().await;
     };
 
@@ -146,7 +151,7 @@ pub(super) async fn run(
             printed?;
             Ok(u8::from(!succeeded))
         }
-        // A second signal does not wait for the masters.
+        // After a second signal, the command does not wait long for the masters.
         () = watch_signals => Ok(1),
         never = follow_masters => match never {},
     }
