@@ -50,7 +50,7 @@ fn a_raw_command_returns_its_output_and_leaves_no_program() -> anyhow::Result<()
     caller.check_output(
         "salt-ssh web1 -r 'ssh -p 1 127.0.0.1'",
         3,
-        &["the result of 1 of 1 host is unknown"],
+        &["the result of 1 of 1 host is unknown", "check before you run the command again"],
     )?;
     Ok(())
 }
