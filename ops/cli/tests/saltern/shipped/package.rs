@@ -332,8 +332,8 @@ fn check_purge_keeps_master_data(scratch: &Path) {
 }
 
 /// A master that is built as `ops/package` builds it has RocksDB linked statically and can
-/// bootstrap a cluster. The first build takes half an hour, so only `ops/test --all` runs this
-/// test.
+/// bootstrap a cluster. The static minion of that build runs too. The first build takes half an
+/// hour, so only `ops/test --all` runs this test.
 #[test]
 fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     // Take the line that makes RocksDB compile from source out of the packaging script.
@@ -346,7 +346,8 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
 
     // Build without optimization, since only the linked libraries matter.
     let build = "cargo build --locked --config 'profile.dev.package.\"*\".opt-level=0' --package \
-                 saltern-cluster --bin saltern-master";
+                 saltern-cluster --bin saltern-master --package saltern-minion --bin \
+                 saltern-minion-x86_64";
     let cache = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/packaged";
 
     // Build in a directory that is kept between runs, and print its path.
@@ -366,6 +367,13 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
             && !dynamic_section.contains("RUNPATH"),
         "{dynamic_section}"
     );
+
+    // Without a run path, minion/build.rs links the static minion in another way than for tests.
+    let minion = built.with_file_name("saltern-minion-x86_64").display().to_string();
+    let headers = describe_output(&run("readelf", &["--program-headers", &minion]));
+    assert!(headers.contains("file type is DYN") && !headers.contains("INTERP"), "{headers}");
+    let started = run(&minion, &["--version"]);
+    assert!(started.status.success(), "{}", describe_output(&started));
 
     // The built-in RocksDB must work.
     let home = tempfile::tempdir().expect("a directory");
