@@ -111,7 +111,7 @@ fn invalid_states_are_named_before_any_state_runs() {
         ("salt.state", json!({"sls": "b"}), "missing required argument tgt"),
         ("salt.state", job("slss", json!("b")), "\"slss\"; the function's arguments are name"),
         ("salt.state", job("allow_fail", json!("few")), "allow_fail must be an integer"),
-        ("salt.state", job("ssh", json!(true)), "argument ssh is not supported; Saltern has no"),
+        ("salt.state", job("ssh", json!(true)), "argument ssh is not supported; masters start no"),
         ("salt.function", job("ret_config", json!("b")), "define a second returner"),
         ("salt.function", job("fail_function", json!("a.b")), "make the function itself fail"),
         ("salt.function", job("name", json!("ping")), "invalid function name"),
