@@ -181,7 +181,8 @@ fn masters_that_the_host_names_stay_unless_the_operator_chooses_others() {
     assert_eq!(root.config().masters[0].to_string(), "gateway:4506");
 
     let refusal = root.refusal(&InstallStart { are_masters_chosen: true, ..start() });
-    assert!(refusal.contains("set `master` to another value than the roster or --master"));
+    assert!(refusal.contains("set `master` to another value"), "{refusal}");
+    assert!(refusal.ends_with("than the roster or --master; remove one of the two"), "{refusal}");
 }
 
 #[test]
