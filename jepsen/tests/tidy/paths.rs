@@ -36,6 +36,7 @@ const ALLOWED: &[&str] = &[
     "minion/states/src/run/reboot/mod.rs",
     "minion/states/src/run/reboot/pending.rs",
     "minion/states/src/run/roots.rs",
+    "minion/states/src/run/upgrade.rs",
 ];
 
 /// The `fs::` functions that are allowed everywhere, because they take a file descriptor or a path
