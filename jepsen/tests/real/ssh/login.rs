@@ -34,6 +34,9 @@ fn a_host_with_only_busybox_applies_states_and_keeps_the_program() -> anyhow::Re
     let before = host.run(inodes)?;
     caller.check_output("salt-ssh web1 test.ping", 0, &["True"])?;
     assert_eq!(host.run(inodes)?, before);
+
+    let missing = "cannot run a command as plain, because this host has no runuser";
+    caller.check_output("salt-ssh web1 cmd.run id runas=plain", 1, &[missing])?;
     Ok(())
 }
 

@@ -89,6 +89,15 @@ impl Login {
         // Use `runuser` for another user or group. Root also uses it for an explicit `runas: root`.
         let mut runuser = Vec::new();
         if group.is_some() || user.uid != uid || (runas.is_some() && own_uid.is_root()) {
+            // Without this check, the error would blame the command itself.
+            if !PATH.split(':').any(|dir| Path::new(dir).join("runuser").exists()) {
+                return Err(FunctionError::Failed(format!(
+                    "cannot run a command as {}, because this host has no runuser; install \
+                     util-linux, or leave out `runas` and `group`",
+                    user.name
+                )));
+            }
+
             runuser.extend(["runuser".into(), format!("--user={}", user.name)]);
             if let Some(group) = group {
                 // With `--group` alone, the user would lose their supplementary groups.
