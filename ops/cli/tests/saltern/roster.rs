@@ -133,6 +133,7 @@ fn a_setting_that_cannot_be_obeyed_is_refused() {
         ("etc/master", "roster: scan", "is not supported; use flat or sshconfig"),
         ("etc/master", "ext_pillar: [{cmd_yaml: id}]", "`ext_pillar` is not supported over SSH"),
         ("etc/master", "pillar_opts: True", "`pillar_opts` is not supported over SSH"),
+        ("etc/master", "fileserver_followsymlinks: False", "False` is not supported over SSH"),
         ("etc/master", "fileserver_backend: [s3fs]", "the backend \"s3fs\" is not supported"),
         ("etc/master", "file_roots: {__env__: [a]}", "list the directories of each environment"),
         ("etc/master", "top_file_merging_strategy: none", "top_file_merging_strategy"),

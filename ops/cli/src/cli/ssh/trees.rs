@@ -56,6 +56,12 @@ impl CallOptions {
     pub(super) fn tree_settings(&self, selection: &Selection) -> Result<TreeSettings, CliError> {
         let settings = &selection.settings;
         settings.refuse_any(&UNSUPPORTED_KEYS)?;
+        if *settings.get("fileserver_followsymlinks") == false {
+            let cause = "`fileserver_followsymlinks: False` is not supported over SSH; exclude the \
+                         links with `file_ignore_glob`";
+            return Err(settings.invalid_setting("fileserver_followsymlinks", cause.into()));
+        }
+
         let backends = settings.texts("fileserver_backend")?;
         if let Some(backend) = backends.iter().find(|backend| *backend != "roots") {
             let cause =
