@@ -240,7 +240,7 @@ async fn a_viewer_attaches_the_hosts_that_an_admin_accepts() -> anyhow::Result<(
     let attach = Attach(lab.shell.command(&format!("exec {as_eve} > $LAB/log 2>&1")).spawn()?);
     lab.wait_for_lines("log", "web1: not enrolling the host, because", 1)?;
     lab.wait_for_lines("log", "web1: .*saltern key accept web1", 1)?;
-    lab.shell.retry("saltern key accept web1 --yes")?;
+    lab.shell.retry("saltern key accept web1")?;
     lab.wait_for_lines("log", "web1: attached", 1)?;
     drop(attach);
     lab.wait_on_host("flock -n /var/lib/saltern/minion/lock true").await?;
