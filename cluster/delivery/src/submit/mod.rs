@@ -344,7 +344,11 @@ impl Jobs {
         let mut revisions =
             revisions.or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions()));
         if let Some(revisions) = &mut revisions {
-            name_binary(tables, &call, revisions)?;
+            match name_binary(tables, &call, revisions) {
+                // As with plans, the state machine refuses and audits a caller without permission.
+                Err(_) if plan::is_forbidden(tables, actor.as_ref(), &call, &targets) => {}
+                named => named?,
+            }
         }
 
         // A minion may start a batch job hours later, when the pillar has changed.
