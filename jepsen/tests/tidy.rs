@@ -26,7 +26,8 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-store", "store", 2),
     ("saltern-sls", "minion/sls", 2),
     ("saltern-bridge", "minion/bridge", 3),
-    ("saltern-states", "minion/states", 4),
+    ("saltern-machines", "minion/machines", 4),
+    ("saltern-states", "minion/states", 5),
     ("saltern-repository", "store/repository", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-tunnel", "pubsub/tunnel", 3),
@@ -40,15 +41,15 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-history", "jepsen/history", 2),
     ("saltern-config", "cluster/config", 3),
     ("saltern-consensus", "cluster/consensus", 3),
-    ("saltern-minion", "minion", 5),
+    ("saltern-minion", "minion", 6),
     ("saltern-client", "ops/client", 3),
     ("saltern-salt-cli", "ops/salt-cli", 2),
     ("saltern-fileserver", "cluster/fileserver", 4),
     ("saltern-pillar", "cluster/pillar", 5),
     ("saltern-delivery", "cluster/delivery", 6),
     ("saltern-lab", "ops/lab", 4),
-    ("saltern-bench", "ops/lab/bench", 5),
-    ("saltern-swarm", "ops/swarm", 6),
+    ("saltern-bench", "ops/lab/bench", 6),
+    ("saltern-swarm", "ops/swarm", 7),
     ("saltern-sources", "cluster/sources", 6),
     ("saltern-members", "cluster/members", 7),
     ("saltern-automation", "cluster/automation", 7),
@@ -189,7 +190,7 @@ fn no_crate_imports_upward() {
     let sideways = File::fake("minion/src/agent.rs", "//! x\nuse saltern_cluster::Node;\n");
     assert_one_complaint(
         &upward_imports(&[sideways]),
-        &["minion/src/agent.rs:2", "saltern-cluster", "floor 5"],
+        &["minion/src/agent.rs:2", "saltern-cluster", "floor 6"],
     );
     let manifest =
         File::fake("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
@@ -609,7 +610,8 @@ fn dead_links(files: &[File]) -> Vec<String> {
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
         for (line_number, line) in file.lines() {
-            // A link looks like `[text](target#anchor)`, but so does a call of `salt['…']` in Jinja.
+            // A link looks like `[text](target#anchor)`, but so does a call of `salt['…']` in
+            // Jinja.
             let line = line.replace("'](", "");
             for target in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
                 let target = target.split('#').next().unwrap_or_default().trim_end_matches('/');

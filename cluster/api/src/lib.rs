@@ -9,6 +9,7 @@
 //! command, and report the result of applying it.
 
 pub mod dashboard;
+pub mod download;
 pub mod http;
 pub mod reports;
 pub mod routes;

@@ -1,6 +1,7 @@
 //! Serves the API and the web UI on the Unix socket and on the TLS port.
 
-use crate::http::{ConnectionContext, serve_tls, serve_unix};
+use crate::download;
+use crate::http::{ConnectionContext, serve_plain, serve_tls, serve_unix};
 use crate::routes::statistics::refresh_summaries;
 use crate::routes::{Api, router};
 use rustls::sign::CertifiedKey;
@@ -8,10 +9,11 @@ use saltern_consensus::pki::{PkiError, tls};
 use saltern_consensus::replica::Replica;
 use saltern_node::Node;
 use saltern_pubsub::congestion::Congestion;
-use saltern_pubsub::zmq::Violations;
+use saltern_pubsub::zmq::{HttpConnection, Violations};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// The interval for collecting the protocol and limit violations that the ZMTP proxy, which guards
@@ -52,6 +54,17 @@ pub fn serve(
     tasks.spawn(serve_unix(unix, context(), tasks.clone()));
     tasks.spawn(serve_tls(tcp, congestion, tls, context(), tasks.clone()));
     Ok(())
+}
+
+/// Spawns the task that serves minion binaries on the HTTP `connections` of the session port, until
+/// `node` stops.
+pub fn serve_downloads(api: &Arc<Api>, connections: mpsc::Receiver<HttpConnection>, node: &Node) {
+    let router = download::router(Arc::clone(api));
+    let context =
+        ConnectionContext::new(router, Arc::clone(api.rejections()), node.stopping().clone())
+            .with_connections_max(download::CONNECTIONS_MAX);
+    let tasks = node.tasks();
+    tasks.spawn(serve_plain(connections, download::DURATION_MAX, context, tasks.clone()));
 }
 
 /// Passes the ZMTP proxy's violations to the rejection log: which peers it refused or disconnected,

@@ -114,6 +114,34 @@ impl Automations {
         crate::workflows::start(&self.context, call, actor, request).await
     }
 
+    /// Starts an operation on machines on behalf of `actor`, and returns its id.
+    ///
+    /// Fails with `Invalid` for a malformed request, and with `Forbidden` if `actor` lacks the
+    /// permission for one of the machines. After `Unknown`, call again with the same request `id`,
+    /// at any master.
+    pub async fn start_machine_operation(
+        &self,
+        actor: Actor,
+        request: saltern_wire::cloud::MachineRequest,
+        id: RequestId,
+    ) -> Result<JobId, ApiError> {
+        crate::workflows::start_machine_operation(&self.context, actor, request, id).await
+    }
+
+    /// Returns the change that `call` makes for the operator `caller`, who has the permissions
+    /// `grant`. Nothing is written.
+    ///
+    /// Fails if the function is refused, its arguments are wrong, or its map file does not render.
+    pub async fn plan_runner(
+        &self,
+        call: &saltern_wire::automation::runner::RunnerCall,
+        caller: &str,
+        grant: &saltern_wire::access::Grant,
+    ) -> Result<saltern_wire::automation::runner::RunnerWork, ApiError> {
+        let source = crate::runners::CallSource::new(caller.into(), grant);
+        self.context.plan_runner(call, source).await
+    }
+
     /// Runs `state.orchestrate_show_sls` on this master, for a caller with the permissions `grant`.
     /// The result may contain pillar data, so nothing is written to the log. The inner error holds
     /// the errors of the arguments or the files.

@@ -1,7 +1,7 @@
 //! The parts of a master that automations work with.
 
 use crate::returners::Returners;
-use crate::runners::Runners;
+use crate::runners::{CallSource, MapFileCall, Runners, plan_call};
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_consensus::replica::Replica;
@@ -14,6 +14,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::RenderedFile;
+use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Event;
 use saltern_wire::io::{Entropy, Io};
@@ -44,6 +45,25 @@ impl Context {
     /// Returns this master's tables.
     pub(crate) fn tables(&self) -> &Tables {
         self.replica.tables()
+    }
+
+    /// Returns the change that `call` makes to the replicated state. It waits only to render a map
+    /// file.
+    ///
+    /// Fails if the function is refused or its arguments are wrong. It fails with `Busy` if this
+    /// master cannot render the map at the moment.
+    pub(crate) async fn plan_runner(
+        &self,
+        call: &RunnerCall,
+        source: CallSource<'_>,
+    ) -> Result<RunnerWork, ApiError> {
+        let Some(map) = MapFileCall::parse(call)? else {
+            return plan_call(self.tables(), call, source.pinned_key.as_ref());
+        };
+
+        let revisions = source.revisions.cloned().unwrap_or_else(|| self.tables().revisions());
+        let request = map.render_request(&source.name, source.grant, revisions)?;
+        map.plan(self.reactions.show_orchestration(request).await?)
     }
 
     /// Returns whether this master is the leader, in contact with a majority and up to date. This
@@ -155,7 +175,8 @@ pub trait Renderer: Send + Sync + 'static {
         Ok(request.compile_without_files())
     }
 
-    /// Renders an orchestration to its declarations. By default, no file exists.
+    /// Renders an orchestration to its declarations, or a map file to its data. By default, no file
+    /// exists.
     ///
     /// Fails if rendering is not possible at the moment. A broken file is an error in the result.
     async fn show_orchestration(

@@ -12,6 +12,7 @@
 use crate::context::{Blocked, Context};
 use crate::dispatch::Dispatcher;
 use crate::filter::TagPattern;
+use crate::kinds::cloud::CloudKind;
 use crate::kinds::phases::{PhasesKind, value_tags};
 use crate::kinds::presence::PresenceKind;
 use crate::kinds::returner::ReturnerKind;
@@ -288,6 +289,11 @@ impl Supervisor {
             DefinitionKind::Presence => Box::new(PresenceKind::default()),
             DefinitionKind::Peers(_) => Box::new(crate::kinds::Passive),
             DefinitionKind::Returner(returner) => Box::new(ReturnerKind::new(row, returner)),
+            DefinitionKind::Runner(started)
+                if self.context.tables().is_open_machine_operation(started.jid) =>
+            {
+                Box::new(CloudKind)
+            }
             DefinitionKind::Runner(_) => Box::new(crate::kinds::runner::RunnerKind::default()),
             DefinitionKind::Workflow(workflow) => match workflow.kind {
                 WorkflowKind::Orchestration => Box::new(OrchestrationKind::default()),

@@ -5,6 +5,7 @@
 
 use crate::context::{Blocked, Context};
 use crate::filter::cause_of;
+use crate::runners::CallSource;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::parse_returned;
 use saltern_store::Tables;
@@ -123,7 +124,10 @@ pub(crate) async fn plan(
             Ok(Request::Runner(_)) if is_restricted => {
                 untrusted_failure(source.function.as_deref().unwrap_or_default())
             }
-            Ok(Request::Runner(call)) => plan_runner(context, Some(event), call),
+            Ok(Request::Runner(call)) => {
+                let rule = CallSource::new(definition.subject(), &definition.grant);
+                plan_runner(context, call, CallSource { pinned_key: key_of(event), ..rule }).await?
+            }
         };
 
         let is_failure = matches!(action, Action::Fail(_));
@@ -235,16 +239,21 @@ fn untrusted_failure(function: &str) -> Action {
     ))
 }
 
-/// Plans a runner call. `event` is the event that caused the call, if one did.
-pub(crate) fn plan_runner(context: &Context, event: Option<&Event>, call: RunnerCall) -> Action {
+/// Plans a runner call. Fails if this master cannot render the call's map file at the moment.
+pub(crate) async fn plan_runner(
+    context: &Context,
+    call: RunnerCall,
+    source: CallSource<'_>,
+) -> Result<Action, Blocked> {
     if let Err(error) = check_depth(call.arguments.iter().chain(call.keywords.values())) {
-        return fail(error.to_string());
+        return Ok(fail(error.to_string()));
     }
 
     let jid = context.jobs.new_jid();
-    match crate::runners::plan(context.tables(), &call, event.and_then(key_of)) {
-        Ok(work) => Action::Runner(Box::new(RunnerAction { jid, call, work })),
-        Err(message) => fail(message),
+    match context.plan_runner(&call, source).await {
+        Ok(work) => Ok(Action::Runner(Box::new(RunnerAction { jid, call, work }))),
+        Err(error) if error.code == ApiErrorCode::Busy => Err(Blocked(error.message)),
+        Err(error) => Ok(fail(error.message)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::kinds::schedule::{now_ms, plan_run};
+use crate::runners::{MapFileCall, plan_call};
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
 use saltern_delivery::submit;
 use saltern_store::command::{AutomationCommand, Command};
@@ -9,6 +10,7 @@ use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::{ReactionRecord, Request};
+use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::automation::schedule::{RUNNER_HINT, SCHEDULE_USER};
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind};
 use saltern_wire::event::Cursor;
@@ -22,21 +24,29 @@ pub(crate) fn check(context: &Context, definition: &Definition) -> Result<(), Ap
             (Err(ApiError::new(ApiErrorCode::Invalid, message)), "")
         }
         Request::Job(job) => (submit::check(job, SCHEDULE_USER), ""),
-        Request::Runner(call) => {
-            // A conflict comes from the current state of the keys, and may be gone at the run.
-            let planned = |()| match crate::runners::plan_call(context.tables(), call, None) {
-                Err(error) if error.code != ApiErrorCode::Conflict => Err(error),
-                Ok(_) | Err(_) => Ok(()),
-            };
-            let checked = context.runners.check_available(call).and_then(planned);
-            (checked, RUNNER_HINT)
-        }
+        Request::Runner(call) => (check_runner(context, call), RUNNER_HINT),
     };
 
     checked.map_err(|error| {
         let message = format!("cannot use schedule {:?}: {hint}{}", definition.id.0, error.message);
         ApiError::new(error.code, message)
     })
+}
+
+/// Checks that the runner of `call` is available, and that its arguments are valid.
+fn check_runner(context: &Context, call: &RunnerCall) -> Result<(), ApiError> {
+    context.runners.check_available(call)?;
+
+    // A map file is rendered for each run, and may not be published yet.
+    if MapFileCall::parse(call)?.is_some() {
+        return Ok(());
+    }
+
+    // A conflict comes from the current state of the keys, and may be gone at the run.
+    match plan_call(context.tables(), call, None) {
+        Err(error) if error.code != ApiErrorCode::Conflict => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// Runs the schedule `id` now, and returns the record of the run.

@@ -1,4 +1,5 @@
-//! Starts and previews orchestrations, and kills workflows, for operators on any master.
+//! Starts orchestrations and operations on machines, previews orchestrations and kills workflows,
+//! for operators on any master.
 
 use crate::context::{Blocked, Context};
 use crate::runners::{OrchestrateCall, plan_call};
@@ -11,8 +12,9 @@ use saltern_wire::api::{ApiError, ApiErrorCode, KillResult};
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::StepStatus;
 use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::runner::{RunnerAction, RunnerCall};
+use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::automation::workflow::WorkflowKind;
+use saltern_wire::cloud::MachineRequest;
 use saltern_wire::event::Cause;
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
@@ -28,12 +30,37 @@ pub(crate) async fn start(
     request: RequestId,
 ) -> Result<JobId, ApiError> {
     OrchestrateCall::parse(&call)?;
+    start_once(context, call, actor, request, |call| plan_call(context.tables(), call, None)).await
+}
+
+/// Starts the operation on machines that `request` asks for, once for each request `id`, and
+/// returns its id.
+pub(crate) async fn start_machine_operation(
+    context: &Context,
+    actor: Actor,
+    request: MachineRequest,
+    id: RequestId,
+) -> Result<JobId, ApiError> {
+    request.check().map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
+
+    let call = RunnerCall { function: request.function().into(), ..RunnerCall::default() };
+    start_once(context, call, actor, id, |_| Ok(RunnerWork::Machines(Box::new(request)))).await
+}
+
+/// Starts `call` with the work that `plan` returns, unless the `request` id has started it before.
+async fn start_once(
+    context: &Context,
+    call: RunnerCall,
+    actor: Actor,
+    request: RequestId,
+    plan: impl FnOnce(&RunnerCall) -> Result<RunnerWork, ApiError>,
+) -> Result<JobId, ApiError> {
     context.replica.confirm(PROPOSE_TIMEOUT).await?;
 
     let applied = match context.tables().stored_reply(request)? {
         Some((_, applied)) => applied,
         None => {
-            let work = plan_call(context.tables(), &call, None)?;
+            let work = plan(&call)?;
             let action = RunnerAction { jid: context.jobs.new_jid(), call, work };
             let command = Command::Automation(AutomationCommand::Run(action));
             let proposal = ProposeRequest::control(command).with_id(request).on_behalf_of(actor);

@@ -159,7 +159,8 @@ impl Reactions {
         settle(self.pillars.render_orchestration(request, Stage::Low).await)
     }
 
-    /// Renders an orchestration, and returns its declarations as `state.show_sls` does.
+    /// Renders an orchestration, and returns its declarations as `state.show_sls` does. For a
+    /// [`Source::Map`], it returns the map.
     ///
     /// Fails if this master cannot render it right now.
     pub async fn show_orchestration(

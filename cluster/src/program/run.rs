@@ -22,7 +22,9 @@ use saltern_node::{
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::StopSignals;
-use saltern_pubsub::zmq::{AvailableResources, ConnectionLimits, RequiredResources, ZmqTransport};
+use saltern_pubsub::zmq::{
+    AvailableResources, ConnectionLimits, HttpConnection, RequiredResources, ZmqTransport,
+};
 use saltern_sources::{Followers, Sources};
 use saltern_statistics::StoreConfig;
 use saltern_store::kv::rocks::RocksEngine;
@@ -33,6 +35,7 @@ use saltern_wire::io::{Clock, Io};
 use saltern_wire::master::Endpoints;
 use std::sync::Arc;
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 
 /// Installs a panic hook that aborts the process after printing the panic's message. Threads that
 /// render pillar are exempt.
@@ -117,7 +120,7 @@ pub async fn run(
         ))
     })?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
-    let (dependencies, proxy) =
+    let (dependencies, proxy, downloads) =
         build_dependencies(&config, &credentials, limits, &isolation, &drill)?;
 
     // Bind the API's port first, so that a second master with the same configuration fails here,
@@ -179,6 +182,7 @@ pub async fn run(
         web_certificate,
         &node,
     )?;
+    saltern_api::server::serve_downloads(&api, downloads, &node);
     on_started(&node);
     let mut stop_signals = StopSignals::listen().map_err(MasterCliError::Signals)?;
 
@@ -414,7 +418,7 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
 
 /// Builds the node's real dependencies: ZeroMQ, the TLS links to other masters, the clock, the disk
 /// and the storage engine. Also returns the counters of the ZMTP proxy, which limits minion
-/// connections, for the API.
+/// connections, and the connections of new machines that download their minion.
 ///
 /// `isolation` provides the Tokio runtimes, and `drill` injects the faults with which an operator
 /// rehearses an outage.
@@ -424,17 +428,18 @@ fn build_dependencies(
     limits: ConnectionLimits,
     isolation: &Isolation,
     drill: &Drill,
-) -> Result<(Dependencies, ZmtpProxy), MasterCliError> {
+) -> Result<(Dependencies, ZmtpProxy, mpsc::Receiver<HttpConnection>), MasterCliError> {
     let mesh = TlsMesh::from_credentials(credentials)?
         .from_interface(config.interface)
         .with_congestion(config.tcp_congestion.clone());
     let connections_max = cast::saturating::<u64>(limits.connections_max);
 
     // The transport keeps files in the temporary directory, so an error names that directory.
-    let transport = ZmqTransport::new(limits).map_err(|source| MasterCliError::File {
+    let mut transport = ZmqTransport::new(limits).map_err(|source| MasterCliError::File {
         path: std::env::temp_dir().display().to_string(),
         source,
     })?;
+    let downloads = transport.divert_http();
     let proxy = ZmtpProxy { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
 
@@ -454,7 +459,7 @@ fn build_dependencies(
         connections_max,
     };
 
-    Ok((dependencies, proxy))
+    Ok((dependencies, proxy, downloads))
 }
 
 /// Converts the master's configuration into the settings of its node.

@@ -38,7 +38,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 
 /// The search settings for each deliberately planted bug that the simulation should catch: the bug,
 /// the kind of faults, and the number of faults per run.
-pub const HUNTS: [Hunt; 32] = [
+pub const HUNTS: [Hunt; 35] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -71,6 +71,9 @@ pub const HUNTS: [Hunt; 32] = [
     hunt(Planted::NewLeaderRestartsStep, Nemesis::Orchestration, 6),
     hunt(Planted::UnfinishedHostsNotCounted, Nemesis::Rollouts, 4),
     hunt(Planted::LateFailureIgnored, Nemesis::Rollouts, 8),
+    hunt(Planted::EmptyListingTrusted, Nemesis::Machines, 5),
+    hunt(Planted::DestroyedMachineKeepsKey, Nemesis::Machines, 1),
+    hunt(Planted::DuplicateNotReported, Nemesis::Machines, 6),
 ];
 
 /// The result of trying to detect one deliberately planted bug. Its `Display` is a row of the table

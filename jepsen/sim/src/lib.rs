@@ -27,6 +27,7 @@
 //!   to support.
 
 pub mod check;
+pub mod cloud;
 pub mod command;
 pub mod history;
 pub mod hunt;

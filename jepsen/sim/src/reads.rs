@@ -7,6 +7,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::Ordinal;
 use saltern_wire::automation::rollout::HEALTH_KEYWORD;
 use saltern_wire::catalog::{self, Flag, Runner};
+use saltern_wire::cloud::driver::CHANGE;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -93,7 +94,8 @@ fn observe_job(tables: &Tables, summary: &JobSummary) -> Result<Option<ObservedJ
         // Only a job with a shortened time to live, or slot timeout in a batch, may expire.
         may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms)
             < TTL_MS,
-        is_of_rollout: record.job.keywords.contains_key(HEALTH_KEYWORD),
+        may_end_early: record.job.keywords.contains_key(HEALTH_KEYWORD)
+            || record.job.function == CHANGE,
         batch_size: record.batch.map(|batch| batch.policy.size.slot_count(record.expected.len())),
         paused: record.batch.is_some_and(|batch| batch.status.paused),
         expected: record.expected.iter().map(name).collect(),

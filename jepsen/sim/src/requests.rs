@@ -21,6 +21,7 @@ use saltern_wire::api::{
 use saltern_wire::automation::rollout::RolloutRequest;
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::automation::{self, AutomationId};
+use saltern_wire::cloud::MachineRequest;
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId, Value};
 use std::cell::RefCell;
@@ -131,6 +132,13 @@ pub enum OperatorRequest {
     StartRollout {
         /// The plan and the options.
         rollout: Box<RolloutRequest>,
+        /// The id that makes retries of this request idempotent.
+        request: RequestId,
+    },
+    /// Starts an operation on machines.
+    Machines {
+        /// The work of the operation.
+        work: Box<MachineRequest>,
         /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
@@ -310,6 +318,10 @@ async fn handle_request(
         OperatorRequest::StartRollout { rollout, request } => {
             let (id, revision) = node.automations.start_rollout(admin(), *rollout, request).await?;
             Ok(OperatorResponse::Written(revision, Some(id)))
+        }
+        OperatorRequest::Machines { work, request } => {
+            let jid = node.automations.start_machine_operation(admin(), *work, request).await?;
+            Ok(OperatorResponse::Written(node.consensus.revision(), Some(jid)))
         }
         OperatorRequest::Control { command, request } => {
             let write = ProposeRequest::control(*command).with_id(request).on_behalf_of(admin());

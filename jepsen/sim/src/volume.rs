@@ -2,7 +2,8 @@
 
 use crate::check::occurrences_of;
 use crate::history::rollouts::{self, Ending};
-use crate::history::{Op, Operation, orchestrations};
+use crate::history::{Op, Operation, machines, orchestrations};
+use saltern_wire::cloud::OrphanKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -42,6 +43,18 @@ pub struct Volume {
     pub minions_lost: usize,
     /// The number of minions that were offline at their turn in a rollout.
     pub minions_absent: usize,
+    /// The number of times that a minion was killed or lost power, not counting blackouts.
+    pub minion_crashes: usize,
+    /// The number of operations on machines that ended.
+    pub machine_operations: usize,
+    /// The number of instances that providers created.
+    pub instances: usize,
+    /// The number of those instances that enrolled.
+    pub enrolled: usize,
+    /// The number of machines that were reported as duplicates.
+    pub duplicates: usize,
+    /// The number of machines whose instances were reported as unrecorded.
+    pub unrecorded: usize,
 }
 
 impl Volume {
@@ -66,7 +79,7 @@ impl Volume {
             if let orchestrations::Fact::Ended(steps) = fact { Some(steps.len()) } else { None }
         };
 
-        Self {
+        let mut volume = Self {
             leader_changes: count(|op| matches!(op, Op::Lead { .. })).saturating_sub(1),
             partitions: partitions.len(),
             snapshots: count(|op| matches!(op, Op::InstallSnapshot { .. })),
@@ -80,7 +93,38 @@ impl Volume {
             dropped: history.iter().map(dropped).sum(),
             orchestrations: history.iter().filter_map(steps).count(),
             steps: history.iter().filter_map(steps).sum(),
+            minion_crashes: count(|op| {
+                matches!(op, Op::Fault { fault }
+                    if fault.starts_with("kill minion") || fault.starts_with("power off minion"))
+            }),
             ..Self::of_rollouts(history)
+        };
+        volume += Self::of_machines(history);
+        volume
+    }
+
+    /// Counts only the operations on machines in `history`, and their instances.
+    fn of_machines(history: &[Operation]) -> Self {
+        let mut volume = Self::default();
+        let mut enrolled = BTreeSet::new();
+        let mut orphans = BTreeSet::new();
+        for operation in history {
+            let Op::Machine { id, fact } = &operation.op else { continue };
+            volume.instances += usize::from(matches!(fact, machines::Fact::Created { .. }));
+            if *fact == machines::Fact::Enrolled {
+                enrolled.insert(id);
+            } else if let machines::Fact::Ended(report) = fact {
+                volume.machine_operations += 1;
+                orphans.extend(report.records.orphans.iter().copied());
+            }
+        }
+
+        let count = |wanted| orphans.iter().filter(|(_, kind)| *kind == wanted).count();
+        Self {
+            enrolled: enrolled.len(),
+            duplicates: count(OrphanKind::Duplicate),
+            unrecorded: count(OrphanKind::Unrecorded),
+            ..volume
         }
     }
 
@@ -122,6 +166,12 @@ impl AddAssign for Volume {
         self.rollouts_stopped += other.rollouts_stopped;
         self.minions_lost += other.minions_lost;
         self.minions_absent += other.minions_absent;
+        self.minion_crashes += other.minion_crashes;
+        self.machine_operations += other.machine_operations;
+        self.instances += other.instances;
+        self.enrolled += other.enrolled;
+        self.duplicates += other.duplicates;
+        self.unrecorded += other.unrecorded;
     }
 }
 
@@ -153,6 +203,17 @@ impl fmt::Display for Volume {
                 f,
                 ", {rollouts_succeeded} succeeded and {rollouts_stopped} stopped rollouts with \
                  {minions_lost} lost and {minions_absent} absent minions"
+            )?;
+        }
+
+        let Self { minion_crashes, machine_operations, instances, enrolled, .. } = self;
+        if *machine_operations > 0 {
+            let Self { duplicates, unrecorded, .. } = self;
+            write!(
+                f,
+                ", {minion_crashes} crashes of cloud minions, {machine_operations} operations on \
+                 machines, {instances} instances, {enrolled} enrolled, {duplicates} reported as \
+                 duplicates and {unrecorded} as unrecorded"
             )?;
         }
         Ok(())

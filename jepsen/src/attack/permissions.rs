@@ -260,6 +260,7 @@ impl PermissionAttack<'_> {
 
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let delete_key = json!({"function": "key.delete", "arguments": [VICTIM]}).to_string();
+        let destroy = json!({"destroy": [VICTIM]}).to_string();
         let mut revealing_requests = 0;
 
         // Fill the placeholders of each route so that the request refers to the victim.
@@ -274,6 +275,7 @@ impl PermissionAttack<'_> {
             let form = format!("form_key={}&{query}&request={request}", restricted.form_key);
             let body = if route.starts_with("/ui") { &form } else { &submit };
             let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
+            let body = if route == "/v1/machines/operations" { &destroy } else { body };
             for (method, query, body) in [
                 ("GET", "", ""),
                 ("GET", &query, ""),

@@ -225,7 +225,7 @@ fn render_tree(command: &Command, parent: Option<&Command>) -> String {
 
 /// Returns the section on the options of a Salt program that Saltern rejects.
 fn render_unsupported_options(program: SaltCommand) -> String {
-    // `salt-key` and `salt-ssh` each have an option that the other programs reject.
+    // `salt-key`, `salt-ssh` and `salt-cloud` each have an option that the other programs reject.
     let command = program.command();
     let mut own_options: Vec<String> =
         command.get_arguments().filter_map(Arg::get_short).map(|c| format!("-{c}")).collect();

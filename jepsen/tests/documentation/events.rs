@@ -7,7 +7,8 @@ use regex::Regex;
 use saltern_wire::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
 
 /// The source code that builds events.
-const EMITTERS: [&str; 12] = [
+const EMITTERS: [&str; 13] = [
+    include_str!("../../../store/src/machine/automation/cloud/rows.rs"),
     include_str!("../../../cluster/delivery/src/watch/events.rs"),
     include_str!("../../../cluster/delivery/src/watch/presence.rs"),
     include_str!("../../../cluster/consensus/src/admission/rejections.rs"),

@@ -22,8 +22,8 @@ esac
 "#;
 
 const SALTERN_NOTES: &str = "\
-`salt`, `salt-key`, `salt-run`, `salt-cp` and `salt-ssh` use the same codes. `salt-call` exits with
-the code of `saltern-minion call`.
+`salt`, `salt-key`, `salt-run`, `salt-cp`, `salt-ssh` and `salt-cloud` use the same codes.
+`salt-call` exits with the code of `saltern-minion call`.
 
 Some commands give the codes 1 and 2 a more specific meaning, which their
 [pages](commands/saltern/index.md) explain. For example, `saltern drill run` exits with 2 if a

@@ -11,6 +11,7 @@ use saltern_modules::{Args, all_states, find_state};
 use saltern_reference::{Kind, split_page};
 use saltern_sls::data::{load, to_json};
 use saltern_wire::catalog::{self, Entry, Flag, Parameter, ParameterKind};
+use saltern_wire::cloud::driver;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -227,7 +228,10 @@ fn check_section(kind: Kind, function: &Function, section: &str) -> Result<(), S
         Kind::Execution => check_commands(&code_blocks(example, "sh").concat())?,
         Kind::State => check_states(&code_blocks(example, "yaml"))?,
     };
-    if !called.iter().any(|name| name == function.name) {
+
+    // Only the masters call these functions, so their examples show a command that leads to them.
+    let is_for_masters = [driver::INSPECT, driver::CHANGE].contains(&function.name);
+    if !is_for_masters && !called.iter().any(|name| name == function.name) {
         return Err("no example calls it".into());
     }
     Ok(())

@@ -8,7 +8,7 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 15] = [
+const LABELS: [(&str, &str); 17] = [
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
@@ -18,11 +18,13 @@ const LABELS: [(&str, &str); 15] = [
     ("event", "What happened to a connection, or to a minion that waits to connect."),
     ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),
     ("peer", "The name of another master."),
+    ("phase", "The stage of a machine's life, such as `creating` or `created`."),
+    ("provider", "The name of a provider of machines. It is empty if there are no machines."),
     ("queue", "The queue in which a request was waiting when its deadline passed."),
     (
         "reason",
         "Why a request was rejected, a minion moved or has a problem, an automation paused or \
-         skipped work, or remote write dropped statistics.",
+         skipped work, remote write dropped statistics, or a machine is an orphan.",
     ),
     ("result", "What came of a request to a webhook."),
     ("returner", "The name of a returner. A cluster has at most 32."),

@@ -2,7 +2,7 @@
 
 use crate::markdown::{begin_page, sentence, table};
 use crate::page;
-use saltern_wire::automation::catalog::{REFUSED, RUNNERS, Runner, Work};
+use saltern_wire::automation::catalog::{Cloud, REFUSED, RUNNERS, Runner, Work};
 use saltern_wire::catalog::usage;
 
 const INTRODUCTION: &str = "\
@@ -28,6 +28,11 @@ fn requirement(runner: &Runner) -> &'static str {
         Work::ShowPillar => "The role admin",
         Work::Keys(_) => "`keys`",
         Work::SendEvent => "`events`",
+        Work::Cloud(Cloud::Profile) => "`create_machines`",
+        Work::Cloud(Cloud::MapRun) => "`create_machines`, and `runners` for a `path`",
+        Work::Cloud(Cloud::Destroy) => "`destroy_machines`",
+        Work::Cloud(Cloud::Action) => "`create_machines` to start, `destroy_machines` to stop",
+        Work::Cloud(Cloud::Query) => "The role operator",
         Work::Http => "`urls`",
         Work::UpdateFiles | Work::Sleep | Work::Orchestrate(_) | Work::ShowOrchestration => {
             "`runners`"

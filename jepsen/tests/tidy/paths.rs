@@ -14,6 +14,7 @@ const ALLOWED: &[&str] = &[
     "minion/modules/src/grains/hardware.rs",
     "minion/modules/src/grains/probe.rs",
     "minion/modules/src/grains/system.rs",
+    "minion/modules/src/lxc/info.rs",
     "minion/modules/src/status.rs",
     "minion/modules/src/test/mod.rs",
     "minion/states/src/run/engine.rs",

@@ -1,4 +1,5 @@
-//! The function `http.query`, which sends one HTTP request with `curl`.
+//! The function `http.query`, which sends one HTTP request with `curl`. The drivers of cloud
+//! providers send their requests through [`send`] too.
 //!
 //! **Invariant.** The URL, the headers, the credentials and the body never appear on a command
 //! line.
@@ -6,7 +7,10 @@
 use crate::host::cannot;
 use crate::limit::{Layer, Limit, Query};
 use crate::python::{self, Encoding};
-use crate::{Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, Program};
+use crate::{
+    Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, Program,
+    ProgramOutput,
+};
 use saltern_wire::value::from_yaml;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -58,13 +62,15 @@ const CURL_OPTIONS: &str = "--disable --silent --show-error --globoff --noproxy 
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
 /// The final response to a request, after any redirects.
-struct Response {
-    status: u16,
+pub struct Response {
+    /// The status code.
+    pub status: u16,
     /// The text that follows the status code, such as `Not Found`.
-    reason: String,
+    pub reason: String,
     /// The headers, with names such as `Content-Type`. Repeated values are joined with commas.
-    headers: Map,
-    body: Vec<u8>,
+    pub headers: Map,
+    /// The body, which may be empty.
+    pub body: Vec<u8>,
 }
 
 impl Response {
@@ -151,6 +157,37 @@ fn query(host: &Host, args: &Args) -> FunctionResult {
         return Ok(json!({}).into());
     }
 
+    let method = args.text("method")?.unwrap_or_else(|| "GET".into());
+    let config = |directory: &Path| curl_config(args, &method, &directory.join("request"));
+    let mut response = match send(host, args.text("ca_bundle")?.as_deref(), config)? {
+        Ok(response) => response,
+        Err(output) => {
+            let mut failure = json!({"error": output.stderr});
+            if args.flag("status", false)? {
+                failure["status"] = 0.into();
+            }
+            return Ok(failure.into());
+        }
+    };
+
+    if method == "HEAD" {
+        // `curl` has written the headers in place of a body.
+        response.body.clear();
+    }
+    Ok(to_value(&response, args)?.into())
+}
+
+/// Sends one request with `curl`. Returns the response, or the output of `curl` if there was none.
+///
+/// `config` returns the request as a configuration of `curl`. It gets a private directory for any
+/// files that it needs. `ca_bundle` is a file of certificates to trust in place of the system's.
+///
+/// Fails if `config` fails, `curl` cannot be started, or the response cannot be read.
+pub fn send(
+    host: &Host,
+    ca_bundle: Option<&str>,
+    config: impl FnOnce(&Path) -> Result<String, FunctionError>,
+) -> Result<Result<Response, ProgramOutput>, FunctionError> {
     // The directory is private, because the bodies may contain secrets.
     let directory = tempfile::Builder::new()
         .prefix("saltern-")
@@ -159,35 +196,25 @@ fn query(host: &Host, args: &Args) -> FunctionResult {
         .map_err(cannot("write to", std::env::temp_dir()))?;
     let headers_path = directory.path().join("headers");
     let body_path = directory.path().join("body");
-    let method = args.text("method")?.unwrap_or_else(|| "GET".into());
 
     let mut curl = Program::new("curl")
         .args(CURL_OPTIONS.split(' '))
         .args(["--max-filesize", &BODY_BYTES_MAX.to_string()])
         .args(["--dump-header", &headers_path.to_string_lossy()])
         .args(["--output", &body_path.to_string_lossy()])
-        .stdin(curl_config(args, &method, &directory.path().join("request"))?);
-    if let Some(ca_bundle) = args.text("ca_bundle")? {
+        .stdin(config(directory.path())?);
+    if let Some(ca_bundle) = ca_bundle {
         curl = curl.arg("--cacert").path_arg("", ca_bundle, Access::Open);
     }
     let output = host.query(&curl)?;
 
     // The exit codes 126 and 127 mean that `curl` could not be started.
     if matches!(output.retcode, 1..=125) {
-        let mut failure = json!({"error": output.stderr});
-        if args.flag("status", false)? {
-            failure["status"] = 0.into();
-        }
-        return Ok(failure.into());
+        return Ok(Err(output));
     }
     output.checked()?;
 
-    let mut response = Response::read(&headers_path, &body_path)?;
-    if method == "HEAD" {
-        // `curl` has written the headers in place of a body.
-        response.body.clear();
-    }
-    Ok(to_value(&response, args)?.into())
+    Response::read(&headers_path, &body_path).map(Ok)
 }
 
 /// Returns the configuration that makes `curl` send the request, and writes the request's body to
@@ -243,11 +270,21 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
         switches.push("insecure");
     }
 
+    format_config(&switches, &options)
+}
+
+/// Returns a configuration of `curl` with these switches and options.
+///
+/// Fails if a value contains a character that would change the meaning of the request.
+pub fn format_config(
+    switches: &[&str],
+    options: &[(&str, String)],
+) -> Result<String, FunctionError> {
     let mut config = switches.join("\n");
     for (name, value) in options {
         // A line break would add headers to the request. In a header, `@` would name a file to
         // read.
-        if value.contains(['\r', '\n', '\0']) || (name == "header" && value.starts_with('@')) {
+        if value.contains(['\r', '\n', '\0']) || (*name == "header" && value.starts_with('@')) {
             return Err(ArgumentError(format!(
                 "the {name} of the request contains a character that HTTP does not allow there"
             ))
@@ -277,7 +314,7 @@ fn full_url(args: &Args) -> Result<String, ArgumentError> {
 }
 
 /// Encodes `fields` as `application/x-www-form-urlencoded`.
-fn encode_form(fields: &Map) -> String {
+pub fn encode_form(fields: &Map) -> String {
     let encode_byte = |byte: u8| match byte {
         b' ' => "+".to_owned(),
         _ if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) => char::from(byte).into(),

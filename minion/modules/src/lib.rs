@@ -38,13 +38,14 @@ mod gem;
 mod git;
 pub mod grains;
 mod hosts;
-mod http;
+pub mod http;
 mod ini;
 pub mod interfaces;
 mod iptables;
 mod kmod;
 pub mod limits;
 mod locale;
+pub mod lxc;
 mod module;
 mod mount;
 mod mysql;
@@ -68,6 +69,7 @@ mod system;
 mod test;
 mod timezone;
 pub mod unknown_arguments;
+pub mod virt;
 mod webutil;
 
 pub use beacon_states::beacon_config_of_state;
@@ -123,6 +125,7 @@ const FUNCTIONS: &[&[Function]] = &[
     hosts::FUNCTIONS,
     http::FUNCTIONS,
     ini::FUNCTIONS,
+    lxc::FUNCTIONS,
     mount::FUNCTIONS,
     network::FUNCTIONS,
     pip::FUNCTIONS,
@@ -139,6 +142,7 @@ const FUNCTIONS: &[&[Function]] = &[
     system::FUNCTIONS,
     test::FUNCTIONS,
     timezone::FUNCTIONS,
+    virt::FUNCTIONS,
 ];
 
 /// All state functions, grouped by module.
@@ -163,6 +167,7 @@ pub const STATES: &[&[StateFunction]] = &[
     iptables::STATES,
     kmod::STATES,
     locale::STATES,
+    lxc::STATES,
     module::STATES,
     mount::STATES,
     pip::STATES,
@@ -181,6 +186,7 @@ pub const STATES: &[&[StateFunction]] = &[
     system::STATES,
     test::STATES,
     timezone::STATES,
+    virt::STATES,
     webutil::STATES,
 ];
 

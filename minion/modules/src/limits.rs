@@ -18,6 +18,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::file::LIMITS,
     crate::git::LIMITS,
     crate::http::LIMITS,
+    crate::lxc::LIMITS,
     crate::module::LIMITS,
     crate::mount::LIMITS,
     crate::mysql::LIMITS,
@@ -27,6 +28,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::slsutil::LIMITS,
     crate::status::LIMITS,
     crate::unknown_arguments::LIMITS,
+    crate::virt::LIMITS,
 ];
 
 /// Returns the features that a state with these `arguments` requests, and that `function` lacks.

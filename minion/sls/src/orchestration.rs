@@ -5,7 +5,7 @@
 
 use crate::Renderer;
 use crate::compile::High;
-use crate::data::from_json;
+use crate::data::{Value, from_json, to_json};
 use crate::error::{Error, ErrorKind};
 use crate::jinja::{Document, EventGuard, free_texts};
 use crate::top::SlsSelection;
@@ -20,6 +20,8 @@ pub enum Source {
     Sls(Vec<String>),
     /// State declarations in the form that an SLS file renders to.
     High(Json),
+    /// The path of a map of machines in the state tree. It has no states, and can only be shown.
+    Map(String),
 }
 
 /// The part of an orchestration's pillar that may come from an event.
@@ -43,14 +45,7 @@ pub fn gather(
     source: &Source,
     untrusted: Option<&UntrustedPillar>,
 ) -> Result<High, Vec<Error>> {
-    let guard = untrusted
-        .filter(|pillar| !free_texts(&pillar.data).is_empty())
-        .map(|pillar| Arc::new(EventGuard::new("none", &pillar.data, pillar.seed)));
-    let renderer = match &guard {
-        Some(guard) => renderer.with_guard(Arc::clone(guard)),
-        None => renderer.clone(),
-    };
-    renderer.distrust_all_minions();
+    let (renderer, guard) = guarded(renderer, untrusted);
 
     let high = match source {
         Source::Sls(names) => {
@@ -65,10 +60,50 @@ pub fn gather(
             let document = Document::from_data(from_json(data, /* ordered */ true));
             High::from_document(&renderer, environment, None, &document)
         }
+        Source::Map(path) => Err(vec![Error::other(format!("the map {path} has no states"))]),
     };
     high.map_err(|errors| {
         errors.into_iter().map(|error| explain(error, guard.as_deref())).collect()
     })
+}
+
+/// Renders the map of machines at `path` under the same rules as [`gather`], and returns its data.
+///
+/// Fails if the file is missing or does not render.
+pub fn render_map(
+    renderer: &Renderer,
+    environment: &str,
+    path: &str,
+    untrusted: Option<&UntrustedPillar>,
+) -> Result<Json, Error> {
+    let (renderer, guard) = guarded(renderer, untrusted);
+    let Some(text) = renderer.tree().read_text(environment, path).map_err(Error::other)? else {
+        return Err(Error::other(format!(
+            "the environment {environment} has no file {path}; publish the map, for example with \
+             `saltern files push`"
+        )));
+    };
+
+    let rendered = renderer.render_document(environment, "", path, &text, &Value::UNDEFINED);
+    let document = rendered.and_then(|document| renderer.fill_placeholders(document));
+    Ok(to_json(&document.map_err(|error| explain(error, guard.as_deref()))?.data))
+}
+
+/// Returns a renderer that trusts neither minions nor the `untrusted` pillar, and its guard if that
+/// pillar has free text.
+fn guarded(
+    renderer: &Renderer,
+    untrusted: Option<&UntrustedPillar>,
+) -> (Renderer, Option<Arc<EventGuard>>) {
+    let guard = untrusted
+        .filter(|pillar| !free_texts(&pillar.data).is_empty())
+        .map(|pillar| Arc::new(EventGuard::new("none", &pillar.data, pillar.seed)));
+    let renderer = match &guard {
+        Some(guard) => renderer.with_guard(Arc::clone(guard)),
+        None => renderer.clone(),
+    };
+    renderer.distrust_all_minions();
+    (renderer, guard)
 }
 
 /// Rewords an error whose advice does not apply to orchestrations, and removes its placeholders.

@@ -137,6 +137,15 @@ enum Command {
     /// Serve requests on standard input and output (used internally by `salt-ssh` and `saltern`)
     #[command(hide = true)]
     Stdio,
+    /// Install this program as standard input describes (used internally by new machines)
+    #[command(hide = true)]
+    Install,
+    /// Remove an installed minion and its key (used internally by the driver saltify)
+    #[command(hide = true)]
+    Uninstall {
+        /// The id under which the minion was installed
+        id: MinionId,
+    },
     /// Render the pillar of another host (used internally by salt-ssh)
     #[command(hide = true)]
     RenderPillar,
@@ -269,6 +278,8 @@ impl MinionCliError {
 
 /// Parses the command line, runs the chosen subcommand and returns the program's exit code.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    saltern_states::MINION_CHECK.get_or_init(|| crate::config::roster::check_for_machine);
+
     let arguments: Vec<OsString> = arguments.collect();
     if arguments.first().is_some_and(|program| std::path::Path::new(program).ends_with("salt-call"))
     {
@@ -294,6 +305,8 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             settings.load().and_then(|config| print_fingerprint(&config))
         }
         Command::Stdio => stdio::run(),
+        Command::Install => stdio::unattended::install(),
+        Command::Uninstall { id } => stdio::unattended::uninstall(&id),
         Command::RenderPillar => render_pillar::run(),
         Command::Supervise { data_dir } => run_supervisor(data_dir),
     };

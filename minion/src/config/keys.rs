@@ -537,6 +537,15 @@ saltern_config_loader::keys! {
             /// minion's.
             #[key(Path, unset = "Salt's usual directory, `/etc/salt`.", example = "/opt/salt/etc")]
             salt_config_dir: String,
+
+            /// The absolute path of the directory in which a cloud minion finds the files of
+            /// salt-cloud, such as `cloud.providers.d` and `cloud.profiles.d`.
+            #[key(
+                Path,
+                unset = "Salt's usual directory, `/etc/salt`.",
+                example = "/etc/saltern/cloud"
+            )]
+            cloud_config_dir: String,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Converts the `minion_opts` and `grains` of a roster entry to the keys of this minion.
 //!
-//! The options have Salt's names, and are converted as `saltern-minion import` does.
+//! The options have Salt's names, and are converted as `saltern-minion import` does. The keys
+//! `minion` and `grains` of a cloud profile take the same way.
 
 use super::keys::MinionKeys;
 use super::salt_import;
@@ -18,6 +19,22 @@ pub(crate) fn keys(minion_opts: &Map, grains: &Map) -> Result<MinionKeys, String
 ///
 /// Fails with a message for the operator if an option is invalid or unsupported.
 pub(crate) fn convert(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
+    convert_options(minion_opts, grains)
+        .map_err(|cause| format!("cannot use the roster's minion_opts or grains: {cause}"))
+}
+
+/// Fails with the reason why a new machine could not be installed with `options` and `grains`.
+pub(crate) fn check_for_machine(options: &Map, grains: &Map) -> Result<(), String> {
+    for key in ["id", "append_domain", "ca_fingerprint", "enrolment_token"] {
+        if options.contains_key(key) {
+            return Err(format!("the cluster decides the identity of a machine; remove `{key}`"));
+        }
+    }
+    convert_options(options, grains).map(drop)
+}
+
+/// Does the work of [`convert`]. The error lists the options whose effect would be lost.
+fn convert_options(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
     if minion_opts.is_empty() && grains.is_empty() {
         return Ok(Map::new());
     }
@@ -42,7 +59,7 @@ pub(crate) fn convert(minion_opts: &Map, grains: &Map) -> Result<Map, String> {
         lost.push("`master_port`: it needs `master`".into());
     }
     if !lost.is_empty() {
-        return Err(format!("cannot use the roster's minion_opts or grains: {}", lost.join("; ")));
+        return Err(lost.join("; "));
     }
 
     // The conversion adds Salt's default, the host `salt`.

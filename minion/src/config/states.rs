@@ -40,8 +40,11 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         }
     };
 
-    if let Some(root) = keys.state_root.as_ref().filter(|root| !root.starts_with('/')) {
-        return Err(("state_root", format!("{root:?} is not an absolute path")));
+    let dirs = [("state_root", &keys.state_root), ("cloud_config_dir", &keys.cloud_config_dir)];
+    for (key, dir) in dirs {
+        if let Some(dir) = dir.as_ref().filter(|dir| !dir.starts_with('/')) {
+            return Err((key, format!("{dir:?} is not an absolute path")));
+        }
     }
 
     let nodegroups = NodeGroups::from(keys.nodegroups.clone().unwrap_or_default());
@@ -68,6 +71,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("startup_states", json!(keys.startup_states)),
         ("state_remember_reactions", json!(keys.state_remember_reactions)),
         ("state_root", json!(keys.state_root)),
+        ("cloud_config_dir", json!(keys.cloud_config_dir)),
         ("saltenv", json!(keys.saltenv)),
         ("pillarenv", json!(keys.pillarenv)),
         ("failhard", json!(keys.failhard)),

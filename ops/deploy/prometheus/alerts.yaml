@@ -512,6 +512,22 @@ groups:
             it, and then approve, resume or kill it.
           runbook: ops/docs/runbook/rollout.md
 
+      - alert: SalternMachinesNeedAttention
+        expr: >-
+          max by (job)
+          ((saltern_machines{phase=~"create_failed|destroy_failed"}
+          or saltern_machine_orphans or saltern_machine_listings_failed)
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.job }}: machines have failed, are orphaned or cannot be listed
+          description: >-
+            Instances may be missing, or may be running unused. Run `saltern machine list`.
+          runbook: ops/docs/runbook/machines.md
+
       - alert: SalternReturnerFailing
         expr: >-
           max by (job, returner) (saltern_returner_failing

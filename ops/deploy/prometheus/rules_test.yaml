@@ -870,6 +870,50 @@ tests:
                 list --active` to find the orchestration.
               runbook: ops/docs/runbook/orchestration.md
 
+  - name: three of four clusters have a problem with their machines
+    interval: 1m
+    input_series:
+      - series: saltern_machines{job="healthy", instance="m1", phase="created"}
+        values: 1x70
+      - series: saltern_quorum_fresh{job="healthy", instance="m1"}
+        values: 1x70
+      - series: saltern_machines{job="failed", instance="m1", phase="create_failed"}
+        values: 1x70
+      - series: saltern_quorum_fresh{job="failed", instance="m1"}
+        values: 1x70
+      - series: saltern_machine_orphans{job="orphaned", instance="m1", reason="missing"}
+        values: 1x70
+      - series: saltern_quorum_fresh{job="orphaned", instance="m1"}
+        values: 1x70
+      - series: saltern_machine_listings_failed{job="unlisted", instance="m1"}
+        values: 1x70
+      - series: saltern_quorum_fresh{job="unlisted", instance="m1"}
+        values: 1x70
+    alert_rule_test:
+      - eval_time: 50m
+        alertname: SalternMachinesNeedAttention
+      - eval_time: 65m
+        alertname: SalternMachinesNeedAttention
+        exp_alerts:
+          - exp_labels: { severity: warning, job: failed }
+            exp_annotations:
+              summary: "failed: machines have failed, are orphaned or cannot be listed"
+              description: >-
+                Instances may be missing, or may be running unused. Run `saltern machine list`.
+              runbook: ops/docs/runbook/machines.md
+          - exp_labels: { severity: warning, job: orphaned }
+            exp_annotations:
+              summary: "orphaned: machines have failed, are orphaned or cannot be listed"
+              description: >-
+                Instances may be missing, or may be running unused. Run `saltern machine list`.
+              runbook: ops/docs/runbook/machines.md
+          - exp_labels: { severity: warning, job: unlisted }
+            exp_annotations:
+              summary: "unlisted: machines have failed, are orphaned or cannot be listed"
+              description: >-
+                Instances may be missing, or may be running unused. Run `saltern machine list`.
+              runbook: ops/docs/runbook/machines.md
+
   - name: one rollout was rolled back, and another one waits for approval
     interval: 1m
     input_series:

@@ -16,17 +16,18 @@ macro_rules! pages {
 
 static EXECUTION_PAGES: &[&str] = pages! { "functions":
     agent aliases alternatives archive beacons cmd config cp cron data defaults disk dnsutil environ
-    event file git grains group hashutil hosts http ini log match mine mount network pillar pip pkg
+    event file git grains group hashutil hosts http ini log lxc
+    machine match mine mount network pillar pip pkg
     ps publish random saltutil schedule service shadow slsutil ssh state statistics status sys
-    sysctl system test timezone user
+    sysctl system test timezone user virt
 };
 
 static STATE_PAGES: &[&str] = pages! { "states":
     alias alternatives archive beacon cmd cron debconf docker_container docker_image docker_network
-    environ event file gem git grains group host ini iptables kmod locale module mount
+    environ event file gem git grains group host ini iptables kmod locale lxc module mount
     mysql_database mysql_grants mysql_user pip pkg pkgrepo postgres_database postgres_extension
     postgres_privileges postgres_schema postgres_tablespace postgres_user schedule service ssh_auth
-    ssh_known_hosts supervisord sysctl system test timezone user virtualenv webutil
+    ssh_known_hosts supervisord sysctl system test timezone user virt virtualenv webutil
 };
 
 /// The two kinds of function. They are documented separately, because some names, such as

@@ -1,6 +1,6 @@
 //! The options and the outputters of Salt's command-line programs.
 //!
-//! `saltern` acts as `salt`, `salt-key`, `salt-run`, `salt-cp` and `salt-ssh`, and
+//! `saltern` acts as `salt`, `salt-key`, `salt-run`, `salt-cp`, `salt-ssh` and `salt-cloud`, and
 //! `saltern-minion` acts as `salt-call`. This crate holds what the two share, so that neither has
 //! to link the other. It parses command lines and formats values, and runs nothing.
 

@@ -3,3 +3,4 @@
 pub mod call;
 pub mod login;
 pub mod roster;
+pub mod template;

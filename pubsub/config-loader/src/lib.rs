@@ -27,6 +27,7 @@ pub use file::{FILE_BYTES_MAX, list_files, parse_file, read_valid_keys};
 pub use key::{Change, Key, KeySet, Section, ValueType};
 pub use schema::Schema;
 pub use text::{flag_name, read_environment, read_flags};
+pub use unknown::nearest_key;
 
 use std::path::Path;
 

@@ -42,17 +42,21 @@ pub(crate) fn explain<S: Schema>(key: &str) -> String {
         return format!("`{shown}` {advice}");
     }
 
-    let nearest = S::keys().map(|known| (strsim::levenshtein(key, known.name), known.name)).min();
-    match nearest {
-        // A few edits turn any short word into another.
-        Some((distance, name)) if distance <= TYPO_DISTANCE_MAX.min(key.len() / 2) => {
-            format!("unknown key `{shown}`; did you mean `{name}`?")
-        }
-        Some(_) | None => format!(
+    match nearest_key(key, S::keys().map(|known| known.name)) {
+        Some(name) => format!("unknown key `{shown}`; did you mean `{name}`?"),
+        None => format!(
             "unknown key `{shown}`; move it under `salt_options` if modules or templates read it, \
              or see reference/configuration.md in the documentation"
         ),
     }
+}
+
+/// Returns the one of the `known` keys of which `key` is probably a typo, if there is one.
+pub fn nearest_key<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let (distance, name) = known.map(|name| (strsim::levenshtein(key, name), name)).min()?;
+
+    // A few edits turn any short word into another.
+    (distance <= TYPO_DISTANCE_MAX.min(key.len() / 2)).then_some(name)
 }
 
 /// Returns the rest of a sentence that begins with `key`, if the key is one of Salt's. The advice

@@ -1,6 +1,7 @@
 //! The work of `saltern import` for one program: writes the converted configuration, and reports
 //! what became of each key and what the operator does next.
 
+use crate::cloud::{self, ConfigError};
 use crate::convert::{Check, Class, Conversion, Finding, SecretValue, convert};
 use crate::read::{ReadError, SaltConfig, read};
 use saltern_config_loader::salt::Role;
@@ -44,7 +45,7 @@ pub struct Import {
 /// The result of importing the configuration of a master or a minion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportReport {
-    /// The program that was configured: `master` or `minion`.
+    /// The program that was configured: `master`, `minion` or `cloud`.
     pub role: String,
     /// Salt's configuration directory.
     pub source: PathBuf,
@@ -67,6 +68,14 @@ pub enum ImportError {
     /// Salt's configuration cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
+
+    /// The configuration of salt-cloud cannot be read.
+    #[error("{0}; to import the rest without salt-cloud, pass --role")]
+    Cloud(#[from] ConfigError),
+
+    /// Salt's directory defines no provider of salt-cloud.
+    #[error("{0} defines no cloud provider; name the directory that contains `cloud.providers.d`")]
+    NoCloudProvider(PathBuf),
 
     /// Salt's directory has no files for the program.
     #[error(
@@ -126,14 +135,7 @@ impl Import {
 
         let conversion = convert(&salt, check);
         let files = output_files(&salt, &conversion, &options.output_dir);
-        if !options.dry_run {
-            if is_inside(&options.output_dir, &salt.dir) {
-                return Err(ImportError::InsideSource(options.output_dir.clone()));
-            }
-            for file in files.iter().filter(|_| !options.force) {
-                file.check_replaceable()?;
-            }
-        }
+        check_writable(&files, options)?;
 
         let next_steps = match role {
             Role::Master => master_steps(&salt, &conversion, &files[0], &options.output_dir),
@@ -149,6 +151,33 @@ impl Import {
             next_steps,
         };
         Ok(Self { files, report })
+    }
+
+    /// Reads and converts the files of salt-cloud, without writing anything. Returns `None` if they
+    /// define no provider.
+    ///
+    /// Fails for the same reasons as [`Self::prepare`].
+    pub fn prepare_cloud(options: &ImportOptions) -> Result<Option<Self>, ImportError> {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
+        let source = absolute(&options.salt_dir);
+        let Some(conversion) = cloud::convert::convert(&source)? else { return Ok(None) };
+
+        // Any of the files may hold credentials.
+        let dir = options.output_dir.join("cloud");
+        let private = |(name, text)| OutputFile { path: dir.join(name), text, is_private: true };
+        let files: Vec<OutputFile> = conversion.files.into_iter().map(private).collect();
+        check_writable(&files, options)?;
+
+        let report = ImportReport {
+            role: "cloud".into(),
+            source,
+            files: files.iter().map(|file| file.path.clone()).collect(),
+            written: !options.dry_run,
+            keys: conversion.findings,
+            security_warnings: Vec::new(),
+            next_steps: cloud_steps(&absolute(&dir)),
+        };
+        Ok(Some(Self { files, report }))
     }
 
     /// Writes the files, unless this is a dry run. Each file is replaced atomically.
@@ -238,6 +267,17 @@ impl OutputFile {
         file.persist(&self.path)?;
         fs::File::open(dir)?.sync_all()
     }
+}
+
+/// Fails if writing `files` would change Salt's directory, or replace a file without permission.
+fn check_writable(files: &[OutputFile], options: &ImportOptions) -> Result<(), ImportError> {
+    if options.dry_run {
+        return Ok(());
+    }
+    if is_inside(&options.output_dir, &options.salt_dir) {
+        return Err(ImportError::InsideSource(options.output_dir.clone()));
+    }
+    files.iter().filter(|_| !options.force).try_for_each(OutputFile::check_replaceable)
 }
 
 /// Returns the configuration file, followed by the automations and a file for each password.
@@ -399,4 +439,22 @@ fn minion_steps(conversion: &Conversion, output_dir: &Path) -> Vec<String> {
             .into(),
     );
     steps
+}
+
+/// Returns the steps that lead from the imported files in `dir` to new machines.
+fn cloud_steps(dir: &Path) -> Vec<String> {
+    let dir = dir.display();
+    vec![
+        format!(
+            "Put {dir} on the minion that is to run the drivers, and name it there in \
+             `cloud_config_dir`. Keep it out of git and the state tree, because it has credentials."
+        ),
+        "Add that minion to the cluster's setting `cloud_minions`.".into(),
+        "Run `saltern machine plan` with each map. It checks the keys of the providers and \
+         profiles, which the import has not done."
+            .into(),
+        "Remove the machines that salt-cloud has created from the maps. Saltern does not see \
+         them at the provider, and would create them again."
+            .into(),
+    ]
 }

@@ -11,6 +11,7 @@
 //! the program that will load them checks them first; a value that it refuses is reported as
 //! unsupported. A finding never contains a secret.
 
+pub mod cloud;
 mod convert;
 mod glob;
 mod import;
@@ -19,7 +20,7 @@ mod read;
 pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, TREES, convert};
 pub use glob::expand as expand_glob;
 pub use import::{Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT};
-pub use read::{DIR_DEFAULT, ReadError, SaltConfig, read, read_yaml};
+pub use read::{DIR_DEFAULT, ReadError, SaltConfig, merge, read, read_yaml};
 pub use saltern_config_loader::salt::Role;
 
 #[cfg(test)]

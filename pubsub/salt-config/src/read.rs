@@ -153,7 +153,7 @@ fn read_includes(patterns: &Value, includer: &Path, depth: usize) -> Result<Laye
 
 /// Merges `later` into `earlier`, recursively. With `joins_lists`, a list gains the items that it
 /// lacks. Otherwise it is replaced.
-pub(crate) fn merge(earlier: &mut Map, later: Map, joins_lists: bool) {
+pub fn merge(earlier: &mut Map, later: Map, joins_lists: bool) {
     for (key, value) in later {
         match (earlier.entry(key).or_insert(Value::Null), value) {
             (Value::Object(old), Value::Object(new)) => merge(old, new, joins_lists),
@@ -232,6 +232,6 @@ pub(crate) fn read_text(path: &Path) -> Result<String, ReadError> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-fn io_error(path: &Path, cause: io::Error) -> ReadError {
+pub(crate) fn io_error(path: &Path, cause: io::Error) -> ReadError {
     ReadError::Io { path: path.into(), cause }
 }

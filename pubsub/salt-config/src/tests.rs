@@ -336,6 +336,20 @@ fn reactor_rules_get_the_permissions_that_their_files_need() {
 }
 
 #[test]
+fn a_rule_that_creates_machines_may_not_destroy_them() {
+    let dir = directory(&[
+        ("etc/master", "file_roots: {base: [TMP/salt]}\nreactor: [grow: ['salt://grow.sls']]"),
+        ("salt/grow.sls", "grow: {runner.cloud.profile: [prof: small, instances: a]}"),
+    ]);
+
+    let conversion = convert(&read(&dir.path().join("etc"), Role::Master).unwrap(), &check);
+
+    let rule = &conversion.automation["reactor"][0]["grow"];
+    assert_eq!(rule["allow"], json!({"create_machines": ["*"]}));
+    assert!(conversion.security_warnings.concat().contains("may create any machine"));
+}
+
+#[test]
 fn reactions_that_would_not_work_are_reported() {
     let master = "file_roots: {base: [TMP/salt]}\nreactor:\n- a: [salt://orchestrate.sls, \
                   salt://caller.sls, salt://absent.sls, TMP/etc/own.sls]\n\
@@ -382,4 +396,57 @@ fn a_glob_of_reaction_files_does_not_take_in_the_files_of_another_rule() {
     for needed_by_python_runners in ["salt_bridge", "pillar_host_access"] {
         assert_eq!(conversion.keys[needed_by_python_runners], true);
     }
+}
+
+/// Imports the files of salt-cloud in `salt` into `output`.
+fn import_cloud(salt: &TempDir, output: &TempDir) -> Option<crate::ImportReport> {
+    let options = crate::ImportOptions {
+        salt_dir: salt.path().into(),
+        output_dir: output.path().into(),
+        force: false,
+        dry_run: false,
+    };
+    crate::Import::prepare_cloud(&options).unwrap().map(|import| import.write().unwrap())
+}
+
+#[test]
+fn cloud_files_are_imported_privately_and_without_missing_drivers() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let salt = directory(&[
+        ("cloud", "minion: {master: salt.example.org, log_level: info}\ninclude: more"),
+        ("cloud.providers.d/a.conf", "aws: {driver: ec2, id: '0123', key: not-a-real-key}"),
+        ("cloud.providers.d/b.conf", "google: {driver: gce}"),
+        ("cloud.profiles", "db: {provider: google, size: big}\nweb: {extends: db, provider: aws}"),
+        ("cloud.maps.d/good.map", "web:\n  - web-{{ 1 }}\n"),
+        ("cloud.maps.d/login.map", "web:\n  - web-2:\n      password: not-a-real-password\n"),
+    ]);
+    let output = directory(&[]);
+
+    let report = import_cloud(&salt, &output).unwrap();
+
+    let lost = report.keys.iter().filter(|finding| finding.class == Class::Unsupported);
+    assert_eq!(
+        lost.map(|finding| finding.key.as_str()).collect::<Vec<_>>(),
+        ["include", "map cloud.maps.d/login.map", "profile db", "provider google"]
+    );
+    assert!(report.to_text().contains("the driver gce is not supported"));
+    assert!(!report.to_text().contains("not-a-real"));
+
+    let written = |name: &str| crate::read_yaml(&output.path().join("cloud").join(name)).unwrap();
+    assert_eq!(written("cloud"), json!({"minion": {"log_level": "info"}}));
+    assert_eq!(
+        written("cloud.providers"),
+        json!({"aws": {"driver": "ec2", "id": "0123", "key": "not-a-real-key"}})
+    );
+    assert_eq!(written("cloud.profiles"), json!({"web": {"provider": "aws", "size": "big"}}));
+
+    let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    assert_eq!(report.files.iter().map(mode).collect::<Vec<_>>(), [0o600; 5]);
+}
+
+#[test]
+fn the_cloud_file_of_an_unused_package_is_not_imported() {
+    let salt = directory(&[("cloud", "# log_level: info\n")]);
+    assert_eq!(import_cloud(&salt, &directory(&[])), None);
 }

@@ -4,6 +4,7 @@
 //! between the proxy and the ROUTER ([`super::mux`]), and corresponds to exactly one [`Link`].
 //! Control messages from the proxy open and close that link.
 
+use super::HttpConnection;
 use super::frame::READY_BYTES_MAX;
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::ConnectionLimits;
@@ -54,6 +55,8 @@ struct SessionProxy {
     mux: Mux,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
+    /// The destination of connections that speak HTTP. Without one, they violate the protocol.
+    http: Option<mpsc::Sender<HttpConnection>>,
     port: u16,
     next_connection_id: AtomicU64,
     /// The connections that completed the ZMTP handshake, and for which [`route`] has not created a
@@ -71,14 +74,15 @@ impl SessionProxy {
         let timeout = self.limits.handshake_timeout;
         let eviction = permit.eviction_token();
         let handshake = tokio::select! {
-            result = tokio::time::timeout(timeout, self.handshake(tcp, connection_id)) => {
+            result = tokio::time::timeout(timeout, self.handshake(tcp, peer, connection_id)) => {
                 result.unwrap_or(Err(DisconnectReason::TimedOut(timeout.as_millis())))
             }
             () = eviction.cancelled() => Err(DisconnectReason::TooManyUnauthenticated),
         };
 
         let streams = match handshake {
-            Ok(streams) => streams,
+            Ok(Some(streams)) => streams,
+            Ok(None) => return,
             Err(reason) => {
                 self.violation_log.record_disconnect(peer.ip(), self.port, &reason);
                 tracing::debug!(%peer, %reason, "rejected an incoming connection on the session \
@@ -98,20 +102,40 @@ impl SessionProxy {
     }
 
     /// Sets the socket options of a new connection, performs the ZMTP handshake with the peer, and
-    /// opens the connection's channel to the ROUTER.
+    /// opens the connection's channel to the ROUTER. Returns `None` if the peer speaks HTTP.
     async fn handshake(
         &self,
         tcp: TcpStream,
+        peer: SocketAddr,
         connection_id: MuxConnectionId,
-    ) -> Result<RelayStreams, DisconnectReason> {
+    ) -> Result<Option<RelayStreams>, DisconnectReason> {
         proxy::set_socket_options(&tcp, &self.limits.congestion)
             .map_err(|error| DisconnectReason::Failed(error.into()))?;
         proxy::limit_unsent(&tcp).map_err(|error| DisconnectReason::Failed(error.into()))?;
+
+        if let Some(http) = &self.http
+            && begins_like_http(&tcp).await
+        {
+            let tcp = tcp.into_std().map_err(|error| DisconnectReason::Failed(error.into()))?;
+
+            // If the queue is full, the connection closes and its client tries again.
+            let _ = http.try_send((tcp, peer));
+            return Ok(None);
+        }
+
         let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
         zmtp_handshake(&mut reader, "ROUTER", &[], "DEALER").await?;
         let read_ahead = reader.into_buffer();
-        Ok(RelayStreams { tcp, read_ahead, mux_channel: self.mux.channel(connection_id) })
+        Ok(Some(RelayStreams { tcp, read_ahead, mux_channel: self.mux.channel(connection_id) }))
     }
+}
+
+/// Waits for the first bytes of `tcp` without consuming them, and returns whether they begin a GET
+/// request. A minion sends its greeting without waiting for ours, and that begins with 0xFF.
+async fn begins_like_http(tcp: &TcpStream) -> bool {
+    let mut first = [0; 4];
+    let count = tcp.peek(&mut first).await.unwrap_or(0);
+    count > 0 && b"GET ".starts_with(&first[..count])
 }
 
 /// The listener on the master's session port, which yields one link per minion connection.
@@ -156,6 +180,7 @@ pub(super) async fn listen(
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
+    http: Option<mpsc::Sender<HttpConnection>>,
 ) -> Result<Box<dyn Listener>, TransportError> {
     let address_error = |source| TransportError::Address { address: bind.clone(), source };
     let (port, address) = proxy::bind(bind).await?;
@@ -186,6 +211,7 @@ pub(super) async fn listen(
         mux,
         limits,
         violation_log,
+        http,
         port: address.port(),
         next_connection_id: AtomicU64::new(0),
         pending_links: Mutex::default(),

@@ -58,8 +58,17 @@ use private_socket::PrivateDirectory;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError,
 };
+use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::sync::mpsc;
 use violation::ViolationLog;
+
+/// The maximum number of HTTP connections that wait for their receiver. Further ones are closed.
+const HTTP_QUEUE_MAX: usize = 128;
+
+/// A connection to the session port that begins like an HTTP request, with the client's address.
+/// Nothing has been read from it, and it belongs to no runtime.
+pub type HttpConnection = (std::net::TcpStream, SocketAddr);
 
 /// The transport over ZeroMQ. It is cheap to clone, and clones share their directory of private
 /// sockets and their counters.
@@ -69,6 +78,7 @@ pub struct ZmqTransport {
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
     sockets: Arc<ClientSockets>,
+    http: Option<mpsc::Sender<HttpConnection>>,
 }
 
 impl ZmqTransport {
@@ -80,7 +90,15 @@ impl ZmqTransport {
         limits.congestion.probe();
         let dir = Arc::new(PrivateDirectory::create()?);
         let sockets = Arc::new(ClientSockets::new(dir.clone()));
-        Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets })
+        Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets, http: None })
+    }
+
+    /// Returns the receiver of the HTTP connections on session ports that are opened from now on.
+    /// New machines download their minion through them. The receiver has to limit them itself.
+    pub fn divert_http(&mut self) -> mpsc::Receiver<HttpConnection> {
+        let (sender, receiver) = mpsc::channel(HTTP_QUEUE_MAX);
+        self.http = Some(sender);
+        receiver
     }
 
     /// Returns the counters of accepted, refused and closed TCP connections, by reason.
@@ -102,8 +120,8 @@ impl Transport for ZmqTransport {
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        listen::listen(bind, self.limits.clone(), self.violation_log.clone(), self.dir.clone())
-            .await
+        let Self { limits, violation_log, dir, http, sockets: _ } = self.clone();
+        listen::listen(bind, limits, violation_log, dir, http).await
     }
 
     async fn subscribe(

@@ -18,10 +18,11 @@ pub const STAMP_FIELD: &str = "_stamp";
 
 /// The tags that only the cluster and minions may send, together with all tags below them. Rules
 /// rely on these events, so an operator's token or a webhook must not be able to imitate one.
-const RESERVED_TAGS: [&str; 19] = [
+const RESERVED_TAGS: [&str; 20] = [
     "minion_start",
     "salt/auth",
     "salt/beacon",
+    "salt/cloud",
     "salt/config",
     "salt/fileserver",
     "salt/freeze",
@@ -142,7 +143,8 @@ impl fmt::Display for Origin {
 /// job, a runner call or an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cause {
-    /// The rule that reacted, the schedule that ran, `orchestration/<jid>` or `rollout/<jid>`.
+    /// The rule that reacted, the schedule that ran, `orchestration/<jid>` or `rollout/<jid>`. For
+    /// an operation on machines, it is `runner/<jid>`.
     pub rule: AutomationId,
     /// The id of the event to which the rule reacted.
     pub event: Cursor,
@@ -189,6 +191,7 @@ impl Cause {
     pub fn noun(&self) -> &'static str {
         match self.workflow() {
             Some((kind, _)) => kind.noun(),
+            None if self.rule.runner().is_some() => "machine operation",
             None if self.due_ms.is_some() => "schedule",
             None => "rule",
         }
@@ -196,8 +199,8 @@ impl Cause {
 
     /// Names the automation for a message, as in `rule restart` or `orchestration <jid>`.
     pub fn subject(&self) -> String {
-        match self.workflow() {
-            Some((kind, jid)) => format!("{} {jid}", kind.noun()),
+        match self.workflow().map(|(_, jid)| jid).or_else(|| self.rule.runner()) {
+            Some(jid) => format!("{} {jid}", self.noun()),
             None => format!("{} {}", self.noun(), self.rule),
         }
     }
@@ -251,7 +254,8 @@ impl fmt::Display for Cause {
             (Some((WorkflowKind::Rollout, jid)), Some(step)) => {
                 return write!(out, "rollout {jid}, {}", step.name);
             }
-            (None, _) | (_, None) => {}
+            (None, Some(step)) => return write!(out, "{}, {}", self.subject(), step.name),
+            (_, None) => {}
         }
         if let Some(due_ms) = self.due_ms {
             let due = LogicalTime::from_unix_micros(due_ms.saturating_mul(1000)).to_string();

@@ -97,6 +97,17 @@ const FREEZE_FIELDS: &[(&str, &str)] = &[
     ("until", "The cluster time at which the freeze expires, or null."),
 ];
 
+/// The fields of the events about a machine.
+const MACHINE_FIELDS: &[Field] = &[
+    ("event", "Salt's description of the event, such as `created instance`."),
+    ("name", "The name of the machine, which is also its minion id."),
+    ("profile", "The profile of the machine."),
+    ("provider", "The provider of the machine."),
+    ("driver", "The provider's driver, such as `ec2`."),
+    ("island", "The island of the machine, or null."),
+    ("instance_id", "The provider's id of the instance, or null if it is not known."),
+];
+
 /// Every type of event that a master sends.
 pub const EVENT_TYPES: &[EventType] = &[
     EventType {
@@ -441,6 +452,41 @@ pub const EVENT_TYPES: &[EventType] = &[
                 "The git commit of the current revision, or null if the environment was removed.",
             ),
         ],
+    },
+    EventType {
+        tag: "salt/cloud/<name>/creating",
+        salt_tag: Some("salt/cloud/<name>/creating"),
+        source: Source::Log,
+        description: "The cluster has claimed the name of a new machine.",
+        fields: MACHINE_FIELDS,
+    },
+    EventType {
+        tag: "salt/cloud/<name>/requesting",
+        salt_tag: Some("salt/cloud/<name>/requesting"),
+        source: Source::Log,
+        description: "A cloud minion is about to ask the provider for the machine.",
+        fields: MACHINE_FIELDS,
+    },
+    EventType {
+        tag: "salt/cloud/<name>/created",
+        salt_tag: Some("salt/cloud/<name>/created"),
+        source: Source::Log,
+        description: "The provider has created the machine. Its minion may not have enrolled yet.",
+        fields: MACHINE_FIELDS,
+    },
+    EventType {
+        tag: "salt/cloud/<name>/destroying",
+        salt_tag: Some("salt/cloud/<name>/destroying"),
+        source: Source::Log,
+        description: "A cloud minion is about to ask the provider to destroy the machine.",
+        fields: MACHINE_FIELDS,
+    },
+    EventType {
+        tag: "salt/cloud/<name>/destroyed",
+        salt_tag: Some("salt/cloud/<name>/destroyed"),
+        source: Source::Log,
+        description: "The machine is destroyed, and its key is deleted.",
+        fields: MACHINE_FIELDS,
     },
     EventType {
         tag: "salt/freeze/started",

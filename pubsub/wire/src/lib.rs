@@ -24,6 +24,7 @@
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
 //!   binary              the minion binaries that admins upload for upgrades
+//!   cloud               the machines that the cluster creates at providers
 //!   freeze              bans on state runs, for maintenance
 //!   saved_command       jobs that are stored under a name, to be run again
 //!   webhook             HTTP requests from other systems that become events
@@ -65,6 +66,7 @@ pub mod batch;
 pub mod binary;
 pub mod cast;
 pub mod catalog;
+pub mod cloud;
 pub mod codec;
 pub mod config;
 pub mod crypto;

@@ -65,6 +65,26 @@ pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, String) {
     }
 }
 
+/// Returns the [`KeyRecord::decided_by`] of a key that the enrolment token `id` has admitted.
+pub(super) fn decider(id: TokenId) -> String {
+    format!("enrolment token {id}")
+}
+
+/// Stores an enrolment secret and its expiry timer, in the place of any secret with the same id.
+///
+/// Fails if the row of that secret cannot be read.
+pub(super) fn put_enrolment(
+    tx: &mut Transaction<'_>,
+    enrolment: Enrolment,
+) -> Result<(), StoreError> {
+    delete_enrolment(tx, enrolment.id)?;
+    if let Some(expires) = enrolment.expires {
+        timeline::put(&mut tx.overlay, TimerKind::Enrolment, expires, &enrolment.id.0);
+    }
+    table::put(&mut tx.overlay, enrolment);
+    Ok(())
+}
+
 /// Deletes an enrolment secret and its expiry timer. Returns the secret, or `None` if it did not
 /// exist.
 ///
@@ -133,14 +153,7 @@ fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Resul
         let id = secret_id_of(key);
         let grain = grain.clone();
         let minions = minions.clone();
-        delete_enrolment(tx, id)?;
-        table::put(
-            &mut tx.overlay,
-            Enrolment { id, key: *key, grain, minions, uses: *uses, expires },
-        );
-        if let Some(expires) = expires {
-            timeline::put(&mut tx.overlay, TimerKind::Enrolment, expires, &id.0);
-        }
+        put_enrolment(tx, Enrolment { id, key: *key, grain, minions, uses: *uses, expires })?;
     }
 
     Ok(())
@@ -176,7 +189,7 @@ fn redeem(
 
     let accepted_by = match &enrolment.grain {
         Some(grain) => format!("autosign_grains {grain}"),
-        None => format!("enrolment token {}", enrolment.id),
+        None => decider(enrolment.id),
     };
 
     // The last use deletes the secret. A secret without a count has unlimited uses.

@@ -312,6 +312,22 @@ fn delete(
     Ok(Some(record))
 }
 
+/// Deletes each key of `minion` whose state `is_selected` accepts, along with the minion's data.
+///
+/// Fails only on a storage error.
+pub(super) fn delete_keys_of(
+    tx: &mut Transaction<'_>,
+    minion: &MinionId,
+    is_selected: impl Fn(KeyState) -> bool,
+) -> Result<(), StoreError> {
+    let mut records = key::denied_of(&tx.overlay, minion)?;
+    records.extend(tx.index.keys.get(minion).cloned());
+    for record in records.iter().filter(|record| is_selected(record.state)) {
+        delete(tx, minion, &record.fingerprint())?;
+    }
+    Ok(())
+}
+
 /// Deletes a pending minion key whose expiry timer has fired. `subject` is the encoded minion id.
 pub(super) fn expire_pending(tx: &mut Transaction<'_>, subject: &[u8]) {
     let minion = String::from_utf8_lossy(subject).parse::<MinionId>().ok();
@@ -363,6 +379,10 @@ fn set_key_state(
     record.decided_by = Some(by.into());
     put(tx, record);
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
+
+    if state == KeyState::Accepted {
+        super::automation::cloud::handle_accepted_key(tx, &record.minion)?;
+    }
     Ok(())
 }
 

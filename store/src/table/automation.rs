@@ -9,11 +9,12 @@
 //!   i  name 0 event id     an empty row that finds the same record by its rule
 //!   j  jid                 the result of a runner call
 //!   w  jid                 a rollout ([`super::rollout`])
+//!   M, L, O, F             machines and the operations on them ([`super::cloud`])
 //! ```
 //!
 //! Records and results are the *history*. Each has a timer whose subject is that of its row.
 
-use super::{bad_key, decode, key, rollout, subject};
+use super::{bad_key, cloud, decode, key, rollout, subject};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
@@ -48,6 +49,7 @@ pub(crate) struct Automations {
     pub(crate) head: HeadRow,
     pub(crate) rows: BTreeMap<AutomationId, AutomationRow>,
     pub(crate) rollouts: rollout::Rollouts,
+    pub(crate) cloud: cloud::Cloud,
 }
 
 /// The counters that belong to no single automation.
@@ -118,7 +120,7 @@ pub(crate) fn load(read: &impl Read) -> Result<Automations, StoreError> {
         let row: AutomationRow = decode(TABLE, &row)?;
         rows.insert(row.automation.definition.id.clone(), row);
     }
-    Ok(Automations { head, rows, rollouts: rollout::all(read)? })
+    Ok(Automations { head, rows, rollouts: rollout::all(read)?, cloud: cloud::load(read)? })
 }
 
 /// Checks that `row` is a valid value for `key_subject`, a row key without its shard prefix.
@@ -139,7 +141,7 @@ pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
             super::orchestration::check(key_subject, row).map(|()| true)?
         }
         [rollout::KEY_TAG, id @ ..] => rollout::is_row_of(id, row)?,
-        _ => false,
+        _ => cloud::is_row_of(key_subject, row)?,
     };
     if is_valid { Ok(()) } else { Err(bad_key(TABLE)) }
 }
@@ -295,7 +297,8 @@ pub(crate) fn delete_history(
     Ok(())
 }
 
-fn put_history(
+/// Stores a row of the history, and returns its subject. The caller stores `head`.
+pub(crate) fn put_history(
     overlay: &mut Overlay,
     head: &mut HeadRow,
     row_key: Key,

@@ -13,14 +13,15 @@
 //! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
 //! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
-//! 142 webhook, 150 to 154 automations with their memory and history, 206 hold, 240 to 242 the
-//! health of minions, 246 saved command.
+//! 142 webhook, 150 to 154 automations with their memory and history, 155 to 158 machines with
+//! their listings and operations, 206 hold, 240 to 242 the health of minions, 246 saved command.
 
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod automation;
 pub mod chain;
 mod check;
+pub(crate) mod cloud;
 pub(crate) mod enrolment;
 pub(crate) mod environment;
 pub(crate) mod event;

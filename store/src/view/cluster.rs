@@ -7,6 +7,7 @@ use crate::machine;
 use crate::table::request::StoredResponse;
 use crate::table::{job, master, meta, request};
 use crate::tables::Tables;
+use saltern_wire::cloud::bootstrap::Bootstrap;
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
@@ -148,6 +149,24 @@ impl Tables {
     /// Returns the current master list, signed by the CA, or `None` if there is none yet.
     pub fn master_list(&self) -> Option<Signed<MasterList>> {
         self.live().index.master_list.clone()
+    }
+
+    /// Returns the information with which new machines find the masters and their minion.
+    ///
+    /// Fails unless the cluster has a CA and a master list, which its first entry creates.
+    pub fn bootstrap(&self) -> Result<Bootstrap, StoreError> {
+        let master_list = self.master_list().and_then(|signed| signed.decode_unverified().ok());
+        let (Some(ca), Some(master_list)) = (self.ca(), master_list) else {
+            return Err(StoreError::Corrupt {
+                what: "the cluster state".into(),
+                cause: "it has no CA or no master list".into(),
+            });
+        };
+
+        let masters = master_list.masters.into_iter();
+        let serving = masters.filter(|master| master.state != MasterState::Joining);
+        let addresses = serving.map(|master| master.endpoints.session).collect();
+        Ok(Bootstrap::new(addresses, ca.public_key.fingerprint(), self.binaries()))
     }
 
     /// Returns all masters that have been given an id and are still on record, sorted by id.

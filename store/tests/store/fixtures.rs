@@ -247,7 +247,10 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
 
 #[test]
 fn proposals_of_earlier_versions_are_read() {
-    for (name, command) in sample_commands() {
+    // These samples need a cloud minion, so `populated` could not apply them.
+    let on_machines = crate::machines::sample_commands(LogicalTime::from_unix_micros(START_MICROS));
+
+    for (name, command) in sample_commands().into_iter().chain(on_machines) {
         let request = Some(RequestId::from_bytes([0xaa; 16]));
         let stamp = LogicalTime::from_unix_micros(START_MICROS);
         let proposal = Proposal { request, by: MasterId(3), stamp, command, actor: None };

@@ -27,6 +27,7 @@ mod ids;
 mod kv;
 mod levels;
 mod logs;
+mod machines;
 mod marks;
 mod minion_events;
 mod orchestrations;

@@ -212,14 +212,23 @@ pub fn workflow_path(kind: WorkflowKind, jid: JobId) -> Path {
     }
 }
 
+/// Returns the path of the page of an operation on machines.
+pub fn machine_operation_path(jid: JobId) -> Path {
+    Path::new("/ui/machines/operations").segment(jid)
+}
+
 /// Returns the id of the element that shows the step `name`. The prefix keeps a step from taking
 /// the id of another element.
 pub fn step_anchor(name: &str) -> String {
     format!("step-{name}")
 }
 
-/// Renders the rule, schedule, orchestration or rollout of `cause` as a link to its page.
+/// Renders the rule, schedule, orchestration, rollout or operation on machines of `cause` as a link
+/// to its page.
 pub fn subject_link(cause: &Cause) -> Markup {
+    if let Some(jid) = cause.rule.runner() {
+        return html! { a href=(machine_operation_path(jid)) { (cause.subject()) } };
+    }
     match cause.workflow() {
         Some((kind, jid)) => html! { a href=(workflow_path(kind, jid)) { (cause.subject()) } },
         None => automation_link(&cause.rule),
@@ -229,6 +238,9 @@ pub fn subject_link(cause: &Cause) -> Markup {
 /// Renders the cause of something, with links: a rule and its event, a schedule and its due time,
 /// or an orchestration or a rollout and its step.
 pub fn cause_links(cause: &Cause) -> Markup {
+    if cause.rule.runner().is_some() {
+        return subject_link(cause);
+    }
     if let Some((kind, jid)) = cause.workflow() {
         return html! {
             (subject_link(cause))

@@ -42,6 +42,7 @@ mod json;
 mod keys;
 mod layout;
 mod login;
+mod machines;
 mod mine;
 mod navigation;
 mod orchestrations;
@@ -128,6 +129,8 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/statistics", get(statistics::show))
         .route("/ui/freezes", get(freezes::show))
         .route("/ui/keys", get(keys::list))
+        .route("/ui/machines", get(machines::list))
+        .route("/ui/machines/operations/{jid}", get(machines::operation::show))
         .route("/ui/jobs", get(jobs::list))
         .route("/ui/jobs/{jid}", get(jobs::show))
         .route("/ui/jobs/{jid}/{minion}", get(jobs::show_result))
@@ -162,6 +165,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         )
         .route("/ui/rollouts/{jid}/change", get(rollouts::confirm).post(rollouts::change))
         .route("/ui/freezes/change", post(freezes::change))
+        .route("/ui/machines/change", get(machines::change::confirm).post(machines::change::start))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new()
         .route("/ui/minions/{id}/pillar", get(host::data::pillar))

@@ -21,6 +21,7 @@ const SECTIONS: &[(&str, &[Entry])] = &[
             Entry::new(Tab::Drift, "/ui/drift", "Drift"),
             Entry::new(Tab::Freezes, "/ui/freezes", "Freezes"),
             Entry::new(Tab::Keys, "/ui/keys", "Keys"),
+            Entry::new(Tab::Machines, "/ui/machines", "Machines"),
             Entry::new(Tab::Mine, "/ui/mine", "Mine"),
         ],
     ),
@@ -72,6 +73,8 @@ pub enum Tab {
     Freezes,
     /// Minion keys.
     Keys,
+    /// The machines that the cluster has created, and the operations on them.
+    Machines,
     /// Mine data.
     Mine,
     /// Jobs and their returns.

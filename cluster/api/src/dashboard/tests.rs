@@ -442,6 +442,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("login", login::body(text, text, Some(text))),
     ];
     bodies.extend(host_tests::bodies(text, &event.event, &mine_entries));
+    bodies.extend(machines::tests::bodies(text));
     bodies
 }
 

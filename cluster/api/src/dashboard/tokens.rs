@@ -48,6 +48,8 @@ pub struct TokenForm {
     keys: String,
     urls: String,
     runners: String,
+    create_machines: String,
+    destroy_machines: String,
 }
 
 impl TokenForm {
@@ -69,6 +71,8 @@ impl TokenForm {
             keys: lines(&self.keys),
             urls: lines(&self.urls),
             runners: lines(&self.runners),
+            create_machines: lines(&self.create_machines),
+            destroy_machines: lines(&self.destroy_machines),
             ttl_ms: cast::millis(duration::parse(&self.ttl).map_err(invalid)?),
             client_token: None,
         })
@@ -211,6 +215,8 @@ pub(super) fn form_body(viewer: &Viewer, form: &TokenForm, request_id: RequestId
         ("keys", "Minion keys to accept, reject and delete: web-*", &form.keys),
         ("urls", "Prefixes of URLs for the runner http.query", &form.urls),
         ("runners", "Runners to start", &form.runners),
+        ("create_machines", "Machines to create and start: web-*", &form.create_machines),
+        ("destroy_machines", "Machines to destroy and stop: web-*", &form.destroy_machines),
     ];
     let has_further = further.iter().any(|(_, _, value)| !value.is_empty());
 

@@ -38,7 +38,7 @@ pub use error::HttpError;
 pub use extract::{JsonBody, PathPart, Query};
 pub use listen::{ListenError, bind_tcp, bind_unix};
 pub use request_context::{DeadlineState, current_request};
-pub use serve::{ConnectionContext, serve_tls, serve_unix};
+pub use serve::{ConnectionContext, serve_plain, serve_tls, serve_unix};
 
 #[cfg(test)]
 mod tests;

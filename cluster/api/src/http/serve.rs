@@ -19,7 +19,7 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::FairBudget;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_pubsub::congestion::Congestion;
-use saltern_pubsub::zmq::source_network;
+use saltern_pubsub::zmq::{HttpConnection, source_network};
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, rustls};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -76,6 +77,11 @@ impl ConnectionContext {
     /// Refused connections are counted in `rejections`.
     pub fn new(router: Router, rejections: Arc<RejectionLog>, cancel: CancellationToken) -> Self {
         Self { router, slots: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
+    }
+
+    /// Returns this context with another limit than [`CONNECTIONS_MAX`].
+    pub fn with_connections_max(self, connections_max: usize) -> Self {
+        Self { slots: FairBudget::new(connections_max), ..self }
     }
 
     /// Reserves one of the listener's connection slots for `client`. Returns `None`, and records
@@ -209,6 +215,27 @@ pub async fn serve_tls(
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
+    }
+}
+
+/// Serves each of `connections` without TLS for at most `duration_max`, in a task on `tasks`, until
+/// the context is cancelled.
+pub async fn serve_plain(
+    mut connections: mpsc::Receiver<HttpConnection>,
+    duration_max: Duration,
+    context: ConnectionContext,
+    tasks: TaskTracker,
+) {
+    while let Some(Some((stream, peer))) =
+        context.cancel.run_until_cancelled(connections.recv()).await
+    {
+        let client = client_at(peer);
+        let Some(slot) = context.reserve_slot(&client) else { continue };
+        let Ok(stream) = TcpStream::from_std(stream) else { continue };
+
+        let connection =
+            serve_connection(stream, Caller::Remote { peer }, None, client, context.clone());
+        tasks.spawn(tokio::time::timeout(duration_max, run_holding_slot(slot, connection)));
     }
 }
 

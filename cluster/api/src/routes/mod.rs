@@ -48,6 +48,7 @@ pub mod inventory;
 pub mod job;
 pub mod job_control;
 pub mod key;
+pub mod machine;
 pub mod member;
 pub mod metrics;
 pub mod mine;
@@ -381,9 +382,9 @@ impl Api {
         })
     }
 
-    /// Advances the `as_of` of a response to the current cluster time, unless the response is stale.
-    /// A client needs that time to say how long something has been running, because the log of an
-    /// idle cluster gets an entry only once a minute.
+    /// Advances the `as_of` of a response to the current cluster time, unless the response is
+    /// stale. A client needs that time to say how long something has been running, because the log
+    /// of an idle cluster gets an entry only once a minute.
     pub(crate) fn as_of_now<T>(&self, mut answer: Json<Answer<T>>) -> Json<Answer<T>> {
         if answer.0.stale_ms.is_none() {
             answer.0.as_of = answer.0.as_of.max(self.consensus.now());

@@ -177,6 +177,7 @@ fn describe_path_parameter(path: &str) -> &'static str {
         Some("events") => "The id of the event, such as `4711.0`.",
         Some("jobs") => "The id of the job.",
         Some("hosts" | "minions") => "The id of the minion.",
+        Some("machines") => "The id of the operation on machines, which is a jid.",
         Some("orchestrations") => "The id of the orchestration, which is a jid.",
         Some("rollouts") => "The id of the rollout, which is a jid.",
         Some("tokens") => "The id or the name of the token.",

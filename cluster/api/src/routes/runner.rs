@@ -5,7 +5,7 @@ use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
-use saltern_automation::runners::{Caller, plan_call};
+use saltern_automation::runners::Caller;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command, Reply};
 use saltern_wire::access::Role;
@@ -64,7 +64,8 @@ pub async fn call(
     let applied = match stored_reply {
         Some((_, applied)) => applied,
         None => {
-            let work = plan_call(api.consensus.tables(), &call, None)?;
+            let grant = api.pusher(&operator).grant;
+            let work = api.automations.plan_runner(&call, &operator.name, &grant).await?;
             let action = RunnerAction { jid: api.jobs.new_jid(), call, work };
             let command = Command::Automation(AutomationCommand::Run(action));
             api.propose(&operator, command, request_id).await?.applied

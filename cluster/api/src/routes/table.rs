@@ -4,8 +4,8 @@ use super::openapi::Route;
 use super::{
     audit, automation, binaries, changes, cluster, config, drill, drill_reports, enrolment, event,
     event_history, files, forecast, freeze, history, host, inventory, job, job_control, key,
-    member, mine, minion, moves, orchestration, output, pillar, rollout, saved_command, scrape,
-    snapshot, token, webhook,
+    machine, member, mine, minion, moves, orchestration, output, pillar, rollout, saved_command,
+    scrape, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -174,6 +174,20 @@ pub(super) fn routes() -> Vec<Route> {
             .role(Operator),
         Route::get("/v1/holds", freeze::holds, "List the minions that rollouts hold").role(Viewer),
         Route::get("/v1/windows", automation::windows, "List the maintenance windows").role(Viewer),
+        Route::get("/v1/machines", machine::list, "List machines, providers and orphans")
+            .role(Viewer),
+        Route::post(
+            "/v1/machines/operations",
+            machine::start,
+            "Start an operation that creates, changes or lists machines",
+        )
+        .role(Operator),
+        Route::get(
+            "/v1/machines/operations/{jid}",
+            machine::operation,
+            "Get the progress or the result of an operation on machines",
+        )
+        .role(Viewer),
         Route::get("/v1/rollouts", rollout::list, "List rollouts, newest first").role(Viewer),
         Route::post("/v1/rollouts", rollout::start, "Apply a plan in waves").role(Operator),
         Route::post("/v1/rollouts/preview", rollout::preview, "Preview the waves of a rollout")

@@ -3,6 +3,7 @@
 //! **Invariant.** A kind keeps nothing in memory that a new leader could not rebuild or do without.
 //! It never learns whether its step was committed. It only sees the row again.
 
+pub(crate) mod cloud;
 mod feed;
 pub(crate) mod phases;
 pub(crate) mod presence;

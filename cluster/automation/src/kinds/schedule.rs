@@ -9,6 +9,7 @@ use super::step::StepBuilder;
 use super::{Blocked, Kind, Next, window};
 use crate::context::Context;
 use crate::reaction::{self, fail};
+use crate::runners::CallSource;
 use saltern_store::Tables;
 use saltern_wire::api::automation::ScheduleStatus;
 use saltern_wire::automation::reaction::{ActionSource, Request, SkipReason};
@@ -254,7 +255,10 @@ pub(crate) async fn plan_run(
             }
             None
         }
-        Request::Runner(call) => Some(reaction::plan_runner(context, None, call.clone())),
+        Request::Runner(call) => {
+            let source = CallSource::new(definition.subject(), &definition.grant);
+            Some(reaction::plan_runner(context, call.clone(), source).await?)
+        }
         Request::Job(request) => {
             let busy = tables.busy_minions(id, schedule.max_running);
             let is_recent = |opened: Option<LogicalTime>, limit| {

@@ -7,7 +7,7 @@ use crate::context::Blocked;
 use crate::filter::TagPattern;
 use crate::kinds::read_page;
 use crate::reaction::{STEP_BYTES_MAX, encoded_size, fail, job_failure, plan_runner};
-use crate::runners::OrchestrateCall;
+use crate::runners::{CallSource, OrchestrateCall};
 use saltern_delivery::submit::StepOptions;
 use saltern_sls::run::Outcome;
 use saltern_store::Tables;
@@ -76,7 +76,7 @@ impl CallInRound<'_> {
         Ok(match self.work() {
             Work::Done(outcome) => Start::Done(outcome),
             Work::Job { request, deadline } => self.open_job(*request, deadline, step_name).await?,
-            Work::Runners(calls) => self.start_runners(calls),
+            Work::Runners(calls) => self.start_runners(calls).await?,
             Work::WaitForEvent(awaited) => {
                 let (missing, missing_count) = list_missing(&awaited, &[]);
                 let wait = Wait::Event {
@@ -204,15 +204,19 @@ impl CallInRound<'_> {
     }
 
     /// Plans runner calls. One that cannot be made becomes an action that records its failure.
-    fn start_runners(&self, calls: Vec<RunnerCall>) -> Start {
-        let context = self.round.context;
+    async fn start_runners(&self, calls: Vec<RunnerCall>) -> Result<Start, Blocked> {
+        let Round { context, workflow, grant, .. } = *self.round;
         let mut started = Vec::new();
         let mut actions = Vec::new();
         for call in calls {
             let function = format!("{:.128}", call.function);
+            let source = CallSource {
+                revisions: Some(self.revisions),
+                ..CallSource::new(workflow.to_string(), grant)
+            };
             let mut action = match context.runners.check_available(&call) {
                 Err(error) if error.code != ApiErrorCode::Busy => fail(error.message),
-                Ok(()) | Err(_) => plan_runner(context, None, call),
+                Ok(()) | Err(_) => plan_runner(context, call, source).await?,
             };
 
             let jid = if let Action::Runner(planned) = &mut action {
@@ -228,12 +232,12 @@ impl CallInRound<'_> {
         }
 
         if encoded_size(&actions) > STEP_BYTES_MAX {
-            return Start::Done(self.conclude(Finished::Refused(format!(
+            return Ok(Start::Done(self.conclude(Finished::Refused(format!(
                 "the arguments of its runner calls have more than {STEP_BYTES_MAX} bytes; pass \
                  less data, or divide the calls among several states"
-            ))));
+            )))));
         }
-        Start::Waiting(Wait::Runners(started), actions)
+        Ok(Start::Waiting(Wait::Runners(started), actions))
     }
 }
 

@@ -20,7 +20,6 @@ use saltern_wire::automation::orchestration::{
     Ending, OrchestrationChange, OrchestrationRecord, OrchestrationStep, SealedPart, StateEntry,
     StepRecord, StepStatus, StepUpdate, Wait,
 };
-use saltern_wire::automation::runner::RunnerWork;
 use saltern_wire::automation::step::{Action, STEP_ACTIONS_MAX};
 use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::crypto::PublicKey;
@@ -150,8 +149,7 @@ impl Draft {
         let mut runners = self.runners;
         for (_, action) in &actions {
             jobs += u64::from(matches!(action, Action::OpenJob { .. }));
-            runners +=
-                u64::from(matches!(action, Action::Runner(call) if call.work == RunnerWork::Start));
+            runners += u64::from(matches!(action, Action::Runner(call) if call.work.needs_slot()));
         }
 
         let tables = round.context.tables();

@@ -33,6 +33,19 @@ impl Arguments {
         self.values.clone().into()
     }
 
+    /// Returns the name of the one argument that the call has of `first` and `second`. Fails if it
+    /// has both or neither.
+    pub(super) fn either<'a>(&self, first: &'a str, second: &'a str) -> Result<&'a str, ApiError> {
+        let has_first = self.values.contains_key(first);
+        if has_first == self.values.contains_key(second) {
+            return Err(invalid(format!(
+                "{} needs either {first} or {second}; pass exactly one of them",
+                self.function
+            )));
+        }
+        Ok(if has_first { first } else { second })
+    }
+
     /// Returns the argument `name` as text. A number counts as text, because YAML reads an id such
     /// as `42` as one.
     pub(super) fn text(&self, name: &str) -> Result<Option<String>, ApiError> {

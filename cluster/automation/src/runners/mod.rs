@@ -13,6 +13,7 @@
 //! it in the log first (`kinds/runner.rs`).
 
 mod arguments;
+mod cloud;
 mod cluster;
 mod files;
 mod http;
@@ -23,6 +24,7 @@ mod orchestrate;
 mod outside;
 mod python;
 
+pub(crate) use cloud::MapFileCall;
 pub(crate) use orchestrate::OrchestrateCall;
 pub use outside::Outside;
 pub(crate) use outside::{OutsideCall, Slot};
@@ -44,6 +46,7 @@ use saltern_wire::automation::catalog::{Callee, Read, Work, classify};
 use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::check_custom_tag;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Io;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
@@ -94,6 +97,19 @@ pub struct Caller {
     pub follows_pages: bool,
 }
 
+/// The operator or automation for which a call is planned.
+pub(crate) struct CallSource<'a> {
+    /// The caller's name in messages.
+    pub(crate) name: String,
+    /// The caller's permissions, under which a map file is rendered.
+    pub(crate) grant: &'a Grant,
+    /// The revisions at which a map file is rendered, or `None` for the current ones.
+    pub(crate) revisions: Option<&'a Revisions>,
+    /// The key that the causing event is about. A call that accepts keys then accepts no other key,
+    /// so that an impostor cannot replace it in the meantime.
+    pub(crate) pinned_key: Option<(MinionId, Fingerprint)>,
+}
+
 /// The inputs of one read of the tables.
 struct Reading<'a> {
     runners: &'a Inner,
@@ -109,6 +125,13 @@ struct ReadAccess {
     runners: Weak<Inner>,
     /// The name of the callers in messages. Each name gets a fair share of the reading threads.
     name: &'static str,
+}
+
+impl<'a> CallSource<'a> {
+    /// Creates a source that pins neither revisions nor a key.
+    pub(crate) fn new(name: String, grant: &'a Grant) -> Self {
+        Self { name, grant, revisions: None, pinned_key: None }
+    }
 }
 
 impl Caller {
@@ -213,6 +236,7 @@ impl Runners {
             | Work::Sleep
             | Work::Orchestrate(_)
             | Work::ShowOrchestration
+            | Work::Cloud(_)
             | Work::Stream => Err(does_more()),
         }
     }
@@ -254,21 +278,10 @@ impl Runners {
     }
 }
 
-/// Returns the change that `call` makes to the replicated state. It never blocks.
+/// Returns the change that `call`, which names no map file, makes to the replicated state. It never
+/// blocks. A call that accepts keys accepts only `pinned_key`, if that is given.
 ///
-/// `pinned_key` is the key that the causing event is about. A call that accepts keys then accepts
-/// no other key, so that an impostor cannot replace it in the meantime.
-///
-/// Fails with a message for the operator if the function is refused or its arguments are wrong.
-pub fn plan(
-    tables: &Tables,
-    call: &RunnerCall,
-    pinned_key: Option<(MinionId, Fingerprint)>,
-) -> Result<RunnerWork, String> {
-    plan_call(tables, call, pinned_key.as_ref()).map_err(|error| error.message)
-}
-
-/// Does the same as [`plan`], and returns an API error.
+/// Fails if the function is refused or its arguments are wrong.
 pub fn plan_call(
     tables: &Tables,
     call: &RunnerCall,
@@ -302,6 +315,7 @@ pub fn plan_call(
             Ok(RunnerWork::Orchestrate(Box::new(start)))
         }
         Work::ShowOrchestration => OrchestrateCall::parse(call).map(|_| RunnerWork::Start),
+        Work::Cloud(function) => cloud::plan(function, &arguments),
         Work::Stream => Err(invalid(
             "state.event is a stream, which has no result; use `salt-run state.event`, `saltern \
              event watch` or GET /v1/events",

@@ -251,6 +251,11 @@ pub struct Sessions {
 }
 
 impl Sessions {
+    /// Returns the server from which minions read files, or `None` if this master has none.
+    pub fn file_server(&self) -> Option<&FileServer> {
+        self.shared.file_server.as_ref()
+    }
+
     /// Starts accepting minions on `listener`. Triggering `cancel` stops that and ends every
     /// session. All spawned tasks are tracked by `tasks`.
     pub fn start(

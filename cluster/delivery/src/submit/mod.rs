@@ -11,6 +11,7 @@
 //! first job, because the replicated state stores the first reply.
 
 mod batch;
+mod cloud;
 mod kill;
 mod peer;
 mod plan;

@@ -162,7 +162,9 @@ impl FileServer {
     ///
     /// The offset applies only to the first object. A length of zero returns just the sizes of all
     /// objects.
-    async fn read(&self, read: ObjectReadRequest) -> Result<Vec<ObjectPart>, ServeError> {
+    ///
+    /// Fails like [`Self::handle_call`].
+    pub async fn read(&self, read: ObjectReadRequest) -> Result<Vec<ObjectPart>, ServeError> {
         let mut ranges = ResponseRanges::of(&read)?;
         let tree = self.require_served(read.revision).await?;
 

@@ -364,12 +364,13 @@ fn new_cluster(
         .map_err(|error| unreadable(error.to_string()))?
         .into_inner();
 
-    // List the clusters that the new one succeeds, so that their minions follow it: the archived
-    // cluster, any requested cluster, and the archived cluster's predecessors.
-    let mut succeeds = vec![archive.head.cluster];
-    for predecessor in request.succeeds.iter().chain(&master_list.succeeds) {
+    // List the clusters that the new one succeeds, so that their minions follow it: any requested
+    // cluster, the archived cluster, and its predecessors. The oldest one stays last, because the
+    // tags of machines have its id.
+    let mut succeeds = [&[archive.head.cluster], master_list.succeeds.as_slice()].concat();
+    for predecessor in &request.succeeds {
         if !succeeds.contains(predecessor) {
-            succeeds.push(*predecessor);
+            succeeds.insert(0, *predecessor);
         }
     }
 

@@ -207,3 +207,22 @@ async fn a_runner_that_is_busy_does_not_fail_the_orchestration() {
 
     assert!(fixture.pillars.reactions().compile_orchestration(request).await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_map_of_machines_takes_neither_syntax_nor_secrets_from_its_pillar() {
+    let fixture = Fixture::start().await;
+    fixture.set_secret("correct-horse", "*").await;
+    fixture.push_app("password: {{ secret('db') }}").await;
+    let files = [("a.map", "small: {{ pillar.text }}"), ("b.map", "small: {{ pillar.password }}")];
+    let text = "web-1\nhuge: miner";
+    let request = with_pillar(fixture.orchestration_of(&files).await, &json!({"text": text}));
+    let render = async |path: &str| {
+        let source = Source::Map(path.into());
+        let request = CompileRequest { source, guards_pillar: true, ..request.clone() };
+        fixture.pillars.reactions().show_orchestration(request).await.unwrap()
+    };
+
+    assert_eq!(render("a.map").await, Ok(json!({"small": text})));
+    assert!(render("b.map").await.unwrap_err()[0].contains("b.map contains a secret"));
+    assert!(render("c.map").await.unwrap_err()[0].contains("base has no file c.map"));
+}

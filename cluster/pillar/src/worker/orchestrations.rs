@@ -57,6 +57,12 @@ pub(super) fn perform(
     let minion = Minion { grains, pillar: unpack(&inputs.pillar), options };
     let renderer = Renderer::new(proxy.clone(), proxy.clone(), &minion);
 
+    if let Source::Map(path) = &source {
+        let map = orchestration::render_map(&renderer, &environment, path, untrusted.as_ref());
+        let encoded = map.and_then(|map| encode_map(path, &map, &proxy.secrets));
+        return encoded.map_err(|error| messages(&[error], &proxy.secrets));
+    }
+
     let gathered = orchestration::gather(&renderer, &environment, &source, untrusted.as_ref());
     let encoded = gathered.and_then(|mut high| {
         high.exclude_argument(&exclude);
@@ -104,6 +110,26 @@ fn encode(
              orchestrations that `salt.runner` starts",
             text.len()
         ))]);
+    }
+    Ok(text)
+}
+
+/// Returns the `map` of machines from the file `path` as JSON text.
+///
+/// Fails if it contains one of the `secrets` or is too large.
+fn encode_map(path: &str, map: &Value, secrets: &Secrets) -> Result<String, Error> {
+    if has_secret(map, secrets) {
+        return Err(Error::other(format!(
+            "{path} contains a secret from the pillar, but the keys of a map are stored and \
+             shown; put the secret into the pillar of the minion that needs it"
+        )));
+    }
+
+    let text = map.to_string();
+    if text.len() > COMPILED_BYTES_MAX {
+        return Err(Error::other(format!(
+            "{path} renders to more than {COMPILED_BYTES_MAX} bytes; split the map"
+        )));
     }
     Ok(text)
 }

@@ -15,6 +15,7 @@
 //!   its failure budget ([`rollouts`]).
 //! - Every result of a minion's schedule, every beacon event and every row of a returner arrives
 //!   once.
+//! - No machine is doubled or leaked unreported, and none leaves a key behind ([`machines`]).
 //! - P17: no batched job runs on more minions at once than its batch size allows.
 //! - At the end, every master has the same rows.
 //!
@@ -24,6 +25,7 @@
 //! injected, if no master ever led, or if fewer than 30 % of the submissions were acknowledged.
 
 pub mod deliveries;
+pub mod machines;
 pub mod orchestrations;
 pub mod rollouts;
 
@@ -96,6 +98,8 @@ pub enum Violation {
         /// A description of the violation.
         cause: String,
     },
+    /// A machine was doubled or leaked, or has left something behind. Holds a description.
+    Machine(String),
     /// The script of a simulated operator failed with this error.
     Script(String),
     /// An item that a sender had stored was lost, or arrived twice.
@@ -218,6 +222,7 @@ impl fmt::Display for Violation {
             Self::Occurrence(breach) => write!(f, "{breach}"),
             Self::Orchestration { name, cause } => write!(f, "P14: orchestration {name}: {cause}"),
             Self::Rollout { name, cause } => write!(f, "P14: rollout {name}: {cause}"),
+            Self::Machine(cause) => write!(f, "machines: {cause}"),
             Self::Script(error) => write!(f, "an operator's script failed: {error}"),
             Self::Delivery { stream, cause } => write!(f, "{stream}: {cause}"),
             Self::Differs { what, masters } => {
@@ -318,6 +323,7 @@ impl<'a> HistoryIndex<'a> {
                 | Op::Schedule { .. }
                 | Op::Orchestration { .. }
                 | Op::Rollout { .. }
+                | Op::Machine { .. }
                 | Op::Store { .. }
                 | Op::Arrive { .. }
                 | Op::Dropped { .. }
@@ -379,6 +385,7 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
     violations.extend(deliveries::check(history));
     violations.extend(orchestrations::check(history));
     violations.extend(rollouts::check(history));
+    violations.extend(machines::check(history));
     check_outcomes(&index, &mut violations);
     check_keys(&index, &mut violations);
     check_agreement(&index, &mut violations);
@@ -627,7 +634,7 @@ fn check_outcomes(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
                     // accepted it, and its return replaces any state that the masters assumed.
                     "expired" if job.may_expire && !started && !returned => {}
                     // A rollout leaves out absent minions, and all others once it has stopped.
-                    "expired" | "skipped" | "killed" if job.is_of_rollout && !started => {}
+                    "expired" | "skipped" | "killed" if job.may_end_early && !started => {}
                     // A minion that lost its journal counts as a new installation (incarnation).
                     // Masters do not request the old one's returns from it.
                     "unreachable" if index.corrupted.contains(minion.as_str()) => {}

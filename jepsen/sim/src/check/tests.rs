@@ -20,7 +20,7 @@ fn job(request: &str) -> ObservedJob {
         request: request.into(),
         pure: false,
         may_expire: false,
-        is_of_rollout: false,
+        may_end_early: false,
         batch_size: None,
         paused: false,
         expected: names(&["minion-1", "minion-2"]),

@@ -3,6 +3,7 @@
 //! Times are simulated nanoseconds since the start. No line depends on the host that ran the
 //! simulation, so the same seed gives the same bytes.
 
+pub mod machines;
 pub mod orchestrations;
 pub mod rollouts;
 
@@ -145,6 +146,15 @@ pub enum Op {
         #[serde(rename = "v")]
         fact: rollouts::Fact,
     },
+    /// An observation about a provider's instance, or about an operation on machines.
+    Machine {
+        /// The id of the instance, or the request id of the operation.
+        #[serde(rename = "k")]
+        id: String,
+        /// The observation.
+        #[serde(rename = "v")]
+        fact: machines::Fact,
+    },
     /// A sender stored an item that has to arrive once. If the operation did not succeed, the item
     /// may or may not have been stored.
     Store {
@@ -258,9 +268,10 @@ pub struct ObservedJob {
     pub pure: bool,
     /// Whether the job's time to live may have expired during the run.
     pub may_expire: bool,
-    /// Whether the job belongs to a rollout, which ends its jobs early when it stops.
+    /// Whether the job belongs to a rollout or to an operation on machines. Both end their jobs
+    /// early when they stop.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_of_rollout: bool,
+    pub may_end_early: bool,
     /// The maximum number of minions that may run the job at once, if it is a batch.
     pub batch_size: Option<u64>,
     /// Whether the job is a paused batch.

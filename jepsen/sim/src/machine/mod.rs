@@ -10,6 +10,7 @@ mod events;
 mod executions;
 pub(crate) mod membership_client;
 
+use crate::cloud::{self, Cloud};
 use crate::history::History;
 use crate::machine::executions::Executions;
 use crate::machine::membership_client::GrantedIdentity;
@@ -87,6 +88,8 @@ pub struct SimContext {
     pub minion_schedules_end_ms: u64,
     /// The database to which the returner writes.
     pub database: Database,
+    /// The providers at which machines are created.
+    pub cloud: Cloud,
 }
 
 /// A handle with which the simulation kills the process of one machine, valid for one boot.
@@ -586,11 +589,8 @@ impl Minion {
         let schedule =
             shape.automation.map(|_| definitions::minion_config(shape, *minion_schedules_end_ms));
         let config = saltern_minion::Config {
-            masters: shape.masters().map(|host| Address::new(host.name(), 4506)).collect(),
             schedule: schedule.unwrap_or_default(),
-            ca_fingerprint: Some(self.ca_fingerprint),
-            data_dir: MINION_DIR.into(),
-            ..saltern_minion::Config::new(self.id.clone())
+            ..minion_config(shape, self.id.clone(), self.ca_fingerprint)
         };
 
         let facts = Map::from_iter([("id".to_owned(), Value::from(self.id.as_str()))]);
@@ -607,6 +607,7 @@ impl Minion {
                 executions: self.executions.clone(),
                 history: self.sim_context.history.clone(),
                 season: shape.season(),
+                cloud: self.sim_context.cloud.clone(),
             };
 
             let io =
@@ -635,8 +636,35 @@ impl Minion {
     }
 }
 
+/// Returns the configuration with which the minion `id` reaches the masters.
+pub(crate) fn minion_config(
+    shape: &ClusterShape,
+    id: MinionId,
+    ca_fingerprint: Fingerprint,
+) -> saltern_minion::Config {
+    saltern_minion::Config {
+        masters: shape.masters().map(|host| Address::new(host.name(), 4506)).collect(),
+        ca_fingerprint: Some(ca_fingerprint),
+        data_dir: MINION_DIR.into(),
+        ..saltern_minion::Config::new(id)
+    }
+}
+
+/// Runs the agents of all instances that the simulated providers create.
+pub(crate) async fn run_instances(
+    context: SimContext,
+    ca_fingerprint: Fingerprint,
+) -> SoftwareResult {
+    let configure = |id| {
+        let config = minion_config(&context.shape, id, ca_fingerprint);
+        let outbox = outbox(&config.data_dir);
+        (config, outbox)
+    };
+    cloud::instances::run(context.cloud.clone(), context.seed, configure).await
+}
+
 /// Returns the directory in which a minion stores outcomes that are not committed yet.
-fn outbox(data_dir: &Path) -> PathBuf {
+pub(crate) fn outbox(data_dir: &Path) -> PathBuf {
     data_dir.join("outbox")
 }
 
@@ -648,6 +676,7 @@ struct RecordingExecutor {
     executions: Executions,
     history: History,
     season: Season,
+    cloud: Cloud,
 }
 
 impl Executor for RecordingExecutor {
@@ -673,6 +702,8 @@ impl Executor for RecordingExecutor {
         } else if let Some(run) = orchestrations::start_job(&self.history, &work) {
             run
         } else if let Some(run) = rollouts::start_job(&self.history, &work) {
+            run
+        } else if let Some(run) = cloud::jobs::start_job(&self.cloud, &work) {
             run
         } else if let Some(relay) = self.relay.get().filter(|_| work.revisions.is_some()) {
             // A job that names revisions needs the real state engine.

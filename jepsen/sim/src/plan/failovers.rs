@@ -12,7 +12,6 @@ const LOST_MS_MAX: u64 = 20_000;
 
 impl PlanBuilder {
     /// Schedules `faults` faults of masters, with just enough time between them for some progress.
-    /// Most depose the leader, and the others are those of the plan `reactor`.
     pub(super) fn failovers(&mut self, faults: usize) {
         for number in 1..=faults {
             self.wait(400..1_000);
@@ -22,12 +21,18 @@ impl PlanBuilder {
                 self.disturb_minion();
             }
 
-            match self.rng.random_range(0..8_u8) {
-                0..=2 => self.fail_leader(NemesisAction::KillLeader),
-                3 => self.fail_leader(NemesisAction::CutLeader),
-                4 => self.fail_leader(NemesisAction::StallLeader),
-                _ => self.fail_master(),
-            }
+            self.depose_leader();
+        }
+    }
+
+    /// Schedules a fault of the leader, or less often any fault of the plan `reactor`, and waits
+    /// until it has healed.
+    pub(super) fn depose_leader(&mut self) {
+        match self.rng.random_range(0..8_u8) {
+            0..=2 => self.fail_leader(NemesisAction::KillLeader),
+            3 => self.fail_leader(NemesisAction::CutLeader),
+            4 => self.fail_leader(NemesisAction::StallLeader),
+            _ => self.fail_master(),
         }
     }
 

@@ -20,6 +20,7 @@ mod classic;
 mod failovers;
 mod files;
 mod full;
+mod machines;
 mod reactor;
 pub mod schedules;
 pub mod shape;
@@ -128,11 +129,13 @@ pub enum Nemesis {
     Orchestration,
     /// One leader after another fails while an operator rolls out changes, of which some are bad.
     Rollouts,
+    /// Leaders and cloud minions fail while operators create and destroy machines.
+    Machines,
 }
 
 impl Nemesis {
     /// Every nemesis, with its name on the command line.
-    pub const ALL: [(Self, &'static str); 22] = [
+    pub const ALL: [(Self, &'static str); 23] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -155,6 +158,7 @@ impl Nemesis {
         (Self::Outage, "outage"),
         (Self::Orchestration, "orchestration"),
         (Self::Rollouts, "rollouts"),
+        (Self::Machines, "machines"),
     ];
 }
 
@@ -261,6 +265,8 @@ pub enum NemesisAction {
     StepMasterClocks(i32),
     /// Makes the returner's database unreachable for this many milliseconds.
     StopDatabase(u32),
+    /// Cuts the power of all hosts for a little over five minutes, which the clocks skip.
+    Blackout,
 }
 
 impl fmt::Display for NemesisAction {
@@ -301,6 +307,7 @@ impl fmt::Display for NemesisAction {
             Self::RotFiles(host) => write!(f, "rot-files {host}"),
             Self::StepMasterClocks(ms) => write!(f, "step-master-clocks {ms} ms"),
             Self::StopDatabase(ms) => write!(f, "stop-database {ms} ms"),
+            Self::Blackout => write!(f, "blackout"),
         }
     }
 }
@@ -362,6 +369,7 @@ impl FaultPlan {
             Nemesis::Schedules => builder.schedules(faults),
             Nemesis::Outage => builder.outage(faults),
             Nemesis::Orchestration | Nemesis::Rollouts => builder.failovers(faults),
+            Nemesis::Machines => builder.machines(faults),
         }
 
         let mut steps = builder.steps;

@@ -83,6 +83,8 @@ pub enum ScriptKind {
     Orchestrations,
     /// A script rolls out changes.
     Rollouts,
+    /// The scripts create and destroy machines. They need two minions.
+    Machines,
 }
 
 /// The size, configuration and workload of a simulated cluster.
@@ -235,6 +237,9 @@ impl ClusterShape {
             Nemesis::Rollouts => {
                 Self { minions: 6, scripts: Some(ScriptKind::Rollouts), ..scripted }
             }
+            Nemesis::Machines => {
+                Self { minions: 2, scripts: Some(ScriptKind::Machines), ..scripted }
+            }
             Nemesis::Revocations => Self { has_rejected_minion: true, ..small },
             Nemesis::Power
             | Nemesis::Elections
@@ -334,6 +339,11 @@ impl ClusterShape {
         self.has_rejected_minion.then_some(Host::Minion(self.minions + 1))
     }
 
+    /// Returns the host on which the providers' instances run, if the run creates machines.
+    pub fn instance_host(&self) -> Option<Host> {
+        (self.scripts == Some(ScriptKind::Machines)).then_some(Host::Minion(self.minions + 1))
+    }
+
     /// Returns the simulated duration of one step, which is also the minimum latency of a message.
     /// It is 1 ms for every 16 machines, rounded up, and longer in runs with schedules or scripts.
     pub fn step(&self) -> Duration {
@@ -350,10 +360,13 @@ impl ClusterShape {
         self.step().max(Duration::from_millis(self.latency_ms_max))
     }
 
-    /// Returns all machines, in order: the masters, the minions, and the minion whose key is
-    /// rejected.
+    /// Returns all machines, in order: the masters, the minions, the minion whose key is rejected,
+    /// and the host of the instances.
     pub fn hosts(&self) -> impl Iterator<Item = Host> + use<> {
-        self.masters().chain(self.minions()).chain(self.rejected_minion())
+        self.masters()
+            .chain(self.minions())
+            .chain(self.rejected_minion())
+            .chain(self.instance_host())
     }
 }
 
@@ -383,6 +396,7 @@ impl fmt::Display for ClusterShape {
             (self.automation.is_some(), "schedules"),
             (self.scripts == Some(ScriptKind::Orchestrations), "orchestrations"),
             (self.scripts == Some(ScriptKind::Rollouts), "rollouts"),
+            (self.scripts == Some(ScriptKind::Machines), "machines"),
             (self.season() == Season::Spring, "summer time begins"),
             (self.season() == Season::Autumn, "summer time ends"),
         ] {

@@ -80,6 +80,7 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             | NemesisAction::StepClock(..)
             | NemesisAction::StepMasterClocks(_)
             | NemesisAction::StopDatabase(_)
+            | NemesisAction::Blackout
             | NemesisAction::DriftClock(..)
             | NemesisAction::HandOver
             | NemesisAction::Reject(_)
@@ -136,6 +137,7 @@ fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
             Nemesis::Outage,
             Nemesis::Orchestration,
             Nemesis::Rollouts,
+            Nemesis::Machines,
         ] {
             check_plan(&plan(nemesis, seed, 12));
         }

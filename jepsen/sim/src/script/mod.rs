@@ -3,6 +3,7 @@
 //! A script runs outside the simulated network, and has no runtime. The simulation polls it once
 //! after every step, so it may wait only for the methods of its [`Session`].
 
+pub mod machines;
 pub mod orchestrations;
 pub mod rollouts;
 

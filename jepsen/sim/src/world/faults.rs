@@ -98,6 +98,7 @@ impl Simulation {
             NemesisAction::StopDatabase(ms) => {
                 self.database.stop_until(self.now() + Duration::from_millis(u64::from(ms)));
             }
+            NemesisAction::Blackout => self.black_out(),
             NemesisAction::DriftClock(host, permille) => {
                 self.change_clock(host, |wall, now| wall.drift(now, i64::from(permille)))
             }

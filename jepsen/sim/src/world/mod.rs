@@ -13,6 +13,7 @@
 mod error;
 pub(crate) mod faults;
 mod files;
+mod machines;
 mod reactor;
 mod schedules;
 mod scripts;
@@ -22,6 +23,7 @@ pub(crate) mod vote_trap;
 pub use error::RunError;
 
 use crate::check::{Violation, check};
+use crate::cloud::Cloud;
 use crate::history::{History, Op, Operation};
 use crate::machine::membership_client::MembershipClient;
 use crate::machine::{Master, Minion, SimContext};
@@ -204,6 +206,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     simulation.begin_phase("settling");
     simulation.wait_for_all_masters()?;
     simulation.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
+    simulation.settle_machines()?;
     simulation.settle_scripts()?;
     simulation.settle_reactions()?;
     simulation.settle_schedules()?;
@@ -236,7 +239,7 @@ pub(super) struct Simulation {
     miner: Option<Miner>,
     pusher: Option<Pusher>,
     reactor: Option<ReactorClient>,
-    /// The scripts of the operators who run orchestrations or rollouts.
+    /// The scripts of the operators who run orchestrations or rollouts, or create machines.
     scripts: Vec<Script>,
     /// The point from which the schedules and the returner are active, if the run has them.
     activation: Option<Activation>,
@@ -246,6 +249,8 @@ pub(super) struct Simulation {
     correct_clock: CorrectClock,
     /// The database to which the returner writes.
     database: Database,
+    /// The providers at which machines are created.
+    cloud: Cloud,
     /// The client for the operators' membership changes and leadership transfers.
     pub(super) admin_client: MembershipClient,
     /// The client that obtains new ids for masters that lost their data or were removed.
@@ -316,6 +321,7 @@ impl Simulation {
             clients_are_active: Rc::clone(&submitting),
             minion_schedules_end_ms,
             database: database.clone(),
+            cloud: Cloud::new(seed, history.clone()),
         };
         let mut sim = network(seed, &shape);
         let skew = |host: &Host| plan.wall_skew_micros.get(host).copied().unwrap_or(0);
@@ -344,6 +350,13 @@ impl Simulation {
         for minion in &minions {
             let software = Rc::clone(minion);
             sim.host(minion.host.name(), move || Rc::clone(&software).run());
+        }
+
+        if let Some(host) = shape.instance_host() {
+            let context = common.clone();
+            sim.host(host.name(), move || {
+                crate::machine::run_instances(context.clone(), fingerprint)
+            });
         }
 
         // Each client gets its own stream of random numbers.
@@ -402,6 +415,7 @@ impl Simulation {
             minion_schedules_end_ms,
             correct_clock: CorrectClock::new(season),
             database,
+            cloud: common.cloud,
             admin_client: MembershipClient::new(stream(101)),
             rejoin_client: MembershipClient::new(stream(102)),
             invariants: InvariantChecker::default(),

@@ -1,8 +1,9 @@
 //! Simulations at full size, which only `ops/test --all` runs.
 
 use crate::support::run_seeds;
-use saltern_sim::Nemesis;
+use saltern_sim::parallel::check_determinism;
 use saltern_sim::volume::Volume;
+use saltern_sim::{Nemesis, Options};
 
 #[test]
 fn no_reaction_is_lost_or_doubled_in_a_thousand_faults() {
@@ -66,6 +67,20 @@ fn rollouts_keep_their_budget_in_a_thousand_leader_failures() {
     let volume = fail_a_thousand_leaders(Nemesis::Rollouts);
     assert!(volume.rollouts_succeeded >= 30 && volume.rollouts_stopped >= 30, "{volume}");
     assert!(volume.minions_lost > 0 && volume.minions_absent > 0, "{volume}");
+}
+
+#[test]
+fn no_machine_is_doubled_or_leaked_in_a_thousand_failures_of_leaders_and_cloud_minions() {
+    let volume = run_seeds(Nemesis::Machines, 1..=13, 50);
+    assert!(volume.leader_changes + volume.minion_crashes >= 1_000, "{volume}");
+    assert!(volume.enrolled >= 100 && volume.duplicates >= 10, "{volume}");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_machines() {
+    let options = Options { faults: 6, ..Options::new(Nemesis::Machines, 1) };
+    let differences = check_determinism(&[options]);
+    assert!(differences.is_empty(), "{differences:#?}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod files;
 mod long;
+mod machines;
 mod planted;
 mod reactor;
 mod runs;

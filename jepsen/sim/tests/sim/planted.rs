@@ -1,4 +1,4 @@
-//! Checks that the simulation catches 24 of the planted bugs (mistakes that a test switches on)
+//! Checks that the simulation catches 27 of the planted bugs (mistakes that a test switches on)
 //! within a few runs. `saltern-sim planted` tries all of them.
 //!
 //! The seed that catches a bug is run again without the bug, and must then show no violation.
@@ -153,4 +153,19 @@ fn a_rollout_that_does_not_count_unfinished_minions_is_caught() {
 #[test]
 fn a_rollout_that_ignores_a_late_failure_is_caught() {
     assert_caught(Planted::LateFailureIgnored, &["after the late failure of"]);
+}
+
+#[test]
+fn a_machine_that_is_judged_by_a_lagging_listing_is_caught() {
+    assert_caught(Planted::EmptyListingTrusted, &["was created twice", "is reported as destroyed"]);
+}
+
+#[test]
+fn a_machine_that_leaves_its_key_behind_is_caught() {
+    assert_caught(Planted::DestroyedMachineKeepsKey, &["the accepted key of"]);
+}
+
+#[test]
+fn a_machine_whose_duplicate_is_not_reported_is_caught() {
+    assert_caught(Planted::DuplicateNotReported, &["the duplicate "]);
 }

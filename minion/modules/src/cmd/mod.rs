@@ -321,7 +321,7 @@ fn run_all(host: &HostMut, args: &Args) -> FunctionResult {
 }
 
 /// Implements `cmd.run` and `cmd.shell`, which return the combined stdout and stderr of a command.
-fn run(host: &HostMut, args: &Args) -> FunctionResult {
+pub(crate) fn run(host: &HostMut, args: &Args) -> FunctionResult {
     let args = args.clone().with_default("redirect_stderr", true);
     let returned = select("stdout", run_all(host, &args))?;
 

@@ -310,12 +310,19 @@ impl Renderer {
             .map_err(|error| SourceLocation::default().error(error.to_string()))?;
         let Some((path, source)) = file else { return Ok(None) };
 
-        let mut document = self.render_document(environment, sls, &path, &source, variables)?;
+        let document = self.render_document(environment, sls, &path, &source, variables)?;
+        self.fill_placeholders(document).map(Some)
+    }
+
+    /// Puts the free text that the guard has held back into the parsed `document`.
+    ///
+    /// Fails if that text contains a slot.
+    pub(crate) fn fill_placeholders(&self, mut document: Document) -> Result<Document, Error> {
         if let Some(guard) = &self.0.guard {
             let filled = guard.fill_states(&document.data);
             document.data = filled.map_err(|message| document.locate(&[]).error(message))?;
         }
-        Ok(Some(document))
+        Ok(document)
     }
 
     /// Renders `source` as the SLS `sls` at `path`, with the renderers that its `#!` line names.

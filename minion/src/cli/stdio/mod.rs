@@ -8,6 +8,8 @@ mod call;
 mod install;
 mod log;
 
+pub(super) use install::unattended;
+
 use super::{MinionCliError, run_once};
 use rustix::fs::Mode;
 use rustix::io::FdFlags;
@@ -19,10 +21,7 @@ use tokio::net::unix::pipe;
 
 /// Does the task that the caller sends, and closes the tunnel.
 pub(super) fn run() -> Result<ExitCode, MinionCliError> {
-    // Run as the service does, whatever the login has set. Each command of a function gets its own
-    // working directory, umask and PATH.
-    std::env::set_current_dir("/").map_err(MinionCliError::other)?;
-    rustix::process::umask(Mode::from_raw_mode(0o077));
+    run_as_service().map_err(MinionCliError::other)?;
 
     run_once(async {
         let tunnel = open_tunnel().map_err(|error| {
@@ -36,6 +35,13 @@ pub(super) fn run() -> Result<ExitCode, MinionCliError> {
         tunnel.close().await;
         result
     })?
+}
+
+/// Adopts the working directory and the umask of the service, whatever the login has set. Each
+/// command of a function gets its own working directory, umask and PATH.
+fn run_as_service() -> io::Result<()> {
+    rustix::process::umask(Mode::from_raw_mode(0o077));
+    std::env::set_current_dir("/")
 }
 
 /// Reads the first message and does its task.

@@ -801,6 +801,7 @@ mod tests {
             let is_handled = catalog::is_in_state_module(name)
                 || name == saltern_wire::binary::UPGRADE
                 || name.starts_with("saltutil.sync_")
+                || name.starts_with("machine.")
                 || name.starts_with("publish.")
                 || matches!(name, "schedule.reload" | "schedule.copy" | "schedule.move")
                 || matches!(name, "event.send" | "event.fire_master")

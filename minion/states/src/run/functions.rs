@@ -80,9 +80,13 @@ impl Engine {
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
 
-        // Only a direct call gets here, so no state or template can replace the minion's program.
-        if entry.name == saltern_wire::binary::UPGRADE {
-            return self.upgrade(&args);
+        // Only a direct call gets here, so no state or template can replace the minion's program
+        // or run a cloud driver.
+        match entry.name {
+            saltern_wire::binary::UPGRADE => return self.upgrade(&args),
+            saltern_wire::cloud::driver::INSPECT => return self.inspect_machines(&args),
+            saltern_wire::cloud::driver::CHANGE => return self.change_machines(&args),
+            _ => {}
         }
 
         // These functions have arguments with the names of run options, but with other meanings.

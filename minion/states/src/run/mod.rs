@@ -32,6 +32,7 @@ mod grains;
 mod limits;
 mod live;
 mod lock;
+mod machines;
 mod owed;
 mod parallel;
 mod partial;

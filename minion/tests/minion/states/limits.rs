@@ -13,6 +13,19 @@ const STATES: &[(&str, &str, &str)] = &[
     ("{virtualenv.managed: [{symlinks: true}]}", "{}", "the argument 'symlinks'"),
     ("{service.enabled: [{root: /a}]}", "{}", "the argument 'root' of service.enabled"),
     ("{mysql_user.present: [{password_column: a}]}", "{}", "the password column 'a'"),
+    ("{virt.running: [{graphics: {type: vnc}}]}", "{}", "the argument 'graphics' of virt.running"),
+    ("{virt.defined: [{mem: {boot: 1g}}]}", "{}", "a mapping as the argument 'mem'"),
+    ("{virt.defined: [{vm_type: xen}]}", "{}", "the vm_type 'xen'"),
+    ("{virt.defined: [{disks: [{name: a, io: threads}]}]}", "{}", "the key 'io' in the disks"),
+    ("{virt.defined: [{disks: [{name: a, image: /a}]}]}", "{}", "which `seed: False` turns off"),
+    (
+        "{virt.defined: [{disks: [{name: a}]}]}",
+        "{virt: {connection: {uri: 'qemu+ssh://a/system'}}}",
+        "a connection to another host",
+    ),
+    ("virt.stopped", "{virt: {connection: {auth: {username: a}}}}", "'virt:connection:auth'"),
+    ("{lxc.present: [{profile: a}]}", "{}", "the argument 'profile' of lxc.present"),
+    ("{lxc.present: [{template: a}]}", "{lxc.vgname: a}", "the option 'lxc.vgname'"),
     ("docker_container.absent", "{docker.update_mine: true}", "the option 'docker.update_mine'"),
     ("docker_network.absent", "{docker.machine: a}", "the option 'docker.machine'"),
     ("docker_network.absent", "{docker.url: 'tcp://a'}", "a docker.url that is not a Unix socket"),
@@ -92,6 +105,8 @@ const STATES: &[(&str, &str, &str)] = &[
 /// Calls that reach a limit, each with the minion's pillar and a part of the refusal.
 const CALLS: &[(&str, &str, &str)] = &[
     ("file.read /etc/hosts binary=True", "{}", "copy the file with cp.push, or print it with the"),
+    ("virt.purge a dirs=True", "{}", "the argument 'dirs' of virt.purge"),
+    ("virt.start a username=b", "{}", "the argument 'username' of virt.start"),
     ("archive.list /a.tar options=xz", "{}", "the argument 'options' of archive.list"),
     ("cp.get_template salt://a /a mako", "{}", "the template engine 'mako' is not supported"),
     ("slsutil.deserialize json 1 strict=False", "{}", "the option 'strict' of slsutil.deserialize"),

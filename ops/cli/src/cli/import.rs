@@ -1,4 +1,4 @@
-//! `saltern import`: converts the configuration of a Salt master or minion.
+//! `saltern import`: converts the configuration of a Salt master, a minion and salt-cloud.
 //!
 //! A master's configuration is converted here. A minion's is converted by `saltern-minion import`,
 //! because only that program knows which keys it accepts.
@@ -11,7 +11,7 @@ use crate::output::{Printable, Screen, document};
 use saltern_config::Config;
 use saltern_config_loader::parse_file;
 use saltern_salt_config::{
-    DIR_DEFAULT, Import, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT, Role,
+    DIR_DEFAULT, Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT, Role,
 };
 use saltern_wire::Value;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,7 @@ use tokio::process::Command;
 The command writes master.yaml, minion.yaml or both, and changes nothing in Salt's directory.
 A master's reactor rules, schedules, returners and permissions of peers go into automation.yaml,
 for `saltern automation push`.
+The providers, profiles and maps of salt-cloud go into the directory cloud.
 On a host that has only the minion's package, run `saltern-minion import` instead.
 
 Examples:
@@ -41,8 +42,8 @@ pub struct ImportArguments {
     /// The directory for the new files
     #[arg(long, value_name = "DIR", default_value = OUTPUT_DIR_DEFAULT)]
     output_dir: PathBuf,
-    /// Import only the master's or only the minion's configuration [default: each that exists]
-    #[arg(long, value_parser = ["master", "minion"])]
+    /// Import only the configuration of this program [default: each that exists]
+    #[arg(long, value_parser = ["master", "minion", "cloud"])]
     role: Option<String>,
     /// Replace existing files
     #[arg(long)]
@@ -52,7 +53,7 @@ pub struct ImportArguments {
     dry_run: bool,
 }
 
-/// The reports about the master and the minion, as far as each was imported.
+/// The reports about the master, the minion and salt-cloud, as far as each was imported.
 struct Reports(Vec<ImportReport>);
 
 /// Runs `saltern import`, and returns 1 if a key is unsupported and otherwise 0. If
@@ -69,10 +70,19 @@ pub async fn run(arguments: ImportArguments, screen: &mut Screen) -> Result<u8, 
     };
     let imports_minion = is_wanted(Role::Minion);
 
+    let cloud = match role.as_deref() {
+        None => Import::prepare_cloud(&options)?,
+        Some("cloud") => {
+            let missing = ImportError::NoCloudProvider(options.salt_dir.clone());
+            Some(Import::prepare_cloud(&options)?.ok_or(missing)?)
+        }
+        Some(_) => None,
+    };
+
     // Prepare the master's files first, so that a problem with either program writes nothing. If
-    // neither is configured, this reports the missing files.
+    // nothing is configured, this reports the missing files.
     let mut master = None;
-    if is_wanted(Role::Master) || !imports_minion {
+    if is_wanted(Role::Master) || (!imports_minion && cloud.is_none()) {
         master = Some(Import::prepare(Role::Master, &options, &check_master)?);
     }
 
@@ -89,6 +99,9 @@ pub async fn run(arguments: ImportArguments, screen: &mut Screen) -> Result<u8, 
     }
     if let Some(master) = master {
         reports.insert(0, master.write()?);
+    }
+    if let Some(cloud) = cloud {
+        reports.push(cloud.write()?);
     }
 
     let has_unsupported_keys = reports.iter().any(|report| report.unsupported_count() > 0);

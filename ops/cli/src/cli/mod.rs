@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · orchestration · rollout · window · holds · stats · ssh
+//!     returner · peer · orchestration · rollout · window · holds · stats · ssh · machine
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -40,6 +40,7 @@ mod job;
 mod key;
 mod live;
 pub(crate) mod lookup;
+pub(crate) mod machine;
 pub mod manual;
 pub(crate) mod migration;
 mod mine;
@@ -241,6 +242,9 @@ enum ApiCommand {
     /// List, label, move, install and upgrade minions
     #[command(subcommand)]
     Minion(minion::MinionCommand),
+    /// Create and destroy cloud instances, virtual machines and containers
+    #[command(subcommand)]
+    Machine(machine::MachineCommand),
     /// Draw graphs of the processors, memory, disks and network of hosts
     ///
     /// The id of a minion shows that host, even if it is offline. Any other target shows the
@@ -325,6 +329,9 @@ pub enum CliError {
     /// A signal such as Ctrl-C interrupted the command. The field is the exit code.
     #[error("the download of the backup was interrupted by a signal; no file was saved")]
     Interrupted(u8),
+    /// A signal arrived while the command followed an operation. The field is the exit code.
+    #[error("interrupted by a signal; the operation continues on the masters")]
+    Detached(u8),
     /// The operator declined the confirmation prompt.
     #[error("cancelled; nothing was changed")]
     Declined,
@@ -356,7 +363,7 @@ impl CliError {
             Self::Roster(RosterError::Unreadable { .. }) => EXIT_INPUT,
             Self::Roster(RosterError::Target(_)) => EXIT_USAGE,
             Self::Roster(RosterError::NoMatch { .. } | RosterError::NoRoster(_)) => EXIT_NO_MATCH,
-            Self::Interrupted(code) => *code,
+            Self::Interrupted(code) | Self::Detached(code) => *code,
             Self::Declined | Self::Demo(_) => 1,
         }
     }
@@ -373,6 +380,7 @@ impl CliError {
             | Self::Import(_)
             | Self::Roster(_)
             | Self::Interrupted(_)
+            | Self::Detached(_)
             | Self::Declined
             | Self::Demo(_) => None,
         }
@@ -461,6 +469,7 @@ impl Command {
         );
 
         let is_read = watch::is_watchable(command)
+            || matches!(command, ApiCommand::Machine(command) if command.is_read_only())
             || matches!(
                 command,
                 ApiCommand::Top(_)
@@ -512,6 +521,7 @@ impl ApiCommand {
             Self::Saved(action) => saved_command::run(action, session).await,
             Self::Runner(arguments) => runner::run(arguments, session).await,
             Self::Orchestration(command) => orchestration::run(command, session).await,
+            Self::Machine(command) => machine::run(command, session).await,
             Self::Plan(command) => plan::run(command, session).await,
             Self::Rollout(command) => rollout::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,

@@ -1,4 +1,4 @@
-//! Follows an orchestration or a rollout through any master, and shows its progress.
+//! Follows work such as an orchestration or a rollout through any master, and shows its progress.
 //!
 //! The work runs on the masters, so following it changes nothing. Each request returns the whole
 //! view, which is why any master can answer the next one.
@@ -69,6 +69,15 @@ pub async fn follow<T: Followed>(
         session.screen.note(hint)?;
     }
     ending
+}
+
+/// Waits until the work at `path` has ended, and returns its last view. Unlike [`follow`], it
+/// installs no signal handlers, so Ctrl-C still works at a later prompt.
+///
+/// Fails if a master refuses the request, or if no master responds for ten minutes.
+pub async fn wait<T: Followed>(path: &str, session: &mut Session) -> Result<T, CliError> {
+    let is_quiet = true;
+    show_until_end(path, is_quiet, &mut false, session).await
 }
 
 /// Shows each new view until the work has ended, and returns the last one. Sets `has_begun` once a

@@ -24,6 +24,7 @@ use saltern_wire::audit::AuditEntry;
 use saltern_wire::automation::orchestration::{OrchestrationSummary, OrchestrationView};
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::automation::rollout::{RolloutPreview, RolloutSummary, RolloutView};
+use saltern_wire::cloud::{Machine, MachineList, ProviderStatus};
 use saltern_wire::enrolment::Enrolment;
 use saltern_wire::environment::FileRevision;
 use saltern_wire::event::Event;
@@ -81,6 +82,9 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("job-why-minion", with_lines::<JobHistory, HistoryStep>()),
         ("key-list", list::<KeyView>()),
         ("key-show", list::<KeyView>()),
+        ("machine-apply", single::<super::machine::Report>()),
+        ("machine-list", with_lines::<MachineList, Machine>()),
+        ("machine-providers", list::<ProviderStatus>()),
         ("mine-get", with_lines::<Map, MineEntry>()),
         ("minion-binaries", list::<saltern_wire::binary::BinaryView>()),
         ("minion-grain-changes", list::<saltern_wire::api::host::GrainChange>()),

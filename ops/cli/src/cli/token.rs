@@ -58,6 +58,14 @@ pub enum TokenCommand {
         /// Runners that only read need no permission
         #[arg(long = "runner", value_name = "GLOB")]
         runners: Vec<String>,
+        /// Allow an operator token to plan, create, adopt and start the machines whose names match
+        /// this glob; may be repeated
+        #[arg(long = "create-machine", value_name = "GLOB")]
+        create_machines: Vec<String>,
+        /// Allow an operator token to destroy, prune, forget and stop the machines whose names
+        /// match this glob; may be repeated
+        #[arg(long = "destroy-machine", value_name = "GLOB")]
+        destroy_machines: Vec<String>,
         /// How long the token is valid, at most 366d
         #[arg(
             long,
@@ -97,6 +105,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             keys,
             urls,
             runners,
+            create_machines,
+            destroy_machines,
             ttl,
         } => {
             // The token is generated here, and only its public key is sent. The secret thus never
@@ -114,6 +124,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
                 keys,
                 urls,
                 runners,
+                create_machines,
+                destroy_machines,
                 ttl_ms: cast::millis(ttl),
                 client_token,
             };

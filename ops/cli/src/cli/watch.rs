@@ -44,6 +44,9 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
     if let ApiCommand::Orchestration(command) = command {
         return command.is_watchable();
     }
+    if let ApiCommand::Machine(command) = command {
+        return command.is_watchable();
+    }
     if let ApiCommand::Schedule(command) = command {
         return command.is_read_only();
     }

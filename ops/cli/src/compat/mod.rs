@@ -1,6 +1,6 @@
 //! Compatibility with Salt's command lines. When this program is invoked as `salt`, `salt-key`,
-//! `salt-run`, `salt-cp`, `salt-ssh` or `salt-call`, it accepts Salt's flags and prints Salt's
-//! output.
+//! `salt-run`, `salt-cp`, `salt-ssh`, `salt-cloud` or `salt-call`, it accepts Salt's flags and
+//! prints Salt's output.
 //!
 //! The file name in `argv[0]` selects the command. Each command has a module for its flags, prompts
 //! and exit codes, and talks to the masters through the same [`Session`] as `saltern` does. The
@@ -18,10 +18,11 @@
 //! `saltern-minion` implements `salt-call`. Under that name, this program only starts it.
 //! `salt-ssh` uses no master, and reads Salt's own configuration.
 //!
-//! This module emulates only these six programs, and adds no commands of its own to them.
+//! This module emulates only these seven programs, and adds no commands of its own to them.
 
 mod config_dir;
 mod salt;
+mod salt_cloud;
 mod salt_cp;
 mod salt_key;
 mod salt_run;
@@ -58,12 +59,21 @@ pub enum SaltCommand {
     SaltCp,
     /// `salt-ssh`, which runs functions on hosts that have no agent.
     SaltSsh,
+    /// `salt-cloud`, which creates and destroys machines.
+    SaltCloud,
 }
 
 impl SaltCommand {
     /// All Salt programs that Saltern emulates.
-    pub const ALL: [Self; 6] =
-        [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall, Self::SaltCp, Self::SaltSsh];
+    pub const ALL: [Self; 7] = [
+        Self::Salt,
+        Self::SaltKey,
+        Self::SaltRun,
+        Self::SaltCall,
+        Self::SaltCp,
+        Self::SaltSsh,
+        Self::SaltCloud,
+    ];
 
     /// Returns the program's file name, such as `salt-key`.
     pub fn name(self) -> &'static str {
@@ -73,6 +83,7 @@ impl SaltCommand {
             Self::SaltRun => "salt-run",
             Self::SaltCall => "salt-call",
             Self::SaltCp => "salt-cp",
+            Self::SaltCloud => "salt-cloud",
             Self::SaltSsh => "salt-ssh",
         }
     }
@@ -86,6 +97,7 @@ impl SaltCommand {
             Self::SaltRun => salt_run::REFUSED,
             Self::SaltCall => salt_call::REFUSED,
             Self::SaltCp => salt_cp::REFUSED,
+            Self::SaltCloud => salt_cloud::REFUSED,
             Self::SaltSsh => salt_ssh::REFUSED,
         }
     }
@@ -100,6 +112,7 @@ impl SaltCommand {
             Self::SaltRun => salt_run::Arguments::command(),
             Self::SaltCall => salt_call::Arguments::command(),
             Self::SaltCp => salt_cp::Arguments::command(),
+            Self::SaltCloud => salt_cloud::Arguments::command(),
             Self::SaltSsh => salt_ssh::Arguments::command().mut_arg("config_dir", |argument| {
                 argument.help("The directory of Salt's `master` and `roster` [default: /etc/salt]")
             }),
@@ -230,6 +243,7 @@ pub async fn main(
         SaltCommand::SaltKey => run_in_session(&matches, entropy, salt_key::run).await,
         SaltCommand::SaltRun => run_in_session(&matches, entropy, salt_run::run).await,
         SaltCommand::SaltCp => run_in_session(&matches, entropy, salt_cp::run).await,
+        SaltCommand::SaltCloud => run_in_session(&matches, entropy, salt_cloud::run).await,
         SaltCommand::SaltSsh => salt_ssh::run(&matches, &arguments).await,
         SaltCommand::SaltCall => Err(start_salt_call(&arguments)),
     };

@@ -23,7 +23,8 @@ fn file_name_selects_the_salt_command() {
         ("salt-call", Some(SaltCommand::SaltCall)),
         ("saltern", None),
         ("salt-ssh", Some(SaltCommand::SaltSsh)),
-        ("salt-cloud", None),
+        ("salt-cloud", Some(SaltCommand::SaltCloud)),
+        ("salt-syndic", None),
         ("", None),
     ] {
         assert_eq!(salt_command_from_path(argument), expect, "{argument}");
@@ -65,6 +66,9 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt-ssh -H",
         "salt-ssh -i -w -L a,b state.apply test=True --max-procs 3 --extra-filerefs salt://a",
         "salt-ssh --roster sshconfig --priv key --user deploy --askpass * -r uptime",
+        "salt-cloud -m map -P -H -y",
+        "salt-cloud -m map -d",
+        "salt-cloud -a stop a b --out=json",
         "salt-key",
         "salt-key -L",
         "salt-key -l pre --out=json",
@@ -96,6 +100,14 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt -b 0 * test.ping",
         "salt-call",
         "salt-call -g os",
+        "salt-cloud -d",
+        "salt-cloud -p web",
+        "salt-cloud -p web a -H",
+        "salt-cloud -p web -d a",
+        "salt-cloud -m map -d a",
+        "salt-cloud -m map -d -H",
+        "salt-cloud -m map -Q",
+        "salt-cloud -a reboot a",
     ] {
         assert!(parse(line).is_err(), "{line} should have been rejected");
     }

@@ -20,13 +20,8 @@ pub use host::{Host, HostKeys, Password};
 use keys::HostBuilder;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
-
-/// The maximum size of a roster or of a file that it includes, in bytes. It has room for 100,000
-/// hosts.
-const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// The user that Salt logs in as unless another one is configured.
 const USER_DEFAULT: &str = "root";
@@ -248,16 +243,6 @@ impl Entry {
         let settings = vec![Setting::new(origin, "host", address)];
         Ok(Self { id, origin: origin.into(), settings })
     }
-}
-
-/// Reads a roster or a file that it includes. Fails if it is too large or not UTF-8.
-fn read_text(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
-    }
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
 }
 
 #[cfg(test)]

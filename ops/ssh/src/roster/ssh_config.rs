@@ -3,7 +3,8 @@
 //!
 //! Only the aliases are read here. `ssh` reads the same file, and applies all other settings.
 
-use super::{Entry, Roster, RosterError, read_text};
+use super::{Entry, Roster, RosterError};
+use crate::template::read_text;
 use saltern_wire::MinionId;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -735,7 +735,7 @@ pub static ROWS: &[Row] = &[
         MASTER,
         Unsupported,
         "bootstrap_delay",
-        "Saltern does not create cloud machines; keep `salt-cloud` for that",
+        "a new machine installs its minion while it boots, without a delay",
     ),
 ];
 

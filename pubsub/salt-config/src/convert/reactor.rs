@@ -38,6 +38,8 @@ pub(super) struct ConvertedReactor {
 #[derive(Default)]
 struct Needs {
     changes_keys: bool,
+    creates_machines: bool,
+    destroys_machines: bool,
     url_prefixes: BTreeSet<String>,
 }
 
@@ -263,6 +265,9 @@ impl Needs {
     /// Adds the permissions for a call of `function` in a file with the content `text`.
     fn add_call(&mut self, function: &str, text: &str) {
         self.changes_keys |= KEY_FUNCTIONS.iter().any(|known| function.starts_with(known));
+        self.creates_machines |=
+            matches!(function, "cloud.profile" | "cloud.map_run" | "cloud.action");
+        self.destroys_machines |= matches!(function, "cloud.destroy" | "cloud.action");
         if function == "http.query" {
             self.url_prefixes.extend(written_sites(text));
         }
@@ -280,6 +285,12 @@ impl Needs {
         if self.changes_keys {
             allow.insert("keys".into(), json!(["*"]));
         }
+        if self.creates_machines {
+            allow.insert("create_machines".into(), json!(["*"]));
+        }
+        if self.destroys_machines {
+            allow.insert("destroy_machines".into(), json!(["*"]));
+        }
         if !self.url_prefixes.is_empty() {
             allow.insert("urls".into(), json!(self.url_prefixes));
         }
@@ -290,6 +301,8 @@ impl Needs {
     fn warnings(&self, holder: &str) -> Vec<String> {
         let wide = [
             (self.changes_keys, "change the key of any minion", "keys"),
+            (self.creates_machines, "create any machine", "create_machines"),
+            (self.destroys_machines, "destroy any machine", "destroy_machines"),
             (self.url_prefixes.contains("*"), "request any URL", "urls"),
         ];
         let warn = |(_, action, key): (bool, &str, &str)| {

@@ -1,8 +1,9 @@
 //! The permissions for work on the masters: sending events, deciding on minion keys, requesting
-//! URLs and starting runners. Function patterns imply none of them, because they cover only jobs.
+//! URLs, starting runners, and creating and destroying machines. Function patterns imply none of
+//! them, because they cover only jobs.
 
 use super::format_patterns;
-use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, check_globs, excerpt};
+use super::{AccessError, Denied, Grant, PATTERNS_MAX, ReadScope, Role, check_globs, excerpt};
 use crate::MinionId;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX};
 use crate::target::Glob;
@@ -53,6 +54,32 @@ impl Grant {
         self.require_listed(caller, is_listed, action, ("runners", &self.runners))
     }
 
+    /// Checks that this grant allows planning, creating, adopting and starting the machine `name`.
+    ///
+    /// Fails unless the role is admin, or a pattern in `create_machines` matches.
+    pub fn may_create_machine(&self, caller: &str, name: &MinionId) -> Result<(), Denied> {
+        let is_listed = any_glob_matches(&self.create_machines, name.as_str());
+        let action = ("create or start the machine", name.as_str());
+        self.require_listed(caller, is_listed, action, ("create_machines", &self.create_machines))
+    }
+
+    /// Checks that this grant allows destroying, pruning, forgetting and stopping the machine
+    /// `name`.
+    ///
+    /// Fails unless the role is admin, or a pattern in `destroy_machines` matches.
+    pub fn may_destroy_machine(&self, caller: &str, name: &MinionId) -> Result<(), Denied> {
+        let is_listed = any_glob_matches(&self.destroy_machines, name.as_str());
+        let action = ("destroy or stop the machine", name.as_str());
+        self.require_listed(caller, is_listed, action, ("destroy_machines", &self.destroy_machines))
+    }
+
+    /// Returns the names of the machines that the holder of this grant may see: those of the
+    /// minions that it may read, and those that it may create or destroy.
+    pub fn machine_scope(&self) -> ReadScope {
+        let targets = [&self.targets[..], &self.create_machines, &self.destroy_machines].concat();
+        Self { targets, ..Self::from_role(self.role) }.read_scope()
+    }
+
     /// Returns the patterns for work on the masters, each like `events:deploy/*`, for display.
     pub fn master_permissions(&self) -> Vec<String> {
         let mut all = Vec::new();
@@ -80,6 +107,8 @@ impl Grant {
         check_globs("events", &self.events, PATTERN_BYTES_MAX)?;
         check_globs("keys", &self.keys, MINION_ID_BYTES_MAX)?;
         check_globs("runners", &self.runners, FUNCTION_NAME_BYTES_MAX)?;
+        check_globs("create_machines", &self.create_machines, MINION_ID_BYTES_MAX)?;
+        check_globs("destroy_machines", &self.destroy_machines, MINION_ID_BYTES_MAX)?;
         if self.urls.len() > PATTERNS_MAX {
             return Err(AccessError::TooManyPatterns(self.urls.len(), "urls"));
         }
@@ -89,12 +118,14 @@ impl Grant {
         }
     }
 
-    fn master_patterns(&self) -> [(&'static str, &[String]); 4] {
+    fn master_patterns(&self) -> [(&'static str, &[String]); 6] {
         [
             ("events", &self.events),
             ("keys", &self.keys),
             ("urls", &self.urls),
             ("runners", &self.runners),
+            ("create_machines", &self.create_machines),
+            ("destroy_machines", &self.destroy_machines),
         ]
     }
 
@@ -202,6 +233,25 @@ mod tests {
             "invalid URL prefix \"https://example.com\"; write it up to at least the slash after \
              the host, as in https://example.com/, or use '*' to allow all"
         );
+    }
+
+    #[test]
+    fn creating_and_destroying_machines_are_separate_permissions() {
+        let [web, db] = ["web-1", "db-1"].map(|name| MinionId::new(name).expect("an id"));
+        let of_rule = crate::automation::default_grant();
+        assert!(of_rule.may_create_machine("rule", &web).is_err());
+        assert!(of_rule.may_destroy_machine("rule", &web).is_err());
+
+        let creates =
+            Grant { create_machines: vec!["web-*".into()], ..Grant::from_role(Role::Operator) };
+        assert_eq!(creates.check(), Ok(()));
+        assert_eq!(creates.may_create_machine("ci", &web), Ok(()));
+        assert!(creates.may_create_machine("ci", &db).is_err());
+        assert!(creates.may_destroy_machine("ci", &web).is_err());
+
+        assert!(creates.machine_scope().contains(&web) && !creates.machine_scope().contains(&db));
+        assert!(!creates.read_scope().contains(&web));
+        assert!(Grant { role: Role::Viewer, ..creates }.check().is_err());
     }
 
     #[test]

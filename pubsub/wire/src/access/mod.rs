@@ -200,6 +200,14 @@ pub struct Grant {
     /// For an operator, globs of the other runners that it may start. Reading runners need none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runners: Vec<String>,
+    /// For an operator, globs of the names of the machines that it may plan, create, adopt and
+    /// start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub create_machines: Vec<String>,
+    /// For an operator, globs of the names of the machines that it may destroy, prune, forget and
+    /// stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub destroy_machines: Vec<String>,
 }
 
 /// The reason why a caller's grant does not allow a request. Each message also suggests a fix.
@@ -323,6 +331,8 @@ impl Grant {
             keys: Vec::new(),
             urls: Vec::new(),
             runners: Vec::new(),
+            create_machines: Vec::new(),
+            destroy_machines: Vec::new(),
         }
     }
 

@@ -40,6 +40,14 @@ pub struct TokenRequest {
     /// For an operator, globs of the other runners that it may start. Reading runners need none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runners: Vec<String>,
+    /// For an operator, globs of the names of the machines that it may plan, create, adopt and
+    /// start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub create_machines: Vec<String>,
+    /// For an operator, globs of the names of the machines that it may destroy, prune, forget and
+    /// stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub destroy_machines: Vec<String>,
     /// The lifetime of the token, in milliseconds. At most 366 days.
     pub ttl_ms: u64,
     /// The public part of a token that the client generated itself. With this, the secret is never
@@ -61,6 +69,8 @@ impl TokenRequest {
             keys: self.keys.clone(),
             urls: self.urls.clone(),
             runners: self.runners.clone(),
+            create_machines: self.create_machines.clone(),
+            destroy_machines: self.destroy_machines.clone(),
         }
     }
 }

@@ -53,8 +53,21 @@ pub enum Work {
     Orchestrate(Form),
     /// Renders an orchestration without running it. Repeating this is harmless.
     ShowOrchestration,
+    /// Starts an operation on machines.
+    Cloud(Cloud),
     /// Streams events. Only `salt-run` can call it.
     Stream,
+}
+
+/// A function of the module `cloud`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the rows of `RUNNERS` describe the variants")]
+pub enum Cloud {
+    Action,
+    Destroy,
+    MapRun,
+    Profile,
+    Query,
 }
 
 /// A function that reads the replicated state or presence.
@@ -203,6 +216,31 @@ const SHOW_SLS: &[Parameter] = &[
     text("pillarenv").or("None"),
     text("pillar_enc").or("None"),
 ];
+const CLOUD_ACTION: &[Parameter] =
+    &[text("func"), value("instances").or("None"), text("instance").or("None")];
+const CLOUD_MAP_RUN: &[Parameter] = &[
+    text("path").or("None"),
+    value("map_data").or("None"),
+    text("saltenv").or("base"),
+    value("pillar").or("None"),
+    text("island").or("None"),
+    value("parallel").or("False"),
+    value("wait").or("900"),
+    value("new_machines_max").or("100"),
+    value("test").or("False"),
+];
+const CLOUD_PROFILE: &[Parameter] = &[
+    text("prof").or("None"),
+    value("instances").or("None"),
+    text("profile").or("None"),
+    value("names").or("None"),
+    value("vm_overrides").or("None"),
+    text("island").or("None"),
+    value("parallel").or("False"),
+    value("wait").or("900"),
+    value("new_machines_max").or("100"),
+    value("test").or("False"),
+];
 
 const AS_ORCHESTRATE: &str = "do the same as state.orchestrate";
 const UP: &str = "list the connected minions";
@@ -214,6 +252,34 @@ const SYNC: &str = "do nothing, because each Python runner loads the tree's curr
 pub const RUNNERS: &[Runner] = &[
     read("cache.grains", Read::Grains, TARGET, "show the grains that minions last reported"),
     read("cache.mine", Read::AllMine, TARGET, "show everything that minions published to the mine"),
+    row("cloud.action", Work::Cloud(Cloud::Action), CLOUD_ACTION, "start or stop machines")
+        .with_positional(1),
+    row(
+        "cloud.destroy",
+        Work::Cloud(Cloud::Destroy),
+        &[value("instances")],
+        "destroy machines, and delete their keys",
+    ),
+    row(
+        "cloud.map_run",
+        Work::Cloud(Cloud::MapRun),
+        CLOUD_MAP_RUN,
+        "create the missing machines of a map",
+    )
+    .with_positional(1),
+    row(
+        "cloud.profile",
+        Work::Cloud(Cloud::Profile),
+        CLOUD_PROFILE,
+        "create machines from a profile",
+    )
+    .with_positional(2),
+    row(
+        "cloud.query",
+        Work::Cloud(Cloud::Query),
+        &[text("query_type").or("list_nodes")],
+        "ask the providers about the cluster's machines",
+    ),
     read("cluster.members", Read::Members, &[], "show the leader and the voters"),
     read("cluster.ring_info", Read::Ring, &[], "list the masters (Saltern has no hash ring)"),
     row("event.send", Work::SendEvent, &[text("tag"), value("data").or("{}")], "send an event"),
@@ -387,6 +453,8 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("manage.", "use `saltern minion list` and `saltern key`"),
     ("key.", "minions generate their own keys; use `saltern key` or `saltern enrolment`"),
     ("pillar.", "use `saltern pillar explain`"),
+    ("cloud.create", "define a profile, and call cloud.profile with vm_overrides"),
+    ("cloud.", "use cloud.query for the cluster's machines, and the provider's tools for the rest"),
     ("cluster.", "use `saltern cluster`"),
     ("auth.", "use `saltern token`"),
     ("config.", "use `saltern config get`"),

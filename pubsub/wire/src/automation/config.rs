@@ -127,8 +127,8 @@ pub fn to_config(definitions: &[Definition]) -> Value {
     config.into()
 }
 
-/// Returns the permissions of a rule without `allow`: any job, event and runner, but no minion keys
-/// and no URLs.
+/// Returns the permissions of a rule without `allow`: any job, event and runner, but no minion
+/// keys, URLs or machines.
 pub fn default_grant() -> Grant {
     Allow::default().into_grant()
 }
@@ -491,6 +491,10 @@ struct Allow {
     urls: List,
     #[serde(deserialize_with = "not_null", skip_serializing_if = "is_default")]
     runners: Option<List>,
+    #[serde(skip_serializing_if = "is_default")]
+    create_machines: List,
+    #[serde(skip_serializing_if = "is_default")]
+    destroy_machines: List,
 }
 
 impl Allow {
@@ -506,6 +510,8 @@ impl Allow {
             keys: List(grant.keys.clone()),
             urls: List(grant.urls.clone()),
             runners: unless_default(&grant.runners, true),
+            create_machines: List(grant.create_machines.clone()),
+            destroy_machines: List(grant.destroy_machines.clone()),
         }
     }
 
@@ -525,6 +531,8 @@ impl Allow {
             keys: self.keys.0,
             urls: self.urls.0,
             runners: or_default(self.runners, true),
+            create_machines: self.create_machines.0,
+            destroy_machines: self.destroy_machines.0,
             ..Grant::from_role(Role::Operator)
         }
     }

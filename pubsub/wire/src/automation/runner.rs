@@ -2,6 +2,7 @@
 
 use super::orchestration::OrchestrationStart;
 use crate::access::Actor;
+use crate::cloud::MachineRequest;
 use crate::crypto::Fingerprint;
 use crate::event::Cause;
 use crate::key::KeyState;
@@ -69,6 +70,15 @@ pub enum RunnerWork {
     Start,
     /// Starts an orchestration.
     Orchestrate(Box<OrchestrationStart>),
+    /// Starts an operation that creates, changes or lists machines.
+    Machines(Box<MachineRequest>),
+}
+
+impl RunnerWork {
+    /// Returns whether the call counts against the limit on runner calls in progress.
+    pub fn needs_slot(&self) -> bool {
+        matches!(self, Self::Start | Self::Machines(_))
+    }
 }
 
 /// A decision on minion keys.
@@ -115,6 +125,14 @@ pub struct StartedRunner {
     /// The event and rule that caused the call, or `None` if an operator made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
+}
+
+impl StartedRunner {
+    /// Returns the name of the user for whom the call runs.
+    pub fn user(&self) -> &str {
+        let automatic = self.cause.as_ref().map_or(super::REACTOR_USER, super::user_of);
+        self.actor.as_ref().map_or(automatic, |actor| actor.name.as_str())
+    }
 }
 
 /// Returns whether `url` is an HTTP or HTTPS URL that a master can request exactly as it is.

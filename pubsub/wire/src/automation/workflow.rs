@@ -9,9 +9,11 @@ use super::rollout::RolloutAction;
 use super::{AutomationId, user_of};
 use crate::JobId;
 use crate::access::{Actor, TokenId};
+use crate::crypto::Signed;
 use crate::event::{Cause, WorkflowStep};
 use crate::files::ObjectId;
 pub use crate::id::WorkflowKind;
+use crate::job::Job;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -111,13 +113,15 @@ impl Starter {
     }
 }
 
-/// The part of a fenced step that moves a workflow on.
+/// The part of a fenced step that advances a workflow or an operation on machines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum WorkflowChange {
     /// The progress of an orchestration.
     Orchestration(OrchestrationChange),
     /// A step of a rollout.
     Rollout(RolloutAction),
+    /// The next job of an operation on machines, signed by the leader.
+    MachineJob(Signed<Job>),
 }
 
 /// The reason why a workflow ends before it has done its work.

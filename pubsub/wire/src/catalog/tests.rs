@@ -114,6 +114,9 @@ fn only_these_functions_are_read_only_but_not_strictly() {
         pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version pkg.available_version
         pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available
         ssh.check_key_file ssh.recv_known_host_entries beacons.list_available
+        lxc.exists lxc.info lxc.list lxc.state
+        virt.get_xml virt.list_active_vms virt.list_domains virt.node_info virt.vm_info
+        virt.vm_state
     ";
     assert_eq!(added_by(Flag::ReadOnly, Flag::StrictlyReadOnly), names(expected));
 }
@@ -169,10 +172,13 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
         agent.upgrade
+        machine.change machine.inspect
         publish.full_data publish.publish publish.runner
         schedule.copy schedule.move
         cp.get_template git.config_set slsutil.renderer state.high state.single state.template
         state.template_str test.cross_test
+        lxc.clone lxc.create lxc.run
+        virt.define_xml_str
     ";
     assert_eq!(with_flag(Flag::RunsCode), names(expected));
 }
@@ -253,6 +259,13 @@ fn these_parameters_need_the_grant_for_any_command() {
         state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
         state.sls_id:pillar state.template:pillar state.template_str:pillar state.test:pillar
         state.top:pillar state.check:pillar
+        lxc.destroy:path lxc.exists:path lxc.freeze:path lxc.info:path lxc.list:path
+        lxc.start:lxc_config lxc.start:path lxc.state:path lxc.stop:path lxc.unfreeze:path
+        virt.get_xml:connection virt.list_active_vms:connection virt.list_domains:connection
+        virt.node_info:connection virt.pause:connection virt.purge:connection virt.reboot:connection
+        virt.resume:connection virt.revert_snapshot:connection virt.shutdown:connection
+        virt.snapshot:connection virt.start:connection virt.stop:connection virt.vm_info:connection
+        virt.vm_state:connection
     ";
     let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
     assert_eq!(marked, names(expected));

@@ -21,6 +21,9 @@ const SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
 /// The upper limit of a setting that counts something, which is the limit of its type.
 const COUNT_MAX: u64 = u32::MAX as u64;
 
+/// The maximum length of the setting `cloud_minions`. Most operations on machines ask all of them.
+const CLOUD_MINIONS_MAX: usize = 64;
+
 /// One hour in milliseconds.
 const HOUR_MS: u64 = 3600 * 1000;
 
@@ -355,6 +358,13 @@ pub struct Settings {
     /// A change applies to the states that begin afterwards.
     pub orchestration_minion: String,
 
+    /// The ids of the minions that create and destroy machines, at most 64. Each reads providers,
+    /// profiles and their credentials from its own pillar and configuration. They also make the
+    /// secrets with which new machines enrol, so list only minions that you trust.
+    ///
+    /// A change applies to the operations that start afterwards.
+    pub cloud_minions: Vec<crate::MinionId>,
+
     /// The pillar environment of the minions and jobs that name none. It does not apply if
     /// `pillarenv_from_saltenv` is on. The empty string means that the pillar of all environments
     /// is merged.
@@ -444,6 +454,7 @@ impl Default for Settings {
             state_events: false,
             minion_event_tags: Vec::new(),
             orchestration_minion: String::new(),
+            cloud_minions: Vec::new(),
             pillarenv: String::new(),
             pillarenv_from_saltenv: false,
             pillar_source_merging_strategy: "smart".into(),
@@ -547,6 +558,15 @@ impl Settings {
             && let Err(error) = crate::MinionId::new(id)
         {
             let cause = error.to_string();
+            return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
+        }
+
+        if name == "cloud_minions"
+            && value.as_array().is_none_or(|ids| ids.len() > CLOUD_MINIONS_MAX)
+        {
+            let cause = format!(
+                "it must be a list of at most {CLOUD_MINIONS_MAX} minion ids, such as [\"ops-1\"]"
+            );
             return Err(SettingError::Value { name: name.into(), value: value.to_string(), cause });
         }
 
@@ -667,6 +687,18 @@ mod tests {
         let pushed = crate::automation::parse(&json!({"orchestration_minion": "admin-1"}));
         let refusal = pushed.unwrap_err().to_string();
         assert!(refusal.contains("this key is a cluster setting; use `saltern config set"));
+    }
+
+    #[test]
+    fn cloud_minions_is_a_list_of_ids() {
+        let set = |value: crate::Value| {
+            Settings::check_range("cloud_minions", &value)?;
+            Settings::default().with("cloud_minions", &value)
+        };
+
+        assert_eq!(set(json!(["ops-1"])).unwrap().cloud_minions[0].as_str(), "ops-1");
+        assert!(set(json!("ops-1")).unwrap_err().to_string().contains("must be a list"));
+        assert!(set(json!(["ops-*"])).unwrap_err().to_string().contains("invalid minion id"));
     }
 
     #[test]

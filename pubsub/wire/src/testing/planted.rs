@@ -103,6 +103,13 @@ pub enum Planted {
     UnfinishedHostsNotCounted,
     /// A rollout ignores the failures that the health check after a soak time finds.
     LateFailureIgnored,
+    /// A cloud minion trusts an empty listing, although an earlier request may have created an
+    /// instance that the provider does not list yet.
+    EmptyListingTrusted,
+    /// The entry that removes a destroyed machine leaves the machine's key accepted.
+    DestroyedMachineKeepsKey,
+    /// A machine with several instances is not reported as an orphan.
+    DuplicateNotReported,
 }
 
 /// Returns `false`, because no bug can be enabled without the feature `planted`.
@@ -127,7 +134,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 32] = [
+    pub const ALL: [(Planted, &str); 35] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -160,6 +167,9 @@ mod chosen {
         (Planted::NewLeaderRestartsStep, "new-leader-restarts-step"),
         (Planted::UnfinishedHostsNotCounted, "unfinished-hosts-not-counted"),
         (Planted::LateFailureIgnored, "late-failure-ignored"),
+        (Planted::EmptyListingTrusted, "empty-listing-trusted"),
+        (Planted::DestroyedMachineKeepsKey, "destroyed-machine-keeps-key"),
+        (Planted::DuplicateNotReported, "duplicate-not-reported"),
     ];
 
     /// The environment variable that enables a planted bug for a whole process.

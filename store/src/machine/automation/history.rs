@@ -5,10 +5,11 @@
 
 use crate::error::StoreError;
 use crate::machine::Transaction;
-use crate::table::automation;
 use crate::table::timeline::{self, TimerKind};
+use crate::table::{automation, cloud};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::{Automation, LastError};
+use saltern_wire::cloud::Operation;
 use saltern_wire::event::Cursor;
 use saltern_wire::{JobId, LogicalTime, Value};
 
@@ -46,6 +47,18 @@ pub(super) fn put_result(
 ) -> Result<(), StoreError> {
     let head = &mut tx.index.automations.head;
     let subject = automation::put_result(&mut tx.overlay, head, jid, outcome)?;
+    timeline::put(&mut tx.overlay, TimerKind::Reaction, tx.time, &subject);
+    Ok(())
+}
+
+/// Stores a finished `operation` on machines.
+pub(super) fn put_machine_operation(
+    tx: &mut Transaction<'_>,
+    operation: &Operation,
+) -> Result<(), StoreError> {
+    let (key, row) = cloud::finished_row(operation);
+    let subject =
+        automation::put_history(&mut tx.overlay, &mut tx.index.automations.head, key, row)?;
     timeline::put(&mut tx.overlay, TimerKind::Reaction, tx.time, &subject);
     Ok(())
 }

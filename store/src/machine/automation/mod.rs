@@ -11,6 +11,7 @@
 //!   workflow       the rules that orchestrations and rollouts share
 //!   orchestration  the start, the progress and the end of an orchestration
 //!   rollout        the waves and the failure budget of a rollout
+//!   cloud          the operations that create and destroy machines
 //! ```
 //!
 //! # Invariants
@@ -21,6 +22,7 @@
 //!   memory in one log entry, or nothing.
 //! - Every action is checked against the grant in the row, at the step's position in the log.
 
+pub(crate) mod cloud;
 mod history;
 mod orchestration;
 pub(crate) mod rollout;

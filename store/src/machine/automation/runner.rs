@@ -5,7 +5,7 @@
 //! the event `salt/run/JID/new` and, exactly once, `salt/run/JID/ret`. The tags of wheel calls
 //! begin with `salt/wheel`.
 
-use super::{history, orchestration, shares, workflow};
+use super::{cloud, history, orchestration, shares, workflow};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, access, audit, event, key};
@@ -17,9 +17,7 @@ use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::runner::{
     Client, KeyChange, RunnerAction, RunnerWork, StartedRunner,
 };
-use saltern_wire::automation::{
-    Automation, AutomationId, Definition, DefinitionKind, REACTOR_USER,
-};
+use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{Cause, Origin, SentEvent, check_custom_tag};
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -65,6 +63,7 @@ pub(super) fn authorize(
             may_request(urls.next())?;
             urls.try_for_each(|url| may_request(Some(url)))
         }
+        RunnerWork::Machines(request) => cloud::authorize(granted, caller, request),
         // One permission covers `state.orchestrate` under all its names.
         RunnerWork::Orchestrate(start) if start.form == Form::Sls => {
             granted.may_start_runner(caller, ORCHESTRATE)
@@ -98,6 +97,10 @@ pub(super) fn describe(action: &RunnerAction) -> (&'static str, String) {
         RunnerWork::Orchestrate(start) => {
             ("orchestration.start", format!("{}, {}", start.name, action.jid))
         }
+        RunnerWork::Machines(request) => {
+            let words = [vec![action.jid.to_string()], request.subjects()].concat();
+            (request.function(), words.join(", "))
+        }
     }
 }
 
@@ -113,9 +116,7 @@ pub(super) fn run_for(
     if is_taken(tx, action.jid)? {
         return Err(jid_taken(action.jid).into());
     }
-    if action.work == RunnerWork::Start
-        && !shares::has_runner_slot_for_operator(tx.index, &actor.name)
-    {
+    if action.work.needs_slot() && !shares::has_runner_slot_for_operator(tx.index, &actor.name) {
         return Err(too_many_runners(&actor.name).into());
     }
 
@@ -127,7 +128,7 @@ pub(super) fn run_for(
 /// `cause`, and has the permissions `grant`.
 ///
 /// Fails, and changes nothing, if the event is invalid, the keys cannot be accepted, or the
-/// orchestration cannot start.
+/// orchestration or the operation on machines cannot start.
 pub(super) fn run(
     tx: &mut Transaction<'_>,
     action: &RunnerAction,
@@ -145,6 +146,7 @@ pub(super) fn run(
             event::check(tag, data)?;
         }
         RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
+        RunnerWork::Machines(request) => cloud::start(tx, &started, grant, request)?,
         RunnerWork::Keys { .. } | RunnerWork::Start => {}
     }
 
@@ -154,7 +156,7 @@ pub(super) fn run(
         RunnerWork::Keys { change, keys } => {
             // The events of the keys get the call's cause, so that a rule recognises its own work.
             let first_effect = tx.effects.len();
-            let lists = change_keys(tx, *change, keys, user_of(&started))?;
+            let lists = change_keys(tx, *change, keys, started.user())?;
             if let Some(cause) = &started.cause {
                 tx.effect_causes.push((first_effect..tx.effects.len(), cause.clone()));
             }
@@ -164,7 +166,7 @@ pub(super) fn run(
             send(tx, &started, tag.clone(), data.clone());
             Value::Bool(true)
         }
-        RunnerWork::Start => {
+        RunnerWork::Start | RunnerWork::Machines(_) => {
             let definition = Definition {
                 id: AutomationId::of_runner(action.jid),
                 kind: DefinitionKind::Runner(Box::new(started)),
@@ -319,7 +321,10 @@ fn fail_calls(
     }
 
     for started in &selected {
-        finish(tx, started, Err(message.to_owned()))?;
+        match tx.index.automations.cloud.operations.get(&started.jid).cloned() {
+            Some(open) => cloud::abandon(tx, open, message)?,
+            None => finish(tx, started, Err(message.to_owned()))?,
+        }
     }
     if selected.is_empty() { Ok(()) } else { history::store_head(tx) }
 }
@@ -371,7 +376,7 @@ fn event_data(started: &StartedRunner) -> Map {
     Map::from_iter([
         ("fun".to_owned(), started.call.name().into()),
         ("jid".to_owned(), started.jid.to_string().into()),
-        ("user".to_owned(), user_of(started).into()),
+        ("user".to_owned(), started.user().into()),
         ("fun_args".to_owned(), history::omit_if_larger(arguments.into(), EVENT_VALUE_BYTES_MAX)),
     ])
 }
@@ -383,16 +388,11 @@ fn tag_of(started: &StartedRunner, suffix: &str) -> String {
     }
 }
 
-fn user_of(started: &StartedRunner) -> &str {
-    let automatic = started.cause.as_ref().map_or(REACTOR_USER, saltern_wire::automation::user_of);
-    started.actor.as_ref().map_or(automatic, |actor| actor.name.as_str())
-}
-
 /// Sends an event on behalf of the operator or rule that made the call.
 fn send(tx: &mut Transaction<'_>, started: &StartedRunner, tag: String, data: Value) {
     let origin = match &started.cause {
         Some(cause) => Origin::Automation(cause.rule.clone()),
-        None => Origin::User(user_of(started).to_owned()),
+        None => Origin::User(started.user().to_owned()),
     };
     let event = SentEvent { tag, data, origin, cause: started.cause.clone(), age_ms: 0 };
     tx.effects.push(Effect::Event(Box::new(event)));

@@ -8,7 +8,7 @@
 //! - A problem that stays, such as a missing permission, is recorded as the action's outcome. The
 //!   other actions run and the cursor moves, so that one bad event cannot block a rule.
 
-use super::{history, runner, schedule, shares, window, workflow};
+use super::{cloud, history, runner, schedule, shares, window, workflow};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -58,6 +58,11 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
     let mut row = fenced_row(tx, step)?;
     if let Some(open) = row.automation.definition.workflow() {
         return workflow::step(tx, open, step);
+    }
+    if let Some(jid) = step.id.runner()
+        && let Some(open) = tx.index.automations.cloud.operations.get(&jid).cloned()
+    {
+        return cloud::step(tx, &row, open, step);
     }
     window::check_step(tx, &row, step)?;
 
@@ -255,7 +260,7 @@ fn check_jobs_and_ids(
                     return Err(runner::jid_taken(call.jid).into());
                 }
                 Action::Runner(call) => {
-                    runners += u64::from(call.work == RunnerWork::Start);
+                    runners += u64::from(call.work.needs_slot());
                     call.jid
                 }
                 Action::OpenJob { .. }

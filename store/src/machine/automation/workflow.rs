@@ -134,7 +134,7 @@ pub(super) fn step(
     match step.workflow.as_deref() {
         Some(WorkflowChange::Orchestration(change)) => orchestration::step(tx, workflow, change)?,
         Some(WorkflowChange::Rollout(action)) => rollout::step(tx, workflow, action)?,
-        None => {}
+        Some(WorkflowChange::MachineJob(_)) | None => {}
     }
     touch(tx, workflow);
     Ok(())
@@ -348,11 +348,12 @@ pub(in crate::machine) fn kill_jobs(tx: &mut Transaction<'_>, workflow: &Workflo
     }
 }
 
-/// Wakes the workflow, if any, that has opened the job `jid`. The job must still be open.
+/// Wakes the workflow or the operation on machines, if any, that has opened the job `jid`. The job
+/// must still be open.
 pub(in crate::machine) fn wake_owner(tx: &mut Transaction<'_>, jid: JobId) {
     if let Some(id) = tx.index.open.get(&jid).and_then(|open| open.rule.as_ref())
         && !tx.woken.contains(id)
-        && id.workflow().is_some()
+        && (id.workflow().is_some() || id.runner().is_some())
     {
         tx.woken.insert(id.clone());
     }

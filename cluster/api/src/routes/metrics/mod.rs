@@ -15,6 +15,7 @@ mod events;
 mod files;
 mod freezes;
 mod health;
+mod machines;
 mod moves;
 mod orchestrations;
 mod output;
@@ -141,6 +142,7 @@ impl Metrics {
         freezes::register(&mut registry, api);
         health::register(&mut registry, api, hosts);
         rollouts::register(&mut registry, api);
+        machines::register(&mut registry, api);
         let rows = api.consensus.tables().automations();
         reactor::register(&mut registry, &rows, statuses, api.consensus.now());
         automations::register(&mut registry, &rows, statuses, api.consensus.now());

@@ -30,7 +30,7 @@ use saltern_wire::Map;
 /// The directory that contains the tables and the `prelude` script.
 pub const TABLES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/faults");
 
-pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];
+pub const TABLES: [&str; 6] = ["files", "system", "packages", "servers", "lxc", "virt"];
 
 const TAGS: [&str; 9] =
     ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "silent", "inert"];

@@ -53,7 +53,7 @@ const MODULES_WITHOUT_PATH_NAME: &str = "alias alternatives cmd cron debconf doc
                                          postgres_extension postgres_group postgres_privileges \
                                          postgres_schema postgres_tablespace postgres_user service \
                                          shadow ssh_auth ssh_known_hosts state supervisord sysctl \
-                                         test timezone user webutil";
+                                         test timezone user virt webutil";
 
 /// One row of `paths.txt`: a call of a function or state in which one path argument leads through a
 /// symbolic link that the test plants.

@@ -12,7 +12,7 @@ use crate::dir::MinionDataDir;
 use saltern_config_loader::Schema;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_tunnel::install::InstallStart;
-use saltern_wire::Map;
+use saltern_wire::{Map, MinionId};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -87,16 +87,34 @@ impl Configuration {
     }
 
     /// Writes the enrolment token for the agent's next start, or deletes it if `token` is `None`.
-    pub(super) fn write_token(&self, token: Option<&str>) -> Result<(), InstallError> {
+    /// Returns whether the file has changed.
+    pub(super) fn write_token(&self, token: Option<&str>) -> Result<bool, InstallError> {
         let path = self.dir.join(TOKEN_FILE);
-        let result = match token {
+        match token {
             Some(token) => {
                 files::put(&path, format!("enrolment_token: {}\n", json!(token)).as_bytes(), 0o600)
             }
             None => files::remove(&path),
-        };
-        result.map(drop)
+        }
     }
+
+    /// Returns whether an installation has given `id` to the host whose root directory is `root`.
+    pub(super) fn is_installed_as(root: &Path, id: &MinionId) -> bool {
+        let text = std::fs::read_to_string(root.join(DIR).join(SETTINGS_FILE)).unwrap_or_default();
+        text.lines().any(|line| line == format!("id: {}", json!(id.as_str())))
+    }
+
+    /// Deletes the token and the settings on the host whose root directory is `root`.
+    pub(super) fn remove(root: &Path) -> Result<(), InstallError> {
+        files::remove(&root.join(DIR).join(TOKEN_FILE))?;
+        files::remove(&root.join(DIR).join(SETTINGS_FILE)).map(drop)
+    }
+}
+
+/// Returns the configuration that the files under `root` give the service now, and its problems.
+pub(super) fn present(root: &Path) -> (Option<Config>, Vec<String>) {
+    let files = Configured::from_dir_without(&root.join(DIR), &[]);
+    files.build(std::iter::empty(), MinionKeys::default(), &crate::grains::hostname())
 }
 
 /// Fails if the configuration in `dir`, or the data directory that it names, is that of another

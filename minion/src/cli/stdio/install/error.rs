@@ -67,6 +67,9 @@ pub(super) enum InstallError {
     #[error("cannot start the agent: {0}")]
     Start(String),
 
+    #[error("cannot stop the agent: {0}")]
+    Stop(String),
+
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 

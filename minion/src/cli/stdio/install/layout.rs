@@ -130,6 +130,13 @@ impl Layout {
         files::put(&unit, format!("{UNIT_HEADER}{text}").as_bytes(), 0o644)
     }
 
+    /// Deletes the unit and the program that an installation has written under `root`.
+    pub(super) fn remove(root: &Path) -> Result<(), InstallError> {
+        let layout = Self { root: root.into(), program: root.join(PROGRAM), needs_unit: false };
+        layout.write_unit()?;
+        layout.remove_own_program().map(drop)
+    }
+
     fn owns_program(&self) -> bool {
         self.program == self.root.join(PROGRAM)
     }

@@ -1,4 +1,5 @@
-//! The host's side of `saltern minion install`, in which the uploaded program installs itself.
+//! The host's side of `saltern minion install`, in which the uploaded program installs itself. A
+//! new machine runs the same installation through [`unattended`].
 //!
 //! All checks come before the first change, so a host that is refused stays as it was.
 //!
@@ -9,8 +10,10 @@ mod configuration;
 mod error;
 mod exclusion;
 mod files;
+mod inittab;
 mod layout;
 mod service;
+pub(in crate::cli) mod unattended;
 
 #[cfg(test)]
 mod tests;
@@ -69,14 +72,14 @@ pub(super) async fn run(
     mut stream: Stream,
     _tunnel: &Tunnel,
 ) -> Result<ExitCode, MinionCliError> {
-    let last_reply = match prepare(start).await {
+    let last_reply = match prepare_uploaded(start).await {
         Ok(Prepared { installation, fingerprint, lock: _lock }) => {
             let exchange = installation.serve(fingerprint, &mut stream).await;
 
             // The agent has read the token at its start, and no later start may need it.
             let removal = installation.configuration.write_token(None);
             let reply = exchange.map_err(MinionCliError::other)?;
-            removal.map_or_else(|error| failure(&error, Vec::new()), |()| reply)
+            removal.map_or_else(|error| failure(&error, Vec::new()), |_| reply)
         }
         Err(error) => failure(&error, Vec::new()),
     };
@@ -85,15 +88,23 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits for other installations, and checks that this host can run the agent as `start` describes.
-async fn prepare(start: InstallStart) -> Result<Prepared, InstallError> {
-    if !rustix::process::geteuid().is_root() {
-        return Err(InstallError::NotRoot);
-    }
+fn require_root() -> Result<(), InstallError> {
+    if rustix::process::geteuid().is_root() { Ok(()) } else { Err(InstallError::NotRoot) }
+}
+
+/// Prepares the installation of a program that was uploaded over SSH.
+async fn prepare_uploaded(start: InstallStart) -> Result<Prepared, InstallError> {
+    require_root()?;
 
     // The login has put this program into a directory that only root can open.
     let program = std::env::current_exe().map_err(InstallError::OwnProgram)?;
-    let lock = exclusion::lock(program.parent().unwrap_or(&program), exclusion::WAIT_MAX).await?;
+    prepare(start, program.parent().unwrap_or(&program)).await
+}
+
+/// Waits for other installations that lock the private directory `lock_dir`, and checks that this
+/// host can run the agent as `start` describes.
+async fn prepare(start: InstallStart, lock_dir: &Path) -> Result<Prepared, InstallError> {
+    let lock = exclusion::lock(lock_dir, exclusion::WAIT_MAX).await?;
 
     let (installation, fingerprint) = blocking(move || {
         let installation = Installation::check(Path::new("/"), &start)?;
@@ -188,9 +199,9 @@ impl Installation {
         let program_change = self.layout.write_program(program, self.data_dir())?;
         let has_new_unit = self.layout.write_unit()? || was_interrupted;
         let has_new_settings = self.configuration.write()?;
-        self.configuration.write_token(token)?;
+        let has_new_token = self.configuration.write_token(token)? && token.is_some();
 
-        let is_configured = has_new_unit || has_new_settings || token.is_some();
+        let is_configured = has_new_unit || has_new_settings || has_new_token;
         let otherwise = if is_configured { Change::Configured } else { Change::Unchanged };
         Ok(Written { change: program_change.unwrap_or(otherwise), has_new_unit })
     }

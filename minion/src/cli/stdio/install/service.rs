@@ -3,6 +3,7 @@
 use super::error::InstallError;
 use super::files;
 use crate::dir::{DataDirError, lock};
+use futures::FutureExt;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_tunnel::install::LOG_LINES_MAX;
 use std::fs::{self, File};
@@ -115,6 +116,18 @@ impl Service {
         }
     }
 
+    /// Stops the agent if it is running, and keeps systemd from starting it at boot.
+    pub(super) async fn disable(self, data_dir: &Path) -> Result<(), InstallError> {
+        let result = match self {
+            Self::Systemd => systemctl(&["disable", "--now", UNIT_NAME]).await.map(drop),
+            Self::Background => within_limit(stop_in_background(data_dir).map(Ok)).await,
+        };
+        if let Err(InstallError::Start(cause)) = result {
+            return Err(InstallError::Stop(cause));
+        }
+        result
+    }
+
     /// Returns the last lines of the agent's log, or none if it cannot be read.
     pub(super) async fn log(self) -> Vec<String> {
         let bytes = match self {
@@ -165,8 +178,8 @@ async fn within_limit<T>(
     })
 }
 
-/// Stops the agent that uses `data_dir`, and starts `program` so that it outlives this login.
-async fn restart_in_background(program: &Path, data_dir: &Path) -> Result<(), InstallError> {
+/// Stops the agent that uses `data_dir`, and waits until it has exited.
+async fn stop_in_background(data_dir: &Path) {
     if let Some(pid) = background_agent(data_dir) {
         // The signal fails if the agent has just exited by itself.
         let _ = kill_process(pid, Signal::TERM);
@@ -174,6 +187,11 @@ async fn restart_in_background(program: &Path, data_dir: &Path) -> Result<(), In
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Stops the agent that uses `data_dir`, and starts `program` so that it outlives this login.
+async fn restart_in_background(program: &Path, data_dir: &Path) -> Result<(), InstallError> {
+    stop_in_background(data_dir).await;
 
     let log_path = Path::new(BACKGROUND_LOG);
     files::create_dir(log_path.parent().unwrap_or(log_path), 0o755)?;

@@ -221,6 +221,24 @@ fn a_host_without_systemd_needs_the_operators_consent() {
 }
 
 #[test]
+fn only_the_init_of_busybox_gets_an_entry_and_it_gets_only_one() {
+    let root = Root::new();
+    let add = || inittab::add(root.0.path(), Path::new("/usr/bin/saltern-minion")).unwrap();
+    root.write("etc/inittab", "::sysinit:/etc/rc");
+    root.write("proc/1/comm", "init");
+    assert!(!add());
+
+    std::os::unix::fs::symlink("/bin/busybox", root.path("proc/1/exe")).unwrap();
+    assert!(add());
+    assert!(add());
+
+    let entry = "::once:/usr/bin/saltern-minion run 2>>/var/log/saltern-minion.log";
+    assert_eq!(root.read("etc/inittab"), format!("::sysinit:/etc/rc\n{entry}\n"));
+    inittab::remove(root.0.path()).unwrap();
+    assert_eq!(root.read("etc/inittab"), "::sysinit:/etc/rc\n");
+}
+
+#[test]
 fn a_file_that_cannot_be_written_is_named() {
     let root = Root::new();
     root.write("usr", "not a directory");

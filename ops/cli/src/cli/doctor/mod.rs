@@ -14,6 +14,7 @@ mod congestion;
 mod disks;
 mod holds;
 mod judge;
+mod machines;
 mod minion_events;
 mod orchestrations;
 mod pillar;
@@ -215,6 +216,11 @@ pub(super) async fn examine(
     let newest = client.get::<OrchestrationPage>("/v1/orchestrations", "limit=1000");
     if let Ok(newest) = newest.await {
         findings.extend(orchestrations::judge(&newest.value.orchestrations, newest.as_of));
+    }
+
+    // An error is ignored, because an older master has no machines.
+    if let Ok(list) = client.get("/v1/machines", "").await {
+        findings.extend(machines::judge(&list.value, list.as_of));
     }
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.

@@ -6,3 +6,8 @@ mod installations;
 mod machine;
 mod salt_keys;
 mod targets;
+
+#[test]
+fn the_machines_tutorial_works_as_written() -> anyhow::Result<()> {
+    crate::operator::tutorials::check_machines_tutorial()
+}

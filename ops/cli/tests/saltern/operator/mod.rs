@@ -15,7 +15,7 @@
 mod api_errors;
 mod runbooks;
 mod schema;
-mod tutorials;
+pub mod tutorials;
 
 use anyhow::{Context, bail};
 use saltern_lab::fleet::FleetPlan;

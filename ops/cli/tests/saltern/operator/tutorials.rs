@@ -3,8 +3,8 @@
 //! The `sh` and `console` blocks of the tutorials on a cluster run in one shell, in the order of
 //! `SUMMARY.md`. The shell has its own network and PID namespaces, so the tutorials' fixed ports
 //! are free and no process outlives it. The tutorial on `salt-ssh` has a shell of its own, and a
-//! throwaway host. Only `ops/setup` and `cargo` do nothing. The compiled programs are linked to the
-//! place where Cargo would have put them.
+//! throwaway host. The one on machines runs on a throwaway hypervisor. Only `ops/setup` and `cargo`
+//! do nothing. The compiled programs are linked to the place where Cargo would have put them.
 //!
 //! The pages are the only source of expectations:
 //!
@@ -27,6 +27,13 @@ use std::sync::LazyLock;
 /// The tutorial that needs a host instead of a cluster.
 const SSH_TUTORIAL: &str = "tutorials/salt-ssh.md";
 
+/// The tutorial that needs LXC, and starts a cluster of its own.
+const MACHINES_TUTORIAL: &str = "tutorials/machines.md";
+
+/// The shell code that gives the hypervisor the network that Debian's package of LXC sets up.
+const START_LXC_NETWORK: &str =
+    "sed -i s/br0/lxcbr0/ /etc/lxc/default.conf; /usr/libexec/lxc/lxc-net start";
+
 /// The line that the script prints before each step, to separate their output.
 const STEP_SEPARATOR: &str = "---- step ----";
 
@@ -39,7 +46,7 @@ const SLEEPS_MAX: u32 = 120;
 
 /// The patterns of the values that differ between runs, each with its replacement. Other numbers,
 /// such as counts of minions and exit codes, must be the same as on the page.
-const VARYING_VALUES: [(&str, &str); 7] = [
+const VARYING_VALUES: [(&str, &str); 8] = [
     (r"/\S*/tmp\.[[:alnum:]]{10}", "<directory>"),
     (r"(\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d(\.\d+)?Z?", "<time>"),
     (r" +(less than )?\d+(\.\d+)? m?s\b", " <duration>"),
@@ -47,6 +54,8 @@ const VARYING_VALUES: [(&str, &str); 7] = [
     (r"\b[0-9a-f]{12,}\b", "<id>"),
     (r"\blog index \d+", "log index <number>"),
     (r"\b\d+ bytes\b", "<number> bytes"),
+    // The addresses that LXC gives to containers.
+    (r"\b10\.0\.3\.\d+", "<address>"),
     // The reader of the pages is called ada. In the test's namespace, the user is root.
     (r"\b(ada|root)$", "<user>"),
 ];
@@ -263,7 +272,7 @@ fn tutorials_work_as_written() -> anyhow::Result<()> {
          `ops/test` skips this test on such machines"
     );
 
-    let steps = read_tutorials(|page| page != SSH_TUTORIAL)?;
+    let steps = read_tutorials(|page| page != SSH_TUTORIAL && page != MACHINES_TUTORIAL)?;
     check_steps(isolated_shell(&["--net"]), "ip link set lo up", &steps)
 }
 
@@ -286,6 +295,27 @@ fn the_ssh_tutorial_works_as_written() -> anyhow::Result<()> {
         ensure!(!host.path(path).exists(), "the tutorial left {path} on the host");
     }
     Ok(())
+}
+
+/// Runs the tutorial on machines, with real containers. Fails like [`check_steps`].
+pub fn check_machines_tutorial() -> anyhow::Result<()> {
+    let built = Binaries::find()?;
+    let programs = built.cli.parent().context("a directory")?.display();
+
+    // The hypervisor passes on neither files nor variables by itself.
+    let enter = r#"exec "$0" -w "$HOME" "${@:1:$#-1}" \
+        env --chdir "$HOME" HOME="$HOME" TMPDIR="$HOME" NO_COLOR=1 bash -c "${!#}""#;
+    let mut shell = Command::new("bash");
+    shell.args(["-c", enter, concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt/hypervisor")]);
+    shell.arg(format!("-m{programs}"));
+    shell.args(option_env!("ROCKSDB_LIB_DIR").map(|directory| format!("-m{directory}")));
+
+    // `check_steps` changes HOME, from which the hypervisor would find its image.
+    let home = std::env::var("HOME")?;
+    shell.env("XDG_CACHE_HOME", std::env::var("XDG_CACHE_HOME").unwrap_or(home + "/.cache"));
+
+    let steps = read_tutorials(|page| page == MACHINES_TUTORIAL)?;
+    check_steps(shell, &format!("{START_LXC_NETWORK}; PATH={programs}:$PATH"), &steps)
 }
 
 /// Runs the shell code `preparation` and then `steps` in `shell`. Fails if a step fails or prints

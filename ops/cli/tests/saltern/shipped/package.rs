@@ -173,7 +173,7 @@ fn check_installed_files(scratch: &Path) {
 
     // Salt's program names are links to ours. They are kept out of `/usr/bin`, so that Salt's own
     // package can be installed too.
-    for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp", "salt-ssh"] {
+    for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp", "salt-ssh", "salt-cloud"] {
         let link = scratch.join("usr/lib/saltern/bin").join(name);
         let target = std::fs::canonicalize(&link)
             .unwrap_or_else(|error| panic!("{}: {error}", link.display()));

@@ -24,6 +24,8 @@ mod grains;
 mod hosts;
 mod http;
 mod ini;
+mod lxc;
+mod machine;
 mod mine;
 mod mount;
 mod network;
@@ -44,6 +46,7 @@ mod sysctl;
 mod system;
 mod test;
 mod timezone;
+mod virt;
 
 use super::Entry;
 
@@ -69,6 +72,8 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     hosts::ROWS,
     http::ROWS,
     ini::ROWS,
+    lxc::ROWS,
+    machine::ROWS,
     mine::ROWS,
     mount::ROWS,
     network::ROWS,
@@ -89,4 +94,5 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     system::ROWS,
     test::ROWS,
     timezone::ROWS,
+    virt::ROWS,
 ];

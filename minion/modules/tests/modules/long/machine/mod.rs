@@ -4,7 +4,9 @@
 mod databases;
 mod docker;
 mod faults;
+mod lxc;
 mod programs;
+mod virt;
 
 use crate::files::sandbox::{Sandbox, with};
 use crate::system::scenarios::run_scenario;
@@ -36,6 +38,29 @@ fn run_salt_tool(program: &str, arguments: &[String]) -> String {
         [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     assert!(output.status.success(), "{stdout:.3000}\n{stderr}");
     stdout + &stderr
+}
+
+/// Runs `scenario` as root in `jepsen/salt/hypervisor`, which has LXC and libvirt.
+///
+/// Outside of it, this function reruns the current test there, and asserts that the test passed.
+fn on_hypervisor(scenario: impl FnOnce(&Sandbox)) {
+    const TEST_PATH: &str = "/opt/hypervisor-test";
+
+    let program = std::env::current_exe().expect("this program");
+    if program == Path::new(TEST_PATH) {
+        let mut machine = Sandbox::new("true");
+        machine.host = host_handle(&machine, "Debian", "/");
+        scenario(&machine);
+        return;
+    }
+
+    let thread = std::thread::current();
+    let name = thread.name().expect("the test");
+    let mut arguments =
+        vec![format!("-m{REPOSITORY}"), format!("-m{}:{TEST_PATH}", program.display())];
+    arguments.extend([TEST_PATH, "--nocapture", "--exact", name].map(Into::into));
+    let output = run_salt_tool("hypervisor", &arguments);
+    assert!(output.contains(" 1 passed"), "{output}");
 }
 
 /// Runs `scenario` as root on a throwaway machine, after the script `prepare` has set up `subject`

@@ -149,7 +149,7 @@ fn frame(hosts: &[Host], stages: &[Stage]) -> Frame {
 }
 
 /// Returns the addresses for sessions of the masters that have finished joining.
-fn advertised_masters(status: &ClusterStatus) -> Vec<Address> {
+pub(in crate::cli) fn advertised_masters(status: &ClusterStatus) -> Vec<Address> {
     let members = status.members.iter().filter(|member| member.state != MasterState::Joining);
     members.map(|member| member.endpoints.session.clone()).collect()
 }

@@ -3,6 +3,8 @@
 //!
 //! The commands that enrol hosts over SSH use [`MinionToken`] and [`needs_token`].
 
+mod user_data;
+
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -21,6 +23,7 @@ use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use user_data::UserDataArgs;
 
 const PATH: &str = "/v1/enrolments";
 
@@ -37,7 +40,9 @@ pub enum EnrolmentCommand {
     /// Create a token with which new minions are accepted automatically
     ///
     /// Set it as `enrolment_token` in the minion's configuration. The token is printed only once.
-    #[command(after_help = "Example:\n  saltern enrolment token 'web-*' --uses 20 --ttl 1d")]
+    #[command(after_help = "Examples:\n  saltern enrolment token 'web-*' --uses 20 --ttl 1d\n  \
+                            saltern enrolment token 'web-*' --cloud-init --grain role=web \
+                            --highstate")]
     Token {
         /// A glob of the minion ids that may use the token. Keep it narrow, because a minion
         /// chooses its own id and receives the pillar for that id
@@ -48,6 +53,8 @@ pub enum EnrolmentCommand {
         /// How long the token is valid, at most 366d
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
+        #[command(flatten)]
+        user_data: UserDataArgs,
     },
     /// Accept new minions automatically if a grain has one of the allowed values
     ///
@@ -88,8 +95,18 @@ pub enum EnrolmentCommand {
 /// cannot be written.
 pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        EnrolmentCommand::Token { minions, uses, ttl } => {
-            let token = create_token(minions, uses, ttl, &mut session.client).await?;
+        EnrolmentCommand::Token { minions, uses, ttl, user_data } => {
+            // The user data comes first, so that its failure leaves no token behind.
+            let token = EnrolmentSecret::from_random(session.client.random_bytes());
+            let user_data = user_data.render(&token, session).await?;
+            register_token(&token, minions, uses, ttl, &mut session.client).await?;
+
+            if let Some(user_data) = user_data {
+                session.screen.show(&user_data)?;
+                session.screen.note("This user data contains the token, so keep it private.")?;
+                return Ok(0);
+            }
+
             session.screen.show(&EnrolmentTokenPage(token))?;
             session.screen.note(
                 "This token is shown only once. Set it as enrolment_token in the minion's \
@@ -144,8 +161,11 @@ impl MinionToken {
     /// Registers a new token for `minion`. Fails if the caller may not enrol minions, or if the
     /// request fails.
     pub(super) async fn issue(minion: &MinionId, client: &mut Client) -> Result<Self, CliError> {
+        let token = EnrolmentSecret::from_random(client.random_bytes());
+
         // An id has no wildcards, so as a glob it matches only itself.
-        create_token(minion.to_string(), 1, MINION_TOKEN_TTL, client).await.map(Self)
+        register_token(&token, minion.to_string(), 1, MINION_TOKEN_TTL, client).await?;
+        Ok(Self(token))
     }
 
     /// Returns the value for the minion's key `enrolment_token`. It must not be printed or logged.
@@ -209,20 +229,19 @@ pub(super) fn parse_master(text: &str) -> Result<Address, AddressError> {
     Address::parse(text, Some(SESSION_PORT_DEFAULT))
 }
 
-/// Generates a token for the ids that match the glob `minions`, and registers only its public key
-/// with the masters.
-async fn create_token(
+/// Registers `token` for the ids that match the glob `minions`. Only its public key is sent.
+async fn register_token(
+    token: &EnrolmentSecret,
     minions: String,
     uses: u32,
     ttl: Duration,
     client: &mut Client,
-) -> Result<EnrolmentSecret, CliError> {
-    let token = EnrolmentSecret::from_random(client.random_bytes());
+) -> Result<(), CliError> {
     let keys = vec![token.public_key()];
     let ttl_ms = Some(cast::millis(ttl));
     let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
     client.post::<_, Vec<TokenId>>(PATH, &request).await?;
-    Ok(token)
+    Ok(())
 }
 
 async fn list(session: &mut Session) -> Result<Enrolments, CliError> {

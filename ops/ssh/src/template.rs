@@ -1,0 +1,129 @@
+//! Renders a file of Jinja and YAML on the operator's machine, such as a roster or a map of
+//! machines.
+//!
+//! The template may import files. It has no grains and no pillar, and cannot call functions that
+//! use the machine.
+
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+use saltern_sls::data::{self, from_json};
+use saltern_sls::{BASE, Document, Minion, Renderer, Tree};
+use saltern_wire::Value;
+use saltern_wire::function::Invocation;
+use saltern_wire::io::{Clock, Entropy, draw};
+use serde_json::json;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The maximum size of a template or of a file that it includes, in bytes. It has room for 100,000
+/// hosts.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// The services that a template gets.
+pub struct TemplateHost {
+    /// The word for the file in messages, such as `roster`.
+    pub noun: &'static str,
+    /// The source of the current time.
+    pub clock: Arc<dyn Clock>,
+    /// The source of random numbers.
+    pub entropy: Arc<dyn Entropy>,
+}
+
+/// The directories from which a template imports files. The first one that has a file wins.
+struct ImportDirs(Vec<PathBuf>);
+
+/// Reads a roster or a file that it includes. Fails if it is too large or not UTF-8.
+///
+/// Fails if the file cannot be read, is not UTF-8 or is larger than 16 MiB.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if text.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
+    }
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+}
+
+/// Renders `source`, which is the content of the file at `path`. It imports files from its own
+/// directory, or else from `file_roots`.
+///
+/// Fails if the Jinja or the YAML is invalid, or needs Salt's Python.
+pub fn render(
+    path: &Path,
+    source: &str,
+    file_roots: &[PathBuf],
+    host: TemplateHost,
+) -> Result<Document, saltern_sls::Error> {
+    let noun = host.noun;
+    let dirs = path.parent().map(Path::to_path_buf).into_iter().chain(file_roots.iter().cloned());
+    let empty = || from_json(&json!({}), false);
+    let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
+    let renderer = Renderer::new(Arc::new(ImportDirs(dirs.collect())), Arc::new(host), &minion);
+
+    let name = file_name(path);
+    let rendered = renderer.render_document(BASE, "", &name, source, &data::Value::UNDEFINED);
+    rendered.map_err(|mut error| {
+        if error.needs_bridge() {
+            let feature = error.message.replace(saltern_sls::USE_BRIDGE, "is not available");
+            error.message = format!("{feature}; a {noun} can use only Jinja and YAML or JSON");
+        }
+        error
+    })
+}
+
+/// Formats a `location` in the template at `path`, or in a file that it imports, as `FILE:LINE`.
+pub fn origin(path: &Path, location: &saltern_sls::SourceLocation) -> String {
+    if location.file.is_empty() {
+        path.display().to_string()
+    } else if location.file == file_name(path) {
+        format!("{}:{}", path.display(), location.line)
+    } else {
+        location.to_string()
+    }
+}
+
+pub(crate) fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl Tree for ImportDirs {
+    fn environments(&self) -> Vec<String> {
+        vec![BASE.into()]
+    }
+
+    fn read(&self, _environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        let file = self.0.iter().map(|dir| dir.join(path)).find(|file| file.is_file());
+        file.map(|file| read_text(&file).map(String::into_bytes)).transpose()
+    }
+
+    fn list(&self, _environment: &str) -> io::Result<Vec<String>> {
+        Err(io::Error::other("this template cannot list files; import each one by its name"))
+    }
+}
+
+impl saltern_sls::Host for TemplateHost {
+    fn has_function(&self, _function: &str) -> bool {
+        false
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        Err(saltern_sls::Error::not_built_in(saltern_sls::Feature::Function, call.function))
+    }
+
+    fn now(&self) -> ZonedDateTime {
+        let now = Timestamp::from_microsecond(self.clock.wall_unix_micros().cast_signed());
+        now.unwrap_or_default().to_zoned_datetime(TimeZone::system())
+    }
+
+    fn random(&self) -> u64 {
+        u64::from_be_bytes(draw(&*self.entropy))
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        if !matches!(level, "debug" | "trace" | "info") {
+            saltern_pubsub::stdio::print_error(format_args!("{}: {level}: {message}", self.noun));
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! The rows of `machine.*`.
+//!
+//! A direct call bypasses the permissions for machines, and chooses the masters that a new machine
+//! trusts. So both functions count as running code.
+
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
+
+pub(super) const ROWS: &[Entry] = &[
+    Entry {
+        name: "machine.change",
+        parameters: parameters!("request"),
+        runner: Runner::Engine,
+        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "machine.inspect",
+        parameters: parameters!("request"),
+        runner: Runner::Engine,
+        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+    },
+];

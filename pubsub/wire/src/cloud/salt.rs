@@ -1,0 +1,86 @@
+//! The results of operations in the shapes that Salt's `cloud` runners and `salt-cloud` return.
+//!
+//! Creating returns `{name: details}`. Everything else returns
+//! `{provider: {driver: {name: details}}}`. In Salt, the details depend on the driver. Here they
+//! are always the fields of Salt's `list_nodes`.
+
+use super::operation::{MachineTask, TaskStatus};
+use super::{MachineRequest, Operation};
+use crate::Value;
+use serde_json::json;
+
+impl Operation {
+    /// Returns the result of the runner call behind a finished operation.
+    ///
+    /// Fails if any part of the operation has failed. The message has one line for each error and
+    /// for each failed machine.
+    pub fn runner_result(&self) -> Result<Value, String> {
+        if !self.has_failed() {
+            return Ok(self.salt_value());
+        }
+
+        let failed = self.tasks.iter().filter(|task| task.status == TaskStatus::Failed);
+        let mut lines = self.errors.clone();
+        lines.extend(failed.map(|task| format!("{}: {}", task.name, reason(task))));
+        Err(lines.join("\n"))
+    }
+
+    /// Returns the machines of a finished operation in Salt's shape. A machine that has failed or
+    /// was skipped has only the key `Error`. [`Self::errors`] are not included.
+    pub fn salt_value(&self) -> Value {
+        let mut value = json!({});
+        let mut not_found = Vec::new();
+        for task in &self.tasks {
+            let name = task.name.as_str();
+            match &task.provider {
+                Some(provider) if self.request.as_apply().is_none() => {
+                    value[&provider.name][&provider.driver][name] = self.details(task);
+                }
+                None if self.request.as_apply().is_none() => not_found.push(name),
+                Some(_) | None => value[name] = self.details(task),
+            }
+        }
+
+        if !not_found.is_empty() {
+            value["Not Found"] = not_found.into();
+        }
+        value
+    }
+
+    fn details(&self, task: &MachineTask) -> Value {
+        if matches!(task.status, TaskStatus::Failed | TaskStatus::Skipped) {
+            return json!({"Error": reason(task)});
+        }
+
+        let mut details = match task.instances.first() {
+            Some(instance) => json!({
+                "name": task.name,
+                "id": instance.id,
+                "image": instance.image,
+                "size": instance.size,
+                "state": instance.state,
+                "private_ips": instance.private_ips,
+                "public_ips": instance.public_ips,
+            }),
+            None => json!({"name": task.name, "state": "absent"}),
+        };
+
+        // The task of a destroyed machine keeps the instance as it was before.
+        if matches!(self.request, MachineRequest::Destroy(_)) {
+            details["state"] = "destroyed".into();
+        }
+        if let Some(apply) = self.request.as_apply() {
+            if task.status == TaskStatus::Unchanged {
+                details["Message"] = "Already exists".into();
+            } else if apply.test {
+                details["Message"] = "Would be created".into();
+            }
+        }
+        details
+    }
+}
+
+/// Returns why `task` has failed or was skipped.
+fn reason(task: &MachineTask) -> &str {
+    task.comment.as_deref().unwrap_or("not attempted, because another part of the request failed")
+}

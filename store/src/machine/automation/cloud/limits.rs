@@ -1,0 +1,91 @@
+//! The limits on the replies of cloud minions.
+//!
+//! Every master copies parts of a reply into each row, task and event. Without these limits, one
+//! return could exhaust the memory of all masters, and do so again when they replay the log.
+
+use saltern_wire::cloud::driver::{ChangeReply, InspectReply, Outcome};
+use saltern_wire::cloud::{Instance, MachineId};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// The maximum number of providers of one cloud minion. Each listing is compared with all machines.
+const PROVIDERS_MAX: usize = 256;
+
+/// The maximum number of profiles of one cloud minion. They are searched for each invalid machine.
+const PROFILES_MAX: usize = 10_000;
+
+/// The maximum length of the name of a provider, a driver or a profile.
+const NAME_BYTES_MAX: usize = 255;
+
+/// The maximum size of all instances of one machine, in bytes of JSON. An instance with the 750
+/// addresses that EC2 allows still fits.
+const INSTANCES_BYTES_MAX: usize = 32 * 1024;
+
+/// The reply of a cloud minion to one of its two jobs.
+pub(super) trait Reply: DeserializeOwned {
+    /// Fails with a message for the operator if a part of the reply is too large to store.
+    fn check_limits(&self) -> Result<(), String>;
+}
+
+impl Reply for InspectReply {
+    fn check_limits(&self) -> Result<(), String> {
+        let profiles: usize = self.providers.values().map(|report| report.profiles.len()).sum();
+        if self.providers.len() > PROVIDERS_MAX || profiles > PROFILES_MAX {
+            return Err(format!(
+                "it serves more than {PROVIDERS_MAX} providers or {PROFILES_MAX} profiles; move \
+                 some to another cloud minion"
+            ));
+        }
+
+        for (name, report) in &self.providers {
+            [name, &report.driver]
+                .into_iter()
+                .chain(&report.profiles)
+                .try_for_each(|name| check_name(name))?;
+            if let Some(Ok(instances)) = &report.listing {
+                check_instances(instances.iter().map(|instance| (instance.machine, instance)))?;
+            }
+        }
+        self.machines.values().flatten().try_for_each(|machine| check_name(&machine.provider))
+    }
+}
+
+impl Reply for ChangeReply {
+    fn check_limits(&self) -> Result<(), String> {
+        for (id, outcome) in self {
+            if let Outcome::Done(instances) = outcome {
+                check_instances(instances.iter().map(|instance| (*id, instance)))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(format!(
+            "the name {name:.40}… has more than {NAME_BYTES_MAX} bytes; shorten it"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks the size of `instances`, each of which comes with the machine that would store it.
+fn check_instances<'a>(
+    instances: impl Iterator<Item = (MachineId, &'a Instance)>,
+) -> Result<(), String> {
+    let mut sizes: BTreeMap<MachineId, usize> = BTreeMap::new();
+    for (machine, instance) in instances {
+        let size = sizes.entry(machine).or_default();
+        *size += json!(instance).to_string().len();
+        if *size > INSTANCES_BYTES_MAX {
+            return Err(format!(
+                "the details of the instances of {} have more than {INSTANCES_BYTES_MAX} bytes; \
+                 check them at the provider",
+                instance.name
+            ));
+        }
+    }
+    Ok(())
+}
