@@ -8,6 +8,7 @@ mod consensus;
 mod files;
 mod jobs;
 mod long;
+mod machines;
 mod members;
 mod minions;
 mod security;

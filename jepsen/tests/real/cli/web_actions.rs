@@ -1,5 +1,6 @@
 //! Tests the actions of the web UI in a real browser: plans, rollouts, checks for drift, jobs,
-//! saved commands and tokens. Each step checks its effect on the hosts or through the command line.
+//! saved commands, tokens and machines. Each step checks its effect on the hosts or through the
+//! command line.
 //!
 //! With `SALTERN_SCREENSHOTS=DIR`, the test saves its pages in both colour schemes, at two widths.
 
@@ -54,6 +55,7 @@ async fn an_operator_plans_applies_rolls_out_and_runs_from_the_browser() -> anyh
         visit.save_run_and_delete_a_command()?;
         visit.create_and_revoke_a_token()?;
         visit.read_the_secrets_and_the_audit_log()?;
+        visit.create_stop_and_destroy_machines()?;
 
         let complaints = visit.browser.take_page_errors();
         ensure!(complaints.is_empty(), "{complaints:?}");
@@ -96,6 +98,64 @@ impl Visit {
         self.activate("#do", "Rollout 2")?;
         self.browser.wait_for("succeeded")?;
         self.check_files(["two", "two"])
+    }
+
+    /// Uses the documented example of the `program` driver, which keeps a file for each instance.
+    fn create_stop_and_destroy_machines(&mut self) -> anyhow::Result<()> {
+        self.open("/ui/machines")?;
+        self.check_page("machines-empty")?;
+        let instances = self.configure_a_provider()?;
+        self.open("/ui/machines")?;
+        self.finish_operation("#refresh")?;
+
+        self.fill("#names", "web-1 web-2")?;
+        self.fill("#island", "staging")?;
+        self.activate("#create", "Create 2 machines?")?;
+        self.finish_operation("#do")?;
+        self.activate("[aria-label='Stop web-2']", "Stop 1 machine?")?;
+        self.finish_operation("#do")?;
+        self.shell.check_output("cat $LAB/instances/*.json", 0, &["running", "stopped"])?;
+        self.check_page("machines")?;
+
+        self.activate(".heading a", "Destroy 2 machines?")?;
+        self.check_page("machines-destroy")?;
+        self.finish_operation("#do")?;
+        self.browser.wait_for("No machines found")?;
+        ensure!(std::fs::read_dir(instances)?.next().is_none(), "an instance is left");
+        Ok(())
+    }
+
+    /// Makes `minion-1` a cloud minion, and returns the directory of its provider's instances.
+    fn configure_a_provider(&self) -> anyhow::Result<PathBuf> {
+        let instances = self.dir.join("instances");
+        let program =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/docs/reference/cloud-program.py");
+        let cloud = json!({"cloud": {
+            "providers": {"lab": {
+                "driver": "program",
+                "program": program,
+                "options": {"directory": instances},
+            }},
+            "profiles": {"small": {"provider": "lab", "image": "debian", "deploy": false}},
+        }});
+
+        let pillar = self.dir.join("cloud-pillar");
+        std::fs::create_dir(&instances)?;
+        std::fs::create_dir(&pillar)?;
+        std::fs::write(pillar.join("top.sls"), "base: {minion-1: [cloud]}")?;
+        std::fs::write(pillar.join("cloud.sls"), cloud.to_string())?;
+        self.shell.retry("saltern files push --pillar $LAB/cloud-pillar")?;
+        self.shell.retry(r#"saltern config set cloud_minions '["minion-1"]'"#)?;
+        Ok(instances)
+    }
+
+    /// Starts an operation with the button `selector`, waits for its success, and opens the list of
+    /// machines.
+    fn finish_operation(&mut self, selector: &str) -> anyhow::Result<()> {
+        self.activate(selector, "Operation 2")?;
+        self.browser.wait_for("succeeded")?;
+        self.check_page("machines-operation")?;
+        self.open("/ui/machines")
     }
 
     fn check_for_drift(&mut self) -> anyhow::Result<()> {

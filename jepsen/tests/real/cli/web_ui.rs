@@ -25,6 +25,7 @@ const PAGES: &[&str] = &[
     "/ui/minions",
     "/ui/statistics",
     "/ui/keys",
+    "/ui/machines",
     "/ui/jobs",
     "/ui/run",
     "/ui/rollouts",

@@ -1,7 +1,10 @@
 //! Tests at full size, which only `ops/test --all` runs.
 
+mod cloud_init;
+mod clouds;
 mod commits;
 mod install;
+mod lxc;
 mod machine;
 mod pillar;
 mod plan;
@@ -9,3 +12,4 @@ mod revisions;
 mod runs;
 mod sources;
 mod ssh;
+mod virt;

@@ -1,6 +1,7 @@
 //! Hosts without an agent, which are reached through a real OpenSSH server in a throwaway root.
 
 mod attach;
+mod bootstrap;
 mod call;
 pub mod caller;
 mod commands;
@@ -8,4 +9,5 @@ mod hostile;
 mod install;
 mod login;
 mod login_failures;
+mod saltify;
 mod static_minion;

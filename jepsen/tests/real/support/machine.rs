@@ -12,9 +12,13 @@ use std::cell::Cell;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
 pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// The time that one script may take. Installing packages takes minutes on a busy machine.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the test `name` again inside a new private network. `packages` are the Debian packages that
 /// its machines will install.
@@ -25,6 +29,17 @@ pub fn run_in_network(name: &str, packages: &[&str]) -> anyhow::Result<()> {
     let mut prepare = script("machine");
     let output =
         prepare.args(packages.iter().map(|name| format!("-p{name}"))).arg("true").output()?;
+    ensure!(output.status.success(), "{}", describe_output(&output));
+
+    namespace::run_under(script("network"), name)
+}
+
+/// Runs the test `name` again inside a new private network, in which it can call
+/// [`Machine::start_hypervisor`].
+///
+/// Fails if the hypervisor's image cannot be built, or if the test fails.
+pub fn run_with_hypervisor(name: &str) -> anyhow::Result<()> {
+    let output = script("hypervisor-image").output()?;
     ensure!(output.status.success(), "{}", describe_output(&output));
 
     namespace::run_under(script("network"), name)
@@ -51,9 +66,29 @@ impl Machine {
     ///
     /// Fails if the machine does not come up.
     pub async fn start(name: &str, host: u8, options: &[String]) -> anyhow::Result<Self> {
+        Self::serve(script("machine").args(["-r", "-x."]), name, host, options).await
+    }
+
+    /// Starts a machine like [`Machine::start`], but with `jepsen/salt/hypervisor`. The machine can
+    /// run LXC containers and libvirt guests. It runs no systemd and cannot reboot.
+    pub async fn start_hypervisor(
+        name: &str,
+        host: u8,
+        options: &[String],
+    ) -> anyhow::Result<Self> {
+        Self::serve(&mut script("hypervisor"), name, host, options).await
+    }
+
+    /// Starts `script` with the command `serve`, and waits until the machine takes requests.
+    async fn serve(
+        script: &mut Command,
+        name: &str,
+        host: u8,
+        options: &[String],
+    ) -> anyhow::Result<Self> {
         let requests = tempfile::tempdir()?;
-        let process = script("machine")
-            .args(["-r", "-x.", "-n", name, "-a", &host.to_string()])
+        let process = script
+            .args(["-n", name, "-a", &host.to_string()])
             .arg(format!("-w{}:/machine/requests", requests.path().display()))
             .args(options)
             .args(["serve", "/machine/requests"])
@@ -74,7 +109,14 @@ impl Machine {
     pub async fn run(&self, lines: &str) -> anyhow::Result<String> {
         let request = self.send(lines)?;
         let read = |extension| fs::read_to_string(request.with_extension(extension));
-        let code = eventually(async || Ok(read("code")?)).await;
+        let finished = async {
+            loop {
+                if let Ok(code) = eventually(async || Ok(read("code")?)).await {
+                    return code;
+                }
+            }
+        };
+        let code = tokio::time::timeout(SCRIPT_TIMEOUT, finished).await;
         let code = code.with_context(|| format!("the machine did not finish `{lines}`"))?;
 
         let output = read("out")?;

@@ -1,5 +1,6 @@
-//! Binaries to which a test can upgrade a minion.
+//! Binaries to which a test can upgrade a minion, or which new machines download.
 
+use super::shell::Shell;
 use anyhow::ensure;
 use saltern_jepsen::real::{RealCluster, describe_output};
 use saltern_wire::binary::BinaryId;
@@ -51,4 +52,14 @@ pub fn other_minion(cluster: &RealCluster) -> anyhow::Result<(PathBuf, BinaryId)
 
     let id = BinaryId::of(fs::File::open(&binary)?)?;
     Ok((binary, id))
+}
+
+/// Uploads the static minion without its symbols, for new machines. Returns its SHA-256.
+///
+/// Fails if the program cannot be copied or uploaded.
+pub fn upload_static_minion(cluster: &RealCluster, shell: &Shell) -> anyhow::Result<BinaryId> {
+    let original = cluster.cluster.fleet.binaries().static_minion();
+    shell.run(&format!("strip -o $LAB/static-minion {}", original.display()))?;
+    shell.retry("saltern minion binaries upload $LAB/static-minion")?;
+    Ok(BinaryId::of(fs::File::open(cluster.dir.path().join("static-minion"))?)?)
 }

@@ -28,8 +28,16 @@ impl Shell {
         let lab = test_cluster.dir.path().to_owned();
         let fleet = &test_cluster.cluster.fleet;
         std::fs::create_dir(lab.join("bin"))?;
-        for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call", "salt-cp", "salt-ssh"]
-        {
+        for name in [
+            "saltern",
+            "salt",
+            "salt-key",
+            "salt-run",
+            "salt-call",
+            "salt-cp",
+            "salt-ssh",
+            "salt-cloud",
+        ] {
             std::os::unix::fs::symlink(&fleet.binaries().cli, lab.join("bin").join(name))?;
         }
 
