@@ -20,6 +20,7 @@
 //!
 //! The transport does not interpret jobs and stores nothing on disk.
 
+mod admission;
 pub mod call;
 pub mod channel;
 pub mod clock;

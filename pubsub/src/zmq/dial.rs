@@ -2,13 +2,14 @@
 //! proxy, and all sessions share one DEALER socket behind the proxy.
 
 use super::client_sockets::{ClientSockets, DealerSendQueue, SharedSocket};
+use super::disconnect::DisconnectReason;
 use super::frame::READY_BYTES_MAX;
-use super::limits::ConnectionLimits;
 use super::mux::MuxConnectionId;
 use super::proxy::{self, ReachedAddress};
 use super::relay::{LinkGuard, LinkState, RelayConnection, RelayStreams, ZmqLinkReceiver, relay};
 use super::stream::{FrameReader, zmtp_handshake};
-use super::violation::{DisconnectReason, ViolationLog};
+use crate::admission::limits::ConnectionLimits;
+use crate::admission::violation::ViolationLog;
 use bytes::Bytes;
 use saltern_wire::io::{Address, Link, LinkSender, TransportError};
 use std::sync::Arc;

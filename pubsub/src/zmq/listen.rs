@@ -5,9 +5,8 @@
 //! Control messages from the proxy open and close that link.
 
 use super::HttpConnection;
+use super::disconnect::DisconnectReason;
 use super::frame::READY_BYTES_MAX;
-use super::limiter::{ConnectionLimiter, Permit};
-use super::limits::ConnectionLimits;
 use super::mux::{Mux, MuxConnectionId, detach_from_buffer};
 use super::private_socket::{self, PrivateDirectory};
 use super::proxy;
@@ -15,7 +14,9 @@ use super::relay::{
     CLOSED, LinkGuard, LinkState, OPENED, RelayConnection, RelayStreams, ZmqLinkReceiver, relay,
 };
 use super::stream::{FrameReader, zmtp_handshake};
-use super::violation::{DisconnectReason, ViolationLog};
+use crate::admission::limiter::{ConnectionLimiter, Permit};
+use crate::admission::limits::ConnectionLimits;
+use crate::admission::violation::ViolationLog;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};

@@ -16,8 +16,7 @@
 //!   relay task (`relay.rs`), and all connections share a multiplexer (`mux.rs`).
 //! - Fan-out: `subscribe.rs` is the minion's side and `publish.rs` the master's. Each subscriber
 //!   has a task (`subscriber_task.rs`), and all subscribers share a reader (`pub_reader.rs`).
-//! - `proxy.rs` sets up TCP sockets, `limiter.rs` limits connections, and `violation.rs` records
-//!   which peers were refused or disconnected.
+//! - `proxy.rs` sets up TCP sockets, and `disconnect.rs` records why connections end.
 //! - `stream.rs` and `frame.rs` implement ZMTP.
 //!
 //! Only this directory uses the `zeromq` crate. One TCP connection carries one link or one
@@ -30,11 +29,10 @@
 
 mod client_sockets;
 mod dial;
+mod disconnect;
 mod frame;
 #[cfg(test)]
 mod fuzz;
-mod limiter;
-mod limits;
 mod listen;
 mod mux;
 mod private_socket;
@@ -46,13 +44,15 @@ mod resources;
 mod stream;
 mod subscribe;
 mod subscriber_task;
-mod violation;
 
-pub use limiter::source_network;
-pub use limits::{ConnectionLimits, raise_descriptor_limit};
+pub use crate::admission::limiter::source_network;
+pub use crate::admission::limits::{ConnectionLimits, raise_descriptor_limit};
+pub use crate::admission::violation::{
+    NewViolations, OFFENDERS_MAX, ProxyCounters, Violation, Violations,
+};
 pub use resources::{AvailableResources, RequiredResources, ResourceShortage};
-pub use violation::{NewViolations, OFFENDERS_MAX, ProxyCounters, Violation, Violations};
 
+use crate::admission::violation::ViolationLog;
 use client_sockets::ClientSockets;
 use private_socket::PrivateDirectory;
 use saltern_wire::io::{
@@ -61,7 +61,6 @@ use saltern_wire::io::{
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc;
-use violation::ViolationLog;
 
 /// The maximum number of HTTP connections that wait for their receiver. Further ones are closed.
 const HTTP_QUEUE_MAX: usize = 128;

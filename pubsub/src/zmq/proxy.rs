@@ -10,9 +10,10 @@
 //!
 //! Running out of file descriptors only slows down accepting. It closes no port and no connection.
 
-use super::limiter::{ConnectionLimiter, Permit};
-use super::limits::{ConnectionLimits, UNACKNOWLEDGED_MS_MAX};
-use super::violation::{DisconnectReason, ViolationLog, increment};
+use super::disconnect::DisconnectReason;
+use crate::admission::limiter::{ConnectionLimiter, Permit};
+use crate::admission::limits::{ConnectionLimits, UNACKNOWLEDGED_MS_MAX};
+use crate::admission::violation::{ViolationLog, increment};
 use crate::congestion::Congestion;
 use saltern_wire::cast;
 use saltern_wire::io::{Address, TransportError};

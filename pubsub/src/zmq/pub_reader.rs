@@ -14,11 +14,11 @@
 //! total size of all queues is limited too.
 
 use super::frame::encode_message;
-use super::limits::ConnectionLimits;
 use super::private_socket;
 use super::publish::{DATA, FanoutHub, PROBE, read_header};
 use super::stream::{FrameReader, StreamError, write_all};
 use super::subscribe::SUBSCRIBE;
+use crate::admission::limits::ConnectionLimits;
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;

@@ -18,12 +18,13 @@
 //! PUB's own queue therefore stays short. A peer that does not read fills only its own queue, and
 //! is disconnected when that queue reaches its limit.
 
-use super::limiter::ConnectionLimiter;
-use super::limits::ConnectionLimits;
+use super::disconnect::DisconnectReason;
 use super::private_socket::PrivateDirectory;
 use super::pub_reader::{self, Subscribers};
-use super::violation::{DisconnectReason, ViolationLog, increment};
 use super::{proxy, subscriber_task};
+use crate::admission::limiter::ConnectionLimiter;
+use crate::admission::limits::ConnectionLimits;
+use crate::admission::violation::{ViolationLog, increment};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};

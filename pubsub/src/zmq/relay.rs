@@ -14,12 +14,13 @@
 //! more than one window per session. When the connection ends, the relay sends the zeromq socket a
 //! control message after the last data message.
 
+use super::disconnect::DisconnectReason;
 use super::frame::{FrameError, control_message, heartbeat_reply};
-use super::limiter::Permit;
-use super::limits::ConnectionLimits;
 use super::mux::{MuxChannel, MuxSender, OutgoingFrame};
 use super::stream::{FrameReader, StreamError, write_all};
-use super::violation::{DisconnectReason, ViolationLog, increment};
+use crate::admission::limiter::Permit;
+use crate::admission::limits::ConnectionLimits;
+use crate::admission::violation::{ViolationLog, increment};
 use bytes::{Bytes, BytesMut};
 use saltern_wire::io::{LinkReceiver, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;

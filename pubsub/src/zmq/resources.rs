@@ -7,8 +7,8 @@
 //! [`RequiredResources`] and [`AvailableResources`] are plain numbers. Only
 //! [`AvailableResources::read`] queries the system.
 
-use super::limits::{ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED};
 use super::proxy::BACKLOG;
+use crate::admission::limits::{ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED};
 use saltern_wire::cast;
 use std::str::FromStr;
 

@@ -6,13 +6,14 @@
 //! confirms the subscription with an empty frame, the welcome.
 
 use super::client_sockets::{ClientSockets, SharedSocket};
+use super::disconnect::DisconnectReason;
 use super::frame::{FrameError, READY_BYTES_MAX, control_message, encode_message};
-use super::limits::ConnectionLimits;
 use super::mux::{MuxConnectionId, MuxSender};
 use super::proxy::{self, ReachedAddress};
 use super::relay::{CLOSED, LinkGuard, LinkState, ZmqLinkReceiver};
 use super::stream::{FrameReader, StreamError, write_all, zmtp_handshake};
-use super::violation::{DisconnectReason, ViolationLog};
+use crate::admission::limits::ConnectionLimits;
+use crate::admission::violation::ViolationLog;
 use bytes::BytesMut;
 use saltern_wire::io::{Address, Capability, LinkReceiver, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;

@@ -1,14 +1,14 @@
 //! The task that serves one subscriber's connection to a master's fan-out. It admits the subscriber
 //! if its capability is valid, and then writes the frames from the subscriber's queue to it.
 
+use super::disconnect::DisconnectReason;
 use super::frame::{FrameError, READY_BYTES_MAX};
-use super::limiter::Permit;
 use super::proxy;
 use super::pub_reader::{QueueCloseReason, Registration, Subscribers};
 use super::publish::FanoutHub;
 use super::stream::{FrameReader, StreamError, zmtp_handshake};
 use super::subscribe::SUBSCRIBE;
-use super::violation::DisconnectReason;
+use crate::admission::limiter::Permit;
 use saltern_wire::io::Capability;
 use std::io::ErrorKind;
 use std::net::SocketAddr;

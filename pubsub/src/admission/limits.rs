@@ -8,15 +8,15 @@ use std::time::Duration;
 /// The time for which bytes sent over TCP may stay unacknowledged before the connection is closed,
 /// in milliseconds. It is longer than any rerouting that a session should survive, and shorter than
 /// the minute after which an operator would investigate.
-pub(super) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
+pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
 
 /// The number of file descriptors that a master needs per minion: one TCP socket for the session
 /// and one for the subscription to broadcasts.
-pub(super) const DESCRIPTORS_PER_MINION: u64 = 2;
+pub(crate) const DESCRIPTORS_PER_MINION: u64 = 2;
 
 /// The number of file descriptors reserved for the rest of the process, such as databases, other
 /// masters and API clients.
-pub(super) const DESCRIPTORS_RESERVED: u64 = 2_000;
+pub(crate) const DESCRIPTORS_RESERVED: u64 = 2_000;
 
 /// The limits on the TCP connections of each port. They protect against both attacks and accidents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl ConnectionLimits {
 
     /// Returns the limit on unauthenticated connections for a port that allows `connections_max` in
     /// total: three quarters of that, but at most [`Self::UNAUTHENTICATED_MAX`].
-    pub(super) fn unauthenticated_limit(connections_max: usize) -> usize {
+    pub(crate) fn unauthenticated_limit(connections_max: usize) -> usize {
         (connections_max / 4 * 3).clamp(1, Self::UNAUTHENTICATED_MAX)
     }
 }

@@ -75,16 +75,16 @@ struct Occupancy {
 }
 
 /// The limiter that decides which new connections one port admits.
-pub(super) struct ConnectionLimiter {
+pub(crate) struct ConnectionLimiter {
     limits: ConnectionLimits,
-    pub(super) violation_log: ViolationLog,
+    pub(crate) violation_log: ViolationLog,
     port: u16,
     clock: SystemClock,
     occupancy: Mutex<Occupancy>,
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(
+    pub(crate) fn new(
         limits: ConnectionLimits,
         violation_log: ViolationLog,
         port: u16,
@@ -100,7 +100,7 @@ impl ConnectionLimiter {
 
     /// Returns a permit for a new connection from `address`. If a limit is reached, records the
     /// refusal and returns `None`.
-    pub(super) fn try_admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
+    pub(crate) fn try_admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         self.try_admit_at(address, self.clock.monotonic())
     }
 
@@ -252,9 +252,9 @@ impl Occupancy {
 }
 
 /// The limiter's permission for one connection to stay open. Dropping it frees the slot.
-pub(super) struct Permit {
+pub(crate) struct Permit {
     limiter: Arc<ConnectionLimiter>,
-    pub(super) address: IpAddr,
+    pub(crate) address: IpAddr,
     number: u64,
     evicted: CancellationToken,
     authenticated: bool,
@@ -263,7 +263,7 @@ pub(super) struct Permit {
 impl Permit {
     /// Records that the peer has proved its identity or presented a valid subscription token. The
     /// connection can no longer be evicted.
-    pub(super) fn mark_authenticated(&mut self) {
+    pub(crate) fn mark_authenticated(&mut self) {
         if !self.authenticated {
             self.authenticated = true;
             self.limiter
@@ -275,7 +275,7 @@ impl Permit {
 
     /// Returns a token that is cancelled when this connection is evicted to free a slot for
     /// another.
-    pub(super) fn eviction_token(&self) -> CancellationToken {
+    pub(crate) fn eviction_token(&self) -> CancellationToken {
         self.evicted.clone()
     }
 }
