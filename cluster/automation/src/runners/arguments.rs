@@ -104,6 +104,13 @@ impl Arguments {
         texts.ok_or_else(|| self.wrong(name, "specify a list of strings"))
     }
 
+    /// Returns the items of `name`, which is a list or a text with commas. An item of a list is
+    /// never split, so that one value from an event stays one item.
+    pub(super) fn items(&self, name: &str) -> Result<Vec<String>, ApiError> {
+        let Some(Value::String(text)) = self.values.get(name) else { return self.list(name) };
+        Ok(list_items(text).map(str::to_owned).collect())
+    }
+
     /// Returns the target in `tgt` and `tgt_type`. The default is all minions.
     pub(super) fn target(&self) -> Result<Target, ApiError> {
         let kind = TargetKind::parse(&self.text_or("tgt_type", "glob")?).map_err(invalid)?;

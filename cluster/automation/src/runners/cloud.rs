@@ -15,7 +15,6 @@ use saltern_wire::cloud::operation::{
     Apply, REQUEST_MACHINES_MAX, RequestError, UNCONFIRMED_MACHINES_MAX, parse_name,
 };
 use saltern_wire::cloud::{ENROL_WITHIN, MachineRequest, MachineSpec};
-use saltern_wire::config::list_items;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::Environment;
 use saltern_wire::{Map, MinionId, Value, cast};
@@ -163,15 +162,22 @@ fn of_map_data(arguments: &Arguments) -> Result<Vec<MachineSpec>, ApiError> {
     if !arguments.map("pillar")?.is_empty() {
         return Err(arguments.wrong("pillar", "remove it, because map_data is not a template"));
     }
+    if arguments.text("saltenv")?.is_some() {
+        return Err(arguments.wrong("saltenv", "remove it, because map_data is not a file"));
+    }
     let map = arguments.map("map_data")?.into();
     parse_map(&map).map_err(|error| invalid(format!("map_data: {error}")))
 }
 
-/// Returns the names of machines in `parameter`, which is a list or a text with commas.
+/// Returns the names of machines in `parameter`, which is a list or a text with commas. The
+/// parameter `instance` is always one name.
 fn names(arguments: &Arguments, parameter: &str) -> Result<Vec<MinionId>, ApiError> {
-    let joined = arguments.list(parameter)?.join(",");
+    let items = match parameter {
+        "instance" => vec![arguments.text_or(parameter, "")?],
+        _ => arguments.items(parameter)?,
+    };
     let mut names = Vec::new();
-    for name in list_items(&joined) {
+    for name in &items {
         names.push(parse_name(name).map_err(invalid)?);
     }
 
@@ -234,6 +240,9 @@ mod tests {
             ("cloud.profile small", "needs either instances or names"),
             ("cloud.profile small a,A", "named twice"),
             ("cloud.destroy web-*", "is not a host name"),
+            (r#"cloud.destroy ["a,b"]"#, "is not a host name"),
+            ("cloud.action stop instance=a,b", "is not a host name"),
+            (r#"cloud.map_run map_data={"small":["a"]} saltenv=dev"#, "saltenv=dev; remove it"),
             ("cloud.action reboot instance=a", "func=reboot; specify start or stop"),
             ("cloud.query list_nodes_full", "specify list_nodes"),
             ("cloud.map_run /etc/salt/a.map", "give its salt:// URL"),

@@ -100,6 +100,8 @@ async fn salt_cloud_takes_salts_flags_and_prints_salts_shapes() -> anyhow::Resul
 
     salt_cloud("-a stop b -y")?;
     assert_eq!(salt_cloud("-Q")?["lab"]["program"]["b"]["state"], "stopped");
+    cloud.write("foreign", "web: [z]")?;
+    cloud.check("salt-cloud -m foreign -d -y", 64, &["machine z has the profile"])?;
     salt_cloud("-m map -d -y")?;
     assert_eq!(cloud.instances()?, ["z"]);
 

@@ -93,9 +93,14 @@ fn runner_call(
     let Invocation { arguments, mut keywords, .. } =
         with_keywords(String::new(), options.list("arg").to_vec(), keywords)?;
 
+    let has_inline_map =
+        function == "cloud.map_run" && keywords.get("map_data").is_some_and(|map| !map.is_null());
+
     // A function with the parameter `saltenv` gets the state's environment. The parameters of a
     // function in Python are unknown, so it gets only an environment that the state names.
     let takes_environment = match Runner::find(&function) {
+        // `cloud.map_run` refuses an environment if it reads no file.
+        Some(_) if has_inline_map => state.chunk.contains_key("saltenv"),
         Some(runner) => {
             let position = runner.parameters.iter().position(|known| known.name == "saltenv");
             position.is_some_and(|position| position >= arguments.len())

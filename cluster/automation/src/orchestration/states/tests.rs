@@ -316,6 +316,14 @@ fn the_result_of_ten_thousand_minions_is_bounded_and_keeps_the_failures() {
 }
 
 #[test]
+fn an_inline_map_does_not_get_the_environment_of_its_state() {
+    let arguments = json!({"name": "cloud.map_run", "map_data": {"small": ["a"]}});
+    let finished = Finished::Runners(vec![(jid(), Ok(json!({})))]);
+    let (work, _) = run_one("salt.runner", arguments, finished);
+    assert!(matches!(work, Work::Runners(calls) if !calls[0].keywords.contains_key("saltenv")));
+}
+
+#[test]
 fn a_runner_gets_its_arguments_and_a_failed_child_fails_its_state() {
     let arguments = json!({"name": "fileserver.file_list", "saltenv": "prod"});
     let refused = Finished::Runners(vec![(jid(), Err("no such environment".into()))]);

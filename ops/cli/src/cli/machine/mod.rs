@@ -207,7 +207,8 @@ impl CreateOptions {
 impl Selection {
     /// Returns the names of the selected machines. Explicit names are left to the masters to check.
     ///
-    /// Fails if the map is invalid, or if the machines cannot be read.
+    /// Fails if the map is invalid, if it lists a machine below another profile than its own, or if
+    /// the machines cannot be read.
     pub async fn resolve(self, session: &mut Session) -> Result<Vec<MinionId>, CliError> {
         if !self.names.is_empty() {
             return Ok(self.names);
@@ -219,8 +220,25 @@ impl Selection {
             None => machine.island == self.island,
         };
         let machines = operation::current_list(session).await?.machines;
+        if let Some(specs) = &specs {
+            check_profiles(specs, &machines)?;
+        }
         Ok(machines.into_iter().filter(is_selected).map(|machine| machine.name).collect())
     }
+}
+
+/// Fails if one of `machines` has a name from `specs`, but another profile. Such a machine may
+/// belong to another map.
+fn check_profiles(specs: &[MachineSpec], machines: &[Machine]) -> Result<(), CliError> {
+    for Machine { name, profile, .. } in machines {
+        if specs.iter().any(|spec| spec.name == *name && spec.profile != *profile) {
+            return Err(CliError::Usage(format!(
+                "machine {name} has the profile {profile:?}, but the map lists it below another; \
+                 correct the map, or select the machines by name"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Runs a `saltern machine` subcommand and returns the exit code.
