@@ -68,10 +68,12 @@ const DIRS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"
 
 /// Identifiers that are confined to certain paths, each with the path prefixes where code may use
 /// it.
-const CONFINED_IDENTIFIERS: [(&str, &[&str]); 6] = [
+const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
     ("openraft", &["cluster/consensus/src/raft/", "jepsen/"]),
     ("rocksdb", &["store/src/kv/rocks.rs", "store/tests/", "jepsen/"]),
     ("zeromq", &["pubsub/src/zmq/"]),
+    ("quinn_proto", &["pubsub/src/quic/"]),
+    ("quinn_udp", &["pubsub/src/quic/"]),
     ("Instant::now", &["pubsub/src/clock.rs"]),
     ("SystemTime::now", &["pubsub/src/clock.rs"]),
     // This type bypasses maud's escaping. Only the embedded stylesheet of a report needs that.

@@ -25,6 +25,15 @@ impl SystemClock {
     }
 }
 
+/// Returns the monotonic time in the form that the QUIC library takes.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "this is the one place that reads the machine's clock"
+)]
+pub(crate) fn instant() -> std::time::Instant {
+    Instant::now().into_std()
+}
+
 impl Default for SystemClock {
     fn default() -> Self {
         Self::new()

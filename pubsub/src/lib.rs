@@ -7,6 +7,7 @@
 //!   subscriber::Subscriber ◀── sealed frames ────── publisher::Publisher
 //!            └────────── wire::io::Transport ──────────┘
 //!                 zmq (ZeroMQ behind the ZMTP proxy)   ·   memory (tests, simulation)
+//!                  └─ over TCP or quic
 //! ```
 //!
 //! [`clock`], [`disk`], [`signals`], [`stdio`] and [`terminal`] are a process's other interfaces to
@@ -28,6 +29,7 @@ pub mod congestion;
 pub mod disk;
 pub mod memory;
 pub mod publisher;
+pub mod quic;
 pub mod refusal;
 pub mod serve;
 pub mod signals;

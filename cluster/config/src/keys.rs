@@ -117,6 +117,11 @@ saltern_config_loader::keys! {
             /// the choice to the kernel.
             #[key(Text, default = "bbr", example = "system")]
             tcp_congestion: Congestion,
+
+            /// Whether the master also accepts minions that have `transport: quic`. They connect
+            /// to `publish_port` and `ret_port` over UDP.
+            #[key(Boolean, default = "false")]
+            quic: bool,
         }
 
         section "Logging" {

@@ -100,6 +100,8 @@ pub struct Config {
     pub connections_per_address_max: Option<u64>,
     /// The TCP congestion control algorithm for the master's connections.
     pub tcp_congestion: Congestion,
+    /// Whether the two minion ports accept QUIC as well as TCP.
+    pub quic: bool,
     /// The schedule of automatic backups, if this master makes any.
     pub backup: Option<BackupPlan>,
     /// The destinations to which this master copies the audit log.

@@ -2,6 +2,7 @@
 
 use saltern_config::{Config, LogFormat, LogLevel};
 use saltern_consensus::raft::LOG_TARGET;
+use saltern_pubsub::quic::LOG_TARGET as QUIC_LOG_TARGET;
 use saltern_pubsub::stdio::{self, StderrLog};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,11 +50,14 @@ pub(super) fn silence_raft() {
 ///
 /// The Raft library's messages about elections and unreachable peers appear only at the levels
 /// debug and trace. The master logs its own messages about the leader and the quorum.
+///
+/// The same holds for the warnings of the QUIC and TLS libraries, because anyone can cause one with
+/// each packet.
 fn directives(config: &Config) -> String {
     let level = config.log_level.directive();
     match config.log_level {
         LogLevel::Error | LogLevel::Warning | LogLevel::Info => {
-            format!("{level},{LOG_TARGET}=error")
+            format!("{level},{LOG_TARGET}=error,{QUIC_LOG_TARGET}=off,rustls=error")
         }
         LogLevel::Debug | LogLevel::Trace => level.into(),
     }

@@ -238,6 +238,8 @@ enum MasterCliError {
     Bind { key: &'static str, address: String, source: std::io::Error },
     #[error("cannot set up this master's certificates: {0}")]
     Pki(#[from] pki::PkiError),
+    #[error("cannot generate a certificate for QUIC: {0}; set `quic: false` to start without it")]
+    Quic(std::io::Error),
     #[error("cannot check the data directory: {0}")]
     Unchecked(StoreError),
     #[error(transparent)]
@@ -288,7 +290,7 @@ impl MasterCliError {
             Self::Passphrase(_) => 66,
             Self::RootKey(_) => 77,
             Self::JoinToken(_) | Self::NoInput(_) => 64,
-            Self::Owner { .. } | Self::Signals(_) | Self::Stdout(_) => 71,
+            Self::Owner { .. } | Self::Signals(_) | Self::Quic(_) | Self::Stdout(_) => 71,
             // A read-only or full disk is not a configuration error. The difference matters because
             // systemd does not restart a master that exits with 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,

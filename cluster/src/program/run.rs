@@ -38,7 +38,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// Installs a panic hook that aborts the process after printing the panic's message. Threads that
-/// render pillar are exempt.
+/// render pillar are exempt, and so is the QUIC library.
 ///
 /// A master that lost a task or a thread, such as the log writer, would continue half working. Its
 /// peers and systemd cope much better with a dead master.
@@ -46,7 +46,8 @@ fn abort_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
-        if std::thread::current().name() != Some(saltern_pillar::RENDER_THREAD) {
+        let is_rendering = std::thread::current().name() == Some(saltern_pillar::RENDER_THREAD);
+        if !is_rendering && !saltern_pubsub::quic::is_panic_caught() {
             std::process::abort();
         }
     }));
@@ -439,6 +440,9 @@ fn build_dependencies(
         path: std::env::temp_dir().display().to_string(),
         source,
     })?;
+    if config.quic {
+        transport.accept_quic().map_err(MasterCliError::Quic)?;
+    }
     let downloads = transport.divert_http();
     let proxy = ZmtpProxy { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);

@@ -19,7 +19,7 @@ use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::{PublicKey, Verified};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
-use saltern_wire::io::{Address, Io, TransportError};
+use saltern_wire::io::{Address, Io, TransportError, TransportKind, TransportStatus};
 use saltern_wire::master::Certificate;
 use saltern_wire::session::{FanoutGrant, ToMaster, ToMinion};
 use std::time::Duration;
@@ -71,6 +71,8 @@ pub(super) struct Connection {
     pub(super) ca: PublicKey,
     /// The last status report that the agent sent to this master.
     pub(super) reported: AgentReport,
+    /// The transport of the session, and any fallback of the session or of its subscription.
+    pub(super) transport: TransportStatus,
     /// The tracker of pings and keepalives, which decides whether the master is still alive.
     pub(super) vitals: Vitals,
     /// The deadline by which the master must prove that it is in the master list. `None` once it
@@ -113,6 +115,7 @@ impl Connection {
             ca: session.ca,
             vitals: Vitals::new(timeouts, now),
             reported: AgentReport::default(),
+            transport: TransportStatus::default(),
             admit_by: None,
             held: Vec::new(),
             receiver: session.receiver,
@@ -148,10 +151,13 @@ impl Connection {
     }
 
     /// Sends the agent's status report to the master, if it differs from the last one sent. Adds
-    /// this connection's fan-out error to the report.
+    /// this connection's transport and fan-out error to the report.
     pub(super) fn report(&mut self, report: &AgentReport) {
-        let report =
-            AgentReport { fanout_error: self.fanout_error().map(str::to_owned), ..report.clone() };
+        let report = AgentReport {
+            fanout_error: self.fanout_error().map(str::to_owned),
+            transport: self.transport.clone(),
+            ..report.clone()
+        };
         if self.reported != report && self.send(ToMaster::Report(report.clone())) {
             self.reported = report;
         }
@@ -300,6 +306,9 @@ impl Connection {
                     self.fanout = FanoutState::Open(subscriber);
                     self.session_delivery = false;
                     if let Some(subscription) = self.subscription.take() {
+                        if self.transport.kind == TransportKind::Quic {
+                            self.transport.fallback = subscription.transport().fallback;
+                        }
                         subscription.handle_success();
                     }
                     ConnectionEvent::Subscribed

@@ -77,6 +77,7 @@ impl AgentCore {
     /// to prove that. The minion does not obey the master until then.
     pub(super) fn handle_new_session(&mut self, connection: &mut Connection, now: Duration) {
         connection.reported = self.report.clone();
+        connection.transport = self.io.transport.status(&connection.address);
         self.candidates.handle_answer(&connection.address, connection.certificate.master);
         let listing = self.rules.trust.listing_of(&connection.certificate);
         if listing == MasterListing::Absent {

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use saltern_pubsub::subscriber::Subscriber;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fanout::FanoutKey;
-use saltern_wire::io::{Io, TransportError, draw};
+use saltern_wire::io::{Io, TransportError, TransportStatus, draw};
 use saltern_wire::session::FanoutGrant;
 use std::time::Duration;
 
@@ -47,6 +47,11 @@ impl Subscription {
     /// Returns why subscribing fails, or `None` before the first failure.
     pub(super) fn error(&self) -> Option<&str> {
         self.error.as_deref()
+    }
+
+    /// Returns the transport that the last successful attempt has used.
+    pub(super) fn transport(&self) -> TransportStatus {
+        self.io.transport.status(&self.grant.address)
     }
 
     /// Returns a future for the next attempt to subscribe. After earlier failures, the future first

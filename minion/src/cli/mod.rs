@@ -29,7 +29,7 @@ use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_states::upgrade::Attempt;
 use saltern_wire::MinionId;
 use saltern_wire::exit_code::{self, ExitCodes};
-use saltern_wire::io::{Io, Transport};
+use saltern_wire::io::{Io, Transport, TransportKind};
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -496,7 +496,10 @@ async fn run_agent(
         ..ConnectionLimits::default()
     };
 
-    let transport = ZmqTransport::new(limits).map_err(MinionCliError::other)?;
+    let mut transport = ZmqTransport::new(limits).map_err(MinionCliError::other)?;
+    if config.transport == TransportKind::Quic {
+        transport.prefer_quic();
+    }
 
     // Start the agent, and report readiness to systemd.
     let id = config.id.clone();

@@ -141,6 +141,12 @@ saltern_config_loader::keys! {
             /// the choice to the kernel.
             #[key(Text, default = "bbr", example = "system")]
             tcp_congestion: String,
+
+            /// The protocol for connections to masters: `zeromq` over TCP, or `quic` over UDP. With
+            /// QUIC, a session survives a change of the minion's address. The masters need
+            /// `quic: true`. If UDP is blocked, the minion uses TCP and reports that.
+            #[key(Text, default = "zeromq", example = "quic")]
+            transport: String,
         }
 
         section "Logging" {

@@ -20,7 +20,7 @@ use saltern_collectors::CollectorConfig;
 use saltern_pubsub::congestion::Congestion;
 use saltern_states::StateSettings;
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::io::Address;
+use saltern_wire::io::{Address, TransportKind};
 use saltern_wire::mine::{ALLOW, ALLOW_KIND};
 use saltern_wire::target::{Budget, NodeGroups, Target, TargetError, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
@@ -93,6 +93,8 @@ pub struct Config {
     pub dial_timeout: Duration,
     /// The TCP congestion control algorithm for the minion's connections.
     pub tcp_congestion: Congestion,
+    /// The protocol that the minion prefers for its connections.
+    pub transport: TransportKind,
     /// The total size of unsent returns on disk, in bytes, above which the minion refuses new jobs.
     pub outbox_bytes_max: u64,
     /// The age of the oldest unsent return above which the minion refuses new jobs.
@@ -191,6 +193,7 @@ impl Config {
             keepalive_silence_max: Duration::from_secs(12),
             dial_timeout: Duration::from_secs(5),
             tcp_congestion: Congestion::default(),
+            transport: TransportKind::default(),
             outbox_bytes_max: 256 * 1024 * 1024,
             outbox_age_max: Duration::from_secs(7 * 24 * 3600),
             jobs_running_max: 256,

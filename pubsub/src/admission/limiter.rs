@@ -17,7 +17,7 @@
 //! accepted socket and no memory.
 
 use super::limits::ConnectionLimits;
-use super::violation::ViolationLog;
+use super::violation::{ViolationLog, increment};
 use crate::clock::SystemClock;
 use parking_lot::Mutex;
 use saltern_wire::cast;
@@ -25,6 +25,7 @@ use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -76,9 +77,9 @@ struct Occupancy {
 
 /// The limiter that decides which new connections one port admits.
 pub(crate) struct ConnectionLimiter {
-    limits: ConnectionLimits,
+    pub(crate) limits: ConnectionLimits,
     pub(crate) violation_log: ViolationLog,
-    port: u16,
+    pub(crate) port: u16,
     clock: SystemClock,
     occupancy: Mutex<Occupancy>,
 }
@@ -104,6 +105,20 @@ impl ConnectionLimiter {
         self.try_admit_at(address, self.clock.monotonic())
     }
 
+    /// Returns whether a new connection from `address` would be admitted without an eviction, and
+    /// would leave half of its source's slots free. Records no refusal.
+    pub(crate) fn has_spare_slot(&self, address: IpAddr) -> bool {
+        let limits = &self.limits;
+        let mut occupancy = self.occupancy.lock();
+        let port_has_space = occupancy.connections < limits.connections_max
+            && occupancy.unauthenticated < limits.unauthenticated_max;
+
+        let source = occupancy.usage_of(source_network(address), self.clock.monotonic(), limits);
+        port_has_space
+            && source.millitokens >= 1000
+            && source.connections < limits.connections_per_address_max / 2
+    }
+
     fn try_admit_at(self: &Arc<Self>, address: IpAddr, now: Duration) -> Option<Permit> {
         let counters = &self.violation_log.counters;
         let mut occupancy = self.occupancy.lock();
@@ -111,10 +126,10 @@ impl ConnectionLimiter {
             Ok((number, evicted)) => {
                 return Some(Permit {
                     limiter: self.clone(),
-                    address,
+                    source: Mutex::new(source_network(address)),
                     number,
                     evicted,
-                    authenticated: false,
+                    authenticated: AtomicBool::new(false),
                 });
             }
             Err(refused) => refused,
@@ -155,27 +170,7 @@ impl Occupancy {
         now: Duration,
         limits: &ConnectionLimits,
     ) -> Result<(u64, CancellationToken), ConnectionLimitError> {
-        // Bound the memory for sources by forgetting those without open connections.
-        if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
-            self.sources.retain(|_, source| source.connections > 0);
-        }
-
-        // Refill the source's token bucket. A connection costs 1000 millitokens.
-        let bucket_capacity = u64::from(limits.arrivals_per_address_burst) * 1000;
-        let entry = self.sources.entry(from);
-        let source = entry.or_insert_with(|| SourceUsage {
-            millitokens: bucket_capacity,
-            refilled_at: now,
-            ..SourceUsage::default()
-        });
-        let elapsed_ms = cast::millis(now.saturating_sub(source.refilled_at));
-        if elapsed_ms > 0 {
-            let earned =
-                elapsed_ms.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
-            source.millitokens = source.millitokens.saturating_add(earned).min(bucket_capacity);
-            source.refilled_at = now;
-        }
-
+        let source = self.usage_of(from, now, limits);
         if source.millitokens < 1000 {
             return Err(ConnectionLimitError::Rate);
         }
@@ -217,6 +212,37 @@ impl Occupancy {
         Ok((number, evicted))
     }
 
+    /// Returns the usage of the source `from` at the time `now`, and starts to track a new source.
+    fn usage_of(
+        &mut self,
+        from: IpAddr,
+        now: Duration,
+        limits: &ConnectionLimits,
+    ) -> &mut SourceUsage {
+        // Bound the memory for sources by forgetting those without open connections.
+        if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
+            self.sources.retain(|_, source| source.connections > 0);
+        }
+
+        // Refill the source's token bucket. A connection costs 1000 millitokens.
+        let bucket_capacity = u64::from(limits.arrivals_per_address_burst) * 1000;
+        let entry = self.sources.entry(from);
+        let source = entry.or_insert_with(|| SourceUsage {
+            millitokens: bucket_capacity,
+            refilled_at: now,
+            ..SourceUsage::default()
+        });
+        let elapsed_ms = cast::millis(now.saturating_sub(source.refilled_at));
+        if elapsed_ms > 0 {
+            let earned =
+                elapsed_ms.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
+            source.millitokens = source.millitokens.saturating_add(earned).min(bucket_capacity);
+            source.refilled_at = now;
+        }
+
+        source
+    }
+
     /// Tries to make space for a new connection by evicting an unauthenticated one, and returns
     /// whether it did. `own_unauthenticated` is the number of unauthenticated connections from the
     /// new connection's source address.
@@ -254,23 +280,55 @@ impl Occupancy {
 /// The limiter's permission for one connection to stay open. Dropping it frees the slot.
 pub(crate) struct Permit {
     limiter: Arc<ConnectionLimiter>,
-    pub(crate) address: IpAddr,
+    /// The source against which the connection counts.
+    source: Mutex<IpAddr>,
     number: u64,
     evicted: CancellationToken,
-    authenticated: bool,
+    authenticated: AtomicBool,
 }
 
 impl Permit {
     /// Records that the peer has proved its identity or presented a valid subscription token. The
     /// connection can no longer be evicted.
-    pub(crate) fn mark_authenticated(&mut self) {
-        if !self.authenticated {
-            self.authenticated = true;
-            self.limiter
-                .occupancy
-                .lock()
-                .remove_unauthenticated(source_network(self.address), self.number);
+    pub(crate) fn mark_authenticated(&self) {
+        let source = self.source.lock();
+        if !self.authenticated.swap(true, Relaxed) {
+            self.limiter.occupancy.lock().remove_unauthenticated(*source, self.number);
         }
+    }
+
+    /// Returns whether [`Self::mark_authenticated`] has been called.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.authenticated.load(Relaxed)
+    }
+
+    /// Counts the connection against the limit of `address` from now on, because its peer has moved
+    /// there.
+    ///
+    /// Returns `false` if that source has no free slot, or if the peer has not authenticated. The
+    /// address is not recorded as an offender, because the peer may have forged it.
+    pub(crate) fn try_move(&self, address: IpAddr) -> bool {
+        let to = source_network(address);
+        let mut from = self.source.lock();
+        if to == *from {
+            return true;
+        }
+
+        let ConnectionLimiter { limits, violation_log, clock, occupancy, .. } = &*self.limiter;
+        let mut occupancy = occupancy.lock();
+        let destination = occupancy.usage_of(to, clock.monotonic(), limits);
+        if !self.is_authenticated() || destination.connections >= limits.connections_per_address_max
+        {
+            increment(&violation_log.counters.refused_address);
+            return false;
+        }
+
+        destination.connections += 1;
+        if let Some(origin) = occupancy.sources.get_mut(&*from) {
+            origin.connections -= 1;
+        }
+        *from = to;
+        true
     }
 
     /// Returns a token that is cancelled when this connection is evicted to free a slot for
@@ -282,7 +340,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let from = source_network(self.address);
+        let from = *self.source.get_mut();
         let mut occupancy = self.limiter.occupancy.lock();
         occupancy.remove_unauthenticated(from, self.number);
         occupancy.connections -= 1;
@@ -295,7 +353,6 @@ impl Drop for Permit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::Ordering::Relaxed;
 
     const LOCAL_PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 1));
     const REMOTE_PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
@@ -324,8 +381,7 @@ mod tests {
             connections_per_address_max: 2,
             ..limits()
         });
-        let [mut first, second] =
-            [(); 2].map(|()| limiter.try_admit(LOCAL_PEER).expect("a permit"));
+        let [first, second] = [(); 2].map(|()| limiter.try_admit(LOCAL_PEER).expect("a permit"));
         first.mark_authenticated();
         assert!(
             limiter.try_admit(LOCAL_PEER).is_none(),
@@ -368,7 +424,7 @@ mod tests {
         assert!(limiter.try_admit_at(LOCAL_PEER, now).is_none(), "its source is at the limit");
 
         // A connection from another source evicts the oldest connection of the flood.
-        let mut remote = limiter.try_admit_at(REMOTE_PEER, now).expect("another source");
+        let remote = limiter.try_admit_at(REMOTE_PEER, now).expect("another source");
         let evicted = |permit: &Permit| permit.eviction_token().is_cancelled();
         assert_eq!(
             flood.iter().map(evicted).collect::<Vec<_>>(),
@@ -397,7 +453,7 @@ mod tests {
     fn an_unauthenticated_connection_is_evicted_at_the_total_limit() {
         let limiter = limiter(ConnectionLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let mut authenticated = limiter.try_admit_at(REMOTE_PEER, now).expect("a permit");
+        let authenticated = limiter.try_admit_at(REMOTE_PEER, now).expect("a permit");
         authenticated.mark_authenticated();
         let flood: Vec<_> =
             (0..3).map(|_| limiter.try_admit_at(LOCAL_PEER, now).expect("a permit")).collect();

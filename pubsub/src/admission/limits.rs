@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The time for which bytes sent over TCP may stay unacknowledged before the connection is closed,
 /// in milliseconds. It is longer than any rerouting that a session should survive, and shorter than
-/// the minute after which an operator would investigate.
+/// the minute after which an operator would investigate. It is also the idle timeout of QUIC.
 pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
 
 /// The number of file descriptors that a master needs per minion: one TCP socket for the session
@@ -18,7 +18,8 @@ pub(crate) const DESCRIPTORS_PER_MINION: u64 = 2;
 /// masters and API clients.
 pub(crate) const DESCRIPTORS_RESERVED: u64 = 2_000;
 
-/// The limits on the TCP connections of each port. They protect against both attacks and accidents.
+/// The limits on the connections of each port, over TCP and QUIC together. They protect against
+/// both attacks and accidents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// The maximum number of open connections.
@@ -54,7 +55,7 @@ pub struct ConnectionLimits {
     /// The maximum number of bytes queued for one subscriber. Above it, the subscriber is
     /// disconnected.
     pub subscriber_queue_bytes_max: usize,
-    /// The congestion control algorithm of every connection.
+    /// The congestion control algorithm of every TCP connection.
     pub congestion: Congestion,
 }
 

@@ -40,7 +40,7 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Connections accepted at the TCP level, including those that were then refused.
+    /// Connections that arrived over TCP or QUIC, including those that were then refused.
     accepted,
     /// Accept calls that failed because the system had no file descriptor or memory left.
     accept_failed,
@@ -54,7 +54,7 @@ counters! {
     refused_unproven,
     /// Connections closed because they did not finish the handshake in time.
     timed_out,
-    /// Connections closed because they did not start with a supported ZMTP greeting.
+    /// Connections closed because they did not start with a supported ZMTP or TLS greeting.
     bad_greeting,
     /// Connections closed because a frame exceeded its size limit.
     oversized,
@@ -83,6 +83,14 @@ counters! {
     closed,
     /// Frames that were not published, because too many were queued or their size was invalid.
     unpublished,
+    /// First packets of QUIC connections whose senders were asked to prove their address.
+    quic_retries,
+    /// QUIC handshake packets that were dropped unread, because too many arrived.
+    quic_dropped,
+    /// Changes of a peer's address or port that a QUIC connection has survived.
+    quic_migrations,
+    /// Panics of the QUIC library. Each ends one connection, or all QUIC connections of a port.
+    quic_panics,
 }
 
 /// Increments `counter` by one.

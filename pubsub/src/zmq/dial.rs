@@ -1,15 +1,11 @@
-//! The minion's side of sessions (port 4506). Each session has its own TCP connection at the ZMTP
+//! The minion's side of sessions (port 4506). Each session has its own connection at the ZMTP
 //! proxy, and all sessions share one DEALER socket behind the proxy.
 
 use super::client_sockets::{ClientSockets, DealerSendQueue, SharedSocket};
-use super::disconnect::DisconnectReason;
-use super::frame::READY_BYTES_MAX;
+use super::connect::{Connected, Connector};
 use super::mux::MuxConnectionId;
 use super::proxy::{self, ReachedAddress};
 use super::relay::{LinkGuard, LinkState, RelayConnection, RelayStreams, ZmqLinkReceiver, relay};
-use super::stream::{FrameReader, zmtp_handshake};
-use crate::admission::limits::ConnectionLimits;
-use crate::admission::violation::ViolationLog;
 use bytes::Bytes;
 use saltern_wire::io::{Address, Link, LinkSender, TransportError};
 use std::sync::Arc;
@@ -20,16 +16,15 @@ use std::sync::Arc;
 /// handshake timeout.
 pub(super) async fn dial(
     address: &Address,
-    limits: &ConnectionLimits,
-    violation_log: ViolationLog,
+    connector: &Connector,
     sockets: &ClientSockets,
 ) -> Result<Link, TransportError> {
     let reached_address = ReachedAddress::default();
-    let opening = open(address, limits, &violation_log, sockets, &reached_address);
+    let opening = open(address, connector, sockets, &reached_address);
     proxy::dial_with_timeout(
         address,
-        limits.handshake_timeout,
-        &violation_log,
+        connector.limits.handshake_timeout,
+        &connector.violation_log,
         &reached_address,
         opening,
     )
@@ -37,49 +32,40 @@ pub(super) async fn dial(
 }
 
 /// Connects to a master, performs the ZMTP handshake, and starts a task that relays messages
-/// between the TCP connection and the shared ZeroMQ socket.
+/// between the connection and the shared ZeroMQ socket.
 ///
 /// The caller applies the overall timeout. `reached_address` receives the master's IP address, so
 /// that the caller can report it after a timeout.
 async fn open(
     address: &Address,
-    limits: &ConnectionLimits,
-    violation_log: &ViolationLog,
+    connector: &Connector,
     sockets: &ClientSockets,
     reached_address: &ReachedAddress,
 ) -> Result<Link, TransportError> {
     let peer = address.to_string();
     let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
 
-    // Connect, and check that the peer is a ROUTER socket.
-    let tcp = proxy::connect(address, limits).await?;
-    proxy::limit_unsent(&tcp).map_err(|error| closed(error.to_string()))?;
-    let master = reached_address.record(&tcp)?;
-    let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
-    if let Err(error) = zmtp_handshake(&mut reader, "DEALER", &[], "ROUTER").await {
-        let reason = DisconnectReason::from(error);
-        violation_log.record_disconnect(master.ip(), master.port(), &reason);
-        return Err(closed(reason.to_string()));
-    }
+    let Connected { socket: peer_socket, read_ahead, master } =
+        connector.connect(address, ["DEALER", "ROUTER"], reached_address).await?;
 
     // Register the connection with the DEALER socket that all sessions share.
-    let read_ahead = reader.into_buffer();
     let socket = sockets.dealer().await.map_err(closed)?;
     let (connection_id, queue) = socket.register_connection();
     let link_state = LinkState::new(peer.clone());
-    let streams = RelayStreams { tcp, read_ahead, mux_channel: socket.mux.channel(connection_id) };
+    let streams =
+        RelayStreams { peer_socket, read_ahead, mux_channel: socket.mux.channel(connection_id) };
     let connection = RelayConnection {
         link_state: link_state.clone(),
         permit: None,
         peer: master,
         port: master.port(),
-        limits: limits.clone(),
+        limits: connector.limits.clone(),
     };
 
-    // Relay messages between the TCP connection and the DEALER in the background.
+    // Relay messages between the connection and the DEALER in the background.
     let task_socket = socket.clone();
     let task_link_state = link_state.clone();
-    let violation_log = violation_log.clone();
+    let violation_log = connector.violation_log.clone();
     tokio::spawn(async move {
         relay(streams, connection, violation_log).await;
         // The last messages may still be passing through the socket, so keep it open until the link

@@ -3,6 +3,7 @@
 use super::frame::FrameError;
 use super::stream::StreamError;
 use crate::admission::violation::{ProxyCounters, ViolationLog, increment};
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicU64;
 
@@ -48,6 +49,10 @@ impl DisconnectReason {
         counters: &'a ProxyCounters,
     ) -> Option<(&'a AtomicU64, Option<&'static str>)> {
         let (counter, violation_name) = match self {
+            // This is how QUIC reports a second stream, a datagram or any other violation.
+            Self::Stream(StreamError::Io(error)) if error.kind() == ErrorKind::InvalidData => {
+                (&counters.bad_frame, Some("bad_frame"))
+            }
             Self::Stream(StreamError::Closed | StreamError::Io(_)) => (&counters.closed, None),
             Self::Stream(StreamError::Frame(error)) => match error {
                 FrameError::Greeting(_) => (&counters.bad_greeting, Some("bad_greeting")),

@@ -1,22 +1,22 @@
 //! The master's side of sessions (port 4506): one ROUTER socket behind the ZMTP proxy.
 //!
-//! The proxy gives every TCP connection an id that is never reused. The id precedes each message
+//! The proxy gives every connection an id that is never reused. The id precedes each message
 //! between the proxy and the ROUTER ([`super::mux`]), and corresponds to exactly one [`Link`].
 //! Control messages from the proxy open and close that link.
 
 use super::HttpConnection;
 use super::disconnect::DisconnectReason;
-use super::frame::READY_BYTES_MAX;
 use super::mux::{Mux, MuxConnectionId, detach_from_buffer};
 use super::private_socket::{self, PrivateDirectory};
-use super::proxy;
+use super::proxy::{self, Port};
 use super::relay::{
     CLOSED, LinkGuard, LinkState, OPENED, RelayConnection, RelayStreams, ZmqLinkReceiver, relay,
 };
-use super::stream::{FrameReader, zmtp_handshake};
+use super::socket::PeerSocket;
 use crate::admission::limiter::{ConnectionLimiter, Permit};
 use crate::admission::limits::ConnectionLimits;
 use crate::admission::violation::ViolationLog;
+use crate::quic::ServerSettings;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};
@@ -24,14 +24,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zeromq::{
     RouterRecvHalf, RouterSendHalf, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage,
 };
 
-/// The ZeroMQ peer identity of the proxy that forwards all minions' TCP connections to the master's
+/// The ZeroMQ peer identity of the proxy that forwards all minions' connections to the master's
 /// ROUTER socket.
 const PROXY_IDENTITY: &[u8] = b"gate";
 
@@ -68,14 +68,14 @@ struct SessionProxy {
 impl SessionProxy {
     /// Serves one accepted connection. Performs the ZMTP handshake, then relays messages until the
     /// connection ends.
-    async fn serve(self: Arc<Self>, tcp: TcpStream, peer: SocketAddr, permit: Permit) {
+    async fn serve(self: Arc<Self>, socket: PeerSocket, peer: SocketAddr, permit: Arc<Permit>) {
         let connection_id = self.next_connection_id.fetch_add(1, Relaxed);
 
         // The handshake must finish in time, and before the limiter evicts the connection.
         let timeout = self.limits.handshake_timeout;
         let eviction = permit.eviction_token();
         let handshake = tokio::select! {
-            result = tokio::time::timeout(timeout, self.handshake(tcp, peer, connection_id)) => {
+            result = tokio::time::timeout(timeout, self.handshake(socket, peer, connection_id)) => {
                 result.unwrap_or(Err(DisconnectReason::TimedOut(timeout.as_millis())))
             }
             () = eviction.cancelled() => Err(DisconnectReason::TooManyUnauthenticated),
@@ -106,28 +106,30 @@ impl SessionProxy {
     /// opens the connection's channel to the ROUTER. Returns `None` if the peer speaks HTTP.
     async fn handshake(
         &self,
-        tcp: TcpStream,
+        socket: PeerSocket,
         peer: SocketAddr,
         connection_id: MuxConnectionId,
     ) -> Result<Option<RelayStreams>, DisconnectReason> {
-        proxy::set_socket_options(&tcp, &self.limits.congestion)
-            .map_err(|error| DisconnectReason::Failed(error.into()))?;
-        proxy::limit_unsent(&tcp).map_err(|error| DisconnectReason::Failed(error.into()))?;
-
-        if let Some(http) = &self.http
-            && begins_like_http(&tcp).await
-        {
-            let tcp = tcp.into_std().map_err(|error| DisconnectReason::Failed(error.into()))?;
-
-            // If the queue is full, the connection closes and its client tries again.
-            let _ = http.try_send((tcp, peer));
-            return Ok(None);
+        let failed = |error: std::io::Error| DisconnectReason::Failed(error.into());
+        let mut speaks_http = false;
+        if let PeerSocket::Tcp(tcp) = &socket {
+            proxy::set_socket_options(tcp, &self.limits.congestion).map_err(failed)?;
+            proxy::limit_unsent(tcp).map_err(failed)?;
+            speaks_http = self.http.is_some() && begins_like_http(tcp).await;
         }
 
-        let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
-        zmtp_handshake(&mut reader, "ROUTER", &[], "DEALER").await?;
-        let read_ahead = reader.into_buffer();
-        Ok(Some(RelayStreams { tcp, read_ahead, mux_channel: self.mux.channel(connection_id) }))
+        match (socket, &self.http) {
+            (PeerSocket::Tcp(tcp), Some(http)) if speaks_http => {
+                // If the queue is full, the connection closes and its client tries again.
+                let _ = http.try_send((tcp.into_std().map_err(failed)?, peer));
+                Ok(None)
+            }
+            (peer_socket, _) => {
+                let read_ahead = peer_socket.greet("ROUTER", "DEALER").await?;
+                let mux_channel = self.mux.channel(connection_id);
+                Ok(Some(RelayStreams { peer_socket, read_ahead, mux_channel }))
+            }
+        }
     }
 }
 
@@ -171,7 +173,7 @@ impl Drop for SessionListener {
 }
 
 /// Binds the master's session port and spawns the tasks that serve it on the caller's runtime. A
-/// proxy accepts the TCP connections, enforces `limits`, and relays their messages to a private
+/// proxy accepts the connections, enforces `limits`, and relays their messages to a private
 /// ZeroMQ ROUTER socket.
 ///
 /// Fails if the port or the ROUTER socket cannot be bound, or if the proxy cannot connect to the
@@ -182,11 +184,12 @@ pub(super) async fn listen(
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
     http: Option<mpsc::Sender<HttpConnection>>,
+    quic: Option<ServerSettings>,
 ) -> Result<Box<dyn Listener>, TransportError> {
     let address_error = |source| TransportError::Address { address: bind.clone(), source };
-    let (port, address) = proxy::bind(bind).await?;
-    let listener =
-        TcpListener::from_std(port.try_clone().map_err(address_error)?).map_err(address_error)?;
+    let listener = Port::bind(bind, quic).await?;
+    let address = listener.address.clone();
+    let port = listener.tcp.try_clone().map_err(address_error)?;
 
     // Bind the ROUTER to a private unix socket.
     let (private_listener, router_path) = dir.listen().map_err(address_error)?;
@@ -221,15 +224,16 @@ pub(super) async fn listen(
     // Start the ROUTER loop and the accept loop.
     let (sender, receiver) = socket.split();
     tokio::spawn(route(sender, receiver, session_proxy.clone(), accepted, closing.clone()));
-    let listener_closing = closing.clone();
-    tokio::spawn(proxy::accept(listener, limiter, closing.clone(), move |tcp, peer, permit| {
-        tokio::spawn(session_proxy.clone().serve(tcp, peer, permit));
-    }));
-    Ok(Box::new(SessionListener { address, links, port, _closing: listener_closing.drop_guard() }))
+    let guard = closing.clone().drop_guard();
+    let serve = move |socket, peer, permit| {
+        tokio::spawn(session_proxy.clone().serve(socket, peer, permit));
+    };
+    listener.start(limiter, closing, serve).map_err(address_error)?;
+    Ok(Box::new(SessionListener { address, links, port, _closing: guard }))
 }
 
 /// Receives from the master's ROUTER socket, and passes each message to the [`Link`] of its minion
-/// connection. Control messages report that a TCP connection opened or closed, which creates or
+/// connection. Control messages report that a connection opened or closed, which creates or
 /// removes its link. New links are sent to `accepted`.
 ///
 /// Returns once `closing` is cancelled and the last link has closed, or if the socket fails.

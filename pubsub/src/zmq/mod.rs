@@ -12,6 +12,9 @@
 //! every TCP connection, speaks ZMTP (ZeroMQ's wire protocol) with the peer, and forwards only
 //! validated frames.
 //!
+//! Between the two proxies, the same frames can also travel over QUIC ([`crate::quic`]), on the UDP
+//! ports with the same numbers. `connect.rs` chooses the protocol, and `socket.rs` hides it.
+//!
 //! - Sessions: `dial.rs` is the minion's side and `listen.rs` the master's. Each connection has a
 //!   relay task (`relay.rs`), and all connections share a multiplexer (`mux.rs`).
 //! - Fan-out: `subscribe.rs` is the minion's side and `publish.rs` the master's. Each subscriber
@@ -28,6 +31,7 @@
 //! stream behind the proxy.
 
 mod client_sockets;
+mod connect;
 mod dial;
 mod disconnect;
 mod frame;
@@ -41,6 +45,7 @@ mod pub_reader;
 mod publish;
 mod relay;
 mod resources;
+mod socket;
 mod stream;
 mod subscribe;
 mod subscriber_task;
@@ -53,10 +58,13 @@ pub use crate::admission::violation::{
 pub use resources::{AvailableResources, RequiredResources, ResourceShortage};
 
 use crate::admission::violation::ViolationLog;
+use crate::quic::ServerSettings;
 use client_sockets::ClientSockets;
+use connect::Connector;
 use private_socket::PrivateDirectory;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError,
+    TransportStatus,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -73,15 +81,16 @@ pub type HttpConnection = (std::net::TcpStream, SocketAddr);
 /// sockets and their counters.
 #[derive(Clone)]
 pub struct ZmqTransport {
-    limits: ConnectionLimits,
-    violation_log: ViolationLog,
+    connector: Connector,
+    /// The settings with which the ports also accept QUIC, if they do.
+    quic_server: Option<ServerSettings>,
     dir: Arc<PrivateDirectory>,
     sockets: Arc<ClientSockets>,
     http: Option<mpsc::Sender<HttpConnection>>,
 }
 
 impl ZmqTransport {
-    /// Creates a transport that enforces `limits` on its TCP connections.
+    /// Creates a transport that enforces `limits` on its connections.
     ///
     /// Fails if the directory for its private unix sockets cannot be created, either in `/dev/shm`
     /// or in the system's temporary directory.
@@ -89,7 +98,22 @@ impl ZmqTransport {
         limits.congestion.probe();
         let dir = Arc::new(PrivateDirectory::create()?);
         let sockets = Arc::new(ClientSockets::new(dir.clone()));
-        Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets, http: None })
+        let connector = Connector { limits, violation_log: ViolationLog::default(), quic: None };
+        Ok(Self { connector, quic_server: None, dir, sockets, http: None })
+    }
+
+    /// Makes the ports that are opened from now on accept QUIC as well as TCP.
+    ///
+    /// Fails if no certificate can be generated.
+    pub fn accept_quic(&mut self) -> std::io::Result<()> {
+        self.quic_server = Some(ServerSettings::generate()?);
+        Ok(())
+    }
+
+    /// Makes the links and subscriptions that are opened from now on use QUIC. They use TCP if the
+    /// master cannot be reached over UDP, and [`Transport::status`] then gives the reason.
+    pub fn prefer_quic(&mut self) {
+        self.connector.quic = Some(Arc::default());
     }
 
     /// Returns the receiver of the HTTP connections on session ports that are opened from now on.
@@ -100,27 +124,28 @@ impl ZmqTransport {
         receiver
     }
 
-    /// Returns the counters of accepted, refused and closed TCP connections, by reason.
+    /// Returns the counters of accepted, refused and closed connections, by reason.
     pub fn counters(&self) -> Arc<ProxyCounters> {
-        self.violation_log.counters.clone()
+        self.connector.violation_log.counters.clone()
     }
 
     /// Returns the record of peers that were refused or disconnected, with the reasons. On a
     /// minion, it lists the master addresses whose peer did not behave like a master.
     pub fn violations(&self) -> Arc<Violations> {
-        self.violation_log.violations.clone()
+        self.connector.violation_log.violations.clone()
     }
 }
 
 #[async_trait::async_trait]
 impl Transport for ZmqTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        dial::dial(address, &self.limits, self.violation_log.clone(), &self.sockets).await
+        dial::dial(address, &self.connector, &self.sockets).await
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        let Self { limits, violation_log, dir, http, sockets: _ } = self.clone();
-        listen::listen(bind, limits, violation_log, dir, http).await
+        let Self { connector, quic_server, dir, http, .. } = self.clone();
+        listen::listen(bind, connector.limits, connector.violation_log, dir, http, quic_server)
+            .await
     }
 
     async fn subscribe(
@@ -128,22 +153,19 @@ impl Transport for ZmqTransport {
         address: &Address,
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-        subscribe::subscribe(
-            address,
-            capability,
-            &self.limits,
-            self.violation_log.clone(),
-            &self.sockets,
-        )
-        .await
+        subscribe::subscribe(address, capability, &self.connector, &self.sockets).await
     }
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
-        publish::fanout(bind, self.limits.clone(), self.violation_log.clone(), self.dir.clone())
-            .await
+        let Self { connector, quic_server, dir, .. } = self.clone();
+        publish::fanout(bind, connector.limits, connector.violation_log, dir, quic_server).await
+    }
+
+    fn status(&self, address: &Address) -> TransportStatus {
+        self.connector.status(address)
     }
 
     fn congestion_refusal(&self) -> Option<String> {
-        self.limits.congestion.refusal()
+        self.connector.limits.congestion.refusal()
     }
 }

@@ -1,8 +1,9 @@
-//! The TCP side of the ZMTP proxy: binding ports, accepting and opening connections, and setting
-//! socket options.
+//! The network side of the ZMTP proxy: binding ports, accepting and opening connections, and
+//! setting socket options.
 //!
 //! ```text
 //!   TCP ── limiter ── greet, READY ── [capability] ── relay ── private unix socket ── zeromq
+//!   QUIC ─────┘  └──────── TLS ────────┘
 //! ```
 //!
 //! The zeromq crate trusts the lengths that it reads, has unbounded queues and has no timeouts. All
@@ -11,14 +12,16 @@
 //! Running out of file descriptors only slows down accepting. It closes no port and no connection.
 
 use super::disconnect::DisconnectReason;
+use super::socket::PeerSocket;
 use crate::admission::limiter::{ConnectionLimiter, Permit};
 use crate::admission::limits::{ConnectionLimits, UNACKNOWLEDGED_MS_MAX};
 use crate::admission::violation::{ViolationLog, increment};
 use crate::congestion::Congestion;
+use crate::quic::{self, ServerSettings};
 use saltern_wire::cast;
 use saltern_wire::io::{Address, TransportError};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -36,26 +39,84 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// to send at 128 kbit/s.
 const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
-/// Binds a TCP port. Returns the listener and its address, which contains the actual port if port 0
-/// was requested.
+/// The number of ports that are tried if any port will do, and it must also be free for UDP.
+const FREE_PORT_ATTEMPTS: u32 = 16;
+
+/// A port of a master that is bound, but accepts no connections yet.
+pub(super) struct Port {
+    /// The port's address. It has the actual port even if port 0 was requested.
+    pub(super) address: Address,
+    pub(super) tcp: std::net::TcpListener,
+    quic: Option<(UdpSocket, ServerSettings)>,
+}
+
+impl Port {
+    /// Binds `address` for TCP. With `quic` settings, binds the same port for UDP too.
+    ///
+    /// Fails with the system's error if the address cannot be resolved or bound.
+    pub(super) async fn bind(
+        address: &Address,
+        quic: Option<ServerSettings>,
+    ) -> Result<Self, TransportError> {
+        let address_error = |source| TransportError::Address { address: address.clone(), source };
+        let requested = resolve(address).await?[0];
+
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let tcp = bind_socket(requested).map_err(address_error)?;
+            let bound = tcp.local_addr().map_err(address_error)?;
+            match quic.is_some().then(|| UdpSocket::bind(bound)).transpose() {
+                Ok(udp) => {
+                    let address = Address::new(address.host(), bound.port());
+                    return Ok(Self { address, tcp, quic: udp.zip(quic) });
+                }
+                Err(_) if requested.port() == 0 && attempts < FREE_PORT_ATTEMPTS => {}
+                Err(error) => {
+                    let message = format!("cannot bind the UDP port for QUIC: {error}");
+                    return Err(address_error(std::io::Error::new(error.kind(), message)));
+                }
+            }
+        }
+    }
+
+    /// Accepts connections until `closing` is cancelled, in tasks on the current runtime. Passes
+    /// each connection that `limiter` admits to `serve`, together with a permit that counts against
+    /// the limits until it is dropped.
+    ///
+    /// Fails if the sockets cannot be registered with the runtime.
+    pub(super) fn start(
+        self,
+        limiter: Arc<ConnectionLimiter>,
+        closing: CancellationToken,
+        serve: impl Fn(PeerSocket, SocketAddr, Arc<Permit>) + Clone + Send + Sync + 'static,
+    ) -> std::io::Result<()> {
+        let listener = TcpListener::from_std(self.tcp)?;
+        if let Some((udp, settings)) = self.quic {
+            let serve = serve.clone();
+            let serve = move |stream, peer, permit| serve(PeerSocket::Quic(stream), peer, permit);
+            quic::serve(udp, settings, limiter.clone(), closing.clone(), serve)?;
+        }
+
+        tokio::spawn(accept(listener, limiter, closing, serve));
+        Ok(())
+    }
+}
+
+/// Returns the IP addresses of `address`, of which there is at least one.
 ///
-/// Fails with the system's error, without retrying, if the address cannot be resolved or bound.
-pub(super) async fn bind(
-    address: &Address,
-) -> Result<(std::net::TcpListener, Address), TransportError> {
+/// Fails if the host name cannot be resolved.
+pub(super) async fn resolve(address: &Address) -> Result<Vec<SocketAddr>, TransportError> {
     let address_error = |source| TransportError::Address { address: address.clone(), source };
-    let mut candidates =
-        tokio::net::lookup_host((address.host(), address.port())).await.map_err(address_error)?;
-    let Some(socket_address) = candidates.next() else {
+    let resolved = tokio::net::lookup_host((address.host(), address.port())).await;
+    let candidates: Vec<SocketAddr> = resolved.map_err(address_error)?.collect();
+    if candidates.is_empty() {
         return Err(address_error(std::io::Error::new(
             std::io::ErrorKind::NotFound,
             "the host name does not resolve to any address",
         )));
-    };
-
-    let listener = bind_socket(socket_address).map_err(address_error)?;
-    let port = listener.local_addr().map_err(address_error)?.port();
-    Ok((listener, Address::new(address.host(), port)))
+    }
+    Ok(candidates)
 }
 
 fn bind_socket(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
@@ -67,13 +128,12 @@ fn bind_socket(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Accepts connections until `closing` is cancelled. Passes each connection that `limiter` admits
-/// to `serve`, together with a permit that counts against the limits until it is dropped.
-pub(super) async fn accept(
+/// Passes the TCP connections that `limiter` admits to `serve`, until `closing` is cancelled.
+async fn accept(
     listener: TcpListener,
     limiter: Arc<ConnectionLimiter>,
     closing: CancellationToken,
-    serve: impl Fn(TcpStream, SocketAddr, Permit),
+    serve: impl Fn(PeerSocket, SocketAddr, Arc<Permit>),
 ) {
     loop {
         let accepted = tokio::select! {
@@ -85,7 +145,7 @@ pub(super) async fn accept(
             Ok((stream, address)) => {
                 increment(&limiter.violation_log.counters.accepted);
                 if let Some(permit) = limiter.try_admit(address.ip()) {
-                    serve(stream, address, permit);
+                    serve(PeerSocket::Tcp(stream), address, Arc::new(permit));
                 }
             }
             Err(error) if is_per_connection_error(&error) => {
@@ -143,12 +203,13 @@ pub(super) fn limit_unsent(stream: &TcpStream) -> std::io::Result<()> {
     SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
-/// Resolves `address` and connects to the first of its IP addresses that accepts. Each attempt gets
-/// an equal share of the handshake timeout. The name is resolved again on every call.
+/// Connects over TCP to the first of the `candidates`, the IP addresses of `address`, that accepts.
+/// Each attempt gets an equal share of the handshake timeout.
 ///
-/// Fails if the name cannot be resolved, or with the error of the last attempt.
+/// Fails with the error of the last attempt.
 pub(super) async fn connect(
     address: &Address,
+    candidates: &[SocketAddr],
     limits: &ConnectionLimits,
 ) -> Result<TcpStream, TransportError> {
     let timeout = limits.handshake_timeout;
@@ -156,20 +217,9 @@ pub(super) async fn connect(
     let after_ms = cast::millis(timeout);
     let timed_out = || TransportError::TimedOut { peer: peer.clone(), after_ms };
 
-    // Resolve the host name.
-    let resolved =
-        tokio::time::timeout(timeout, tokio::net::lookup_host((address.host(), address.port())))
-            .await;
-    let resolved = resolved.map_err(|_| timed_out())?;
-    let address_error = |source| TransportError::Address { address: address.clone(), source };
-
     // Try each address in turn, and remember the most recent error.
-    let candidates: Vec<_> = resolved.map_err(address_error)?.collect();
     let attempt_timeout = timeout / cast::saturating::<u32>(candidates.len().max(1));
-    let mut last_error = address_error(std::io::Error::new(
-        std::io::ErrorKind::NotFound,
-        "the host name does not resolve to any address",
-    ));
+    let mut last_error = timed_out();
     for candidate in candidates {
         last_error =
             match tokio::time::timeout(attempt_timeout, TcpStream::connect(candidate)).await {

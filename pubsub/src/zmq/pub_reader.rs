@@ -16,7 +16,8 @@
 use super::frame::encode_message;
 use super::private_socket;
 use super::publish::{DATA, FanoutHub, PROBE, read_header};
-use super::stream::{FrameReader, StreamError, write_all};
+use super::socket::PeerSocket;
+use super::stream::{FrameReader, Stream, StreamError, write_all};
 use super::subscribe::SUBSCRIBE;
 use crate::admission::limits::ConnectionLimits;
 use bytes::{Buf, Bytes};
@@ -26,7 +27,6 @@ use std::collections::{HashMap, VecDeque};
 use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 /// The limit on the bytes queued for all subscribers together, so that a thousand stuck subscribers
@@ -64,7 +64,7 @@ struct Queue {
 }
 
 /// One subscriber's queue of broadcast frames. The task that reads the PUB socket fills it, and the
-/// subscriber's own task writes it to the TCP connection.
+/// subscriber's own task writes it to the connection.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberQueue {
     queue: Mutex<Queue>,
@@ -190,9 +190,9 @@ impl Registration {
         &self.subscriber
     }
 
-    /// Writes as many queued bytes to `tcp` as it accepts without blocking, and returns the queue's
-    /// new state. Fails if the write fails.
-    pub(super) fn flush(&self, tcp: &TcpStream) -> Result<WriteStatus, StreamError> {
+    /// Writes as many queued bytes to `peer_socket` as it accepts without blocking, and returns
+    /// the queue's new state. Fails if the write fails.
+    pub(super) fn flush(&self, peer_socket: &PeerSocket) -> Result<WriteStatus, StreamError> {
         let mut queue = self.subscriber.queue.lock();
         if queue.frames.is_empty() {
             return Ok(WriteStatus {
@@ -204,7 +204,7 @@ impl Registration {
 
         let slices: Vec<_> =
             queue.frames.iter().take(WRITE_SLICES).map(|frame| IoSlice::new(frame)).collect();
-        let written = match tcp.try_write_vectored(&slices) {
+        let written = match peer_socket.try_write(&slices) {
             Ok(written) => written,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
             Err(error) => return Err(error.into()),

@@ -20,11 +20,13 @@
 
 use super::disconnect::DisconnectReason;
 use super::private_socket::PrivateDirectory;
+use super::proxy::Port;
 use super::pub_reader::{self, Subscribers};
 use super::{proxy, subscriber_task};
 use crate::admission::limiter::ConnectionLimiter;
 use crate::admission::limits::ConnectionLimits;
 use crate::admission::violation::{ViolationLog, increment};
+use crate::quic::ServerSettings;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
@@ -36,7 +38,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use zeromq::{PubSocket, Socket, SocketSend, ZmqMessage};
@@ -242,10 +243,12 @@ pub(super) async fn fanout(
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
+    quic: Option<ServerSettings>,
 ) -> Result<Arc<dyn Fanout>, TransportError> {
     let address_error = |source| TransportError::Address { address: bind.clone(), source };
-    let (port, address) = proxy::bind(bind).await?;
-    let listener = port.try_clone().map_err(address_error)?;
+    let listener = Port::bind(bind, quic).await?;
+    let address = listener.address.clone();
+    let port = listener.tcp.try_clone().map_err(address_error)?;
 
     let (private_listener, pub_socket_path) = dir.listen().map_err(address_error)?;
     let hub = Arc::new(FanoutHub {
@@ -292,7 +295,7 @@ pub(super) async fn fanout(
 /// The sockets and queues that are moved to the thread that serves a master's broadcast port.
 struct FanoutWorker {
     hub: Arc<FanoutHub>,
-    listener: std::net::TcpListener,
+    listener: Port,
     private_listener: std::os::unix::net::UnixListener,
     frames: mpsc::UnboundedReceiver<Bytes>,
     stop: CancellationToken,
@@ -305,31 +308,27 @@ impl FanoutWorker {
         let Self { hub, listener, private_listener, frames, stop } = self;
         let mut socket = PubSocket::new();
         let bound = socket.bind_listener(private_listener).await.map_err(|error| error.to_string());
-        let listener =
-            bound.and_then(|_| TcpListener::from_std(listener).map_err(|error| error.to_string()));
-        let listener = match listener {
-            Ok(listener) => listener,
-            Err(error) => {
-                // The caller may have stopped waiting.
-                let _ = started.send(Err(error));
-                return;
-            }
-        };
-
-        let _ = started.send(Ok(()));
 
         let limiter =
             ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
         let accept_hub = hub.clone();
-        let accepting = proxy::accept(listener, limiter, stop.clone(), move |tcp, peer, permit| {
+        let serve = move |peer_socket, peer, permit| {
             // The task ends with its connection, or with the runtime.
-            tokio::spawn(subscriber_task::serve(accept_hub.clone(), tcp, peer, permit));
+            tokio::spawn(subscriber_task::serve(accept_hub.clone(), peer_socket, peer, permit));
+        };
+        let accepting = bound.and_then(|_| {
+            listener.start(limiter, stop.clone(), serve).map_err(|error| error.to_string())
         });
+
+        // The caller may have stopped waiting.
+        let _ = started.send(accepting.clone());
+        if accepting.is_err() {
+            return;
+        }
 
         // Broadcasts pass from `publish_loop` through the PUB socket to `run_pub_reader`, which
         // queues them for the subscribers. Stop as soon as any part ends.
         tokio::select! {
-            () = accepting => {}
             () = publish_loop(&hub, socket, frames) => {}
             () = run_pub_reader(&hub) => {}
             () = stop.cancelled() => {}

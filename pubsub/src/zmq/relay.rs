@@ -1,5 +1,5 @@
-//! The relay task, which forwards one session's messages in both directions between its TCP
-//! connection and the zeromq socket behind the ZMTP proxy.
+//! The relay task, which forwards one session's messages in both directions between its TCP or
+//! QUIC connection and the zeromq socket behind the ZMTP proxy.
 //!
 //! ```text
 //!   LinkSender ─ window ─▶ zeromq ─▶ unix ─▶ relay ─▶ TCP
@@ -17,6 +17,7 @@
 use super::disconnect::DisconnectReason;
 use super::frame::{FrameError, control_message, heartbeat_reply};
 use super::mux::{MuxChannel, MuxSender, OutgoingFrame};
+use super::socket::PeerSocket;
 use super::stream::{FrameReader, StreamError, write_all};
 use crate::admission::limiter::Permit;
 use crate::admission::limits::ConnectionLimits;
@@ -28,7 +29,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -54,11 +54,11 @@ const MESSAGES_BEFORE_AUTHENTICATION: u32 = 1;
 /// without reading, the rest get no reply.
 const HEARTBEATS_WAITING_MAX: usize = 4;
 
-/// The code of the internal control message which tells the zeromq socket that a TCP connection has
+/// The code of the internal control message which tells the zeromq socket that a connection has
 /// opened.
 pub(super) const OPENED: u8 = 1;
 
-/// The code of the internal control message which tells the zeromq socket that a TCP connection
+/// The code of the internal control message which tells the zeromq socket that a connection
 /// will deliver no more messages.
 pub(super) const CLOSED: u8 = 2;
 
@@ -168,7 +168,7 @@ impl LinkState {
 }
 
 /// A guard that the sender and the receiver of a link share. When both are dropped, it makes the
-/// connection's task close the TCP connection.
+/// connection's task close the connection.
 pub(super) struct LinkGuard(pub(super) Arc<LinkState>);
 
 impl Drop for LinkGuard {
@@ -203,7 +203,7 @@ impl LinkReceiver for ZmqLinkReceiver {
 /// The two streams between which a relay forwards messages.
 pub(super) struct RelayStreams {
     /// The connection to the peer.
-    pub(super) tcp: TcpStream,
+    pub(super) peer_socket: PeerSocket,
     /// The bytes that were read from the peer beyond the ZMTP handshake.
     pub(super) read_ahead: BytesMut,
     /// The channel to the zeromq socket that all sessions share.
@@ -215,7 +215,7 @@ pub(super) struct RelayConnection {
     pub(super) link_state: Arc<LinkState>,
     /// The permit that counts this connection against a master's connection limits. It is `None` on
     /// a minion, which dialled the peer.
-    pub(super) permit: Option<Permit>,
+    pub(super) permit: Option<Arc<Permit>>,
     /// The peer's address.
     pub(super) peer: SocketAddr,
     /// The port on the master's side of the connection.
@@ -223,18 +223,18 @@ pub(super) struct RelayConnection {
     pub(super) limits: ConnectionLimits,
 }
 
-/// Forwards one session's messages between its TCP connection and the zeromq socket until either
+/// Forwards one session's messages between its connection and the zeromq socket until either
 /// side closes. Then records the reason and notifies the zeromq socket.
 pub(super) async fn relay(
     streams: RelayStreams,
     connection: RelayConnection,
     violation_log: ViolationLog,
 ) {
-    let RelayStreams { tcp, read_ahead, mut mux_channel } = streams;
+    let RelayStreams { peer_socket, read_ahead, mut mux_channel } = streams;
     let (to_socket, from_socket) = mux_channel.split();
     let RelayConnection { link_state: flow, permit, peer, port, limits } = connection;
     let (reply_sender, reply_receiver) = mpsc::channel(HEARTBEATS_WAITING_MAX);
-    let eviction = permit.as_ref().map(Permit::eviction_token);
+    let eviction = permit.as_deref().map(Permit::eviction_token);
 
     // A master, which holds a `permit` from its connection limiter, accepts only small frames until
     // the peer has authenticated. A minion has no permit, and allows full-size frames from the
@@ -253,10 +253,10 @@ pub(super) async fn relay(
     // Run both directions until one fails, the link is dropped, or the limiter evicts the
     // connection.
     let reason = {
-        let tcp_reader = FrameReader::resume(&tcp, read_ahead, initial_frame_limit);
+        let reader = FrameReader::resume(&peer_socket, read_ahead, initial_frame_limit);
         let stall_timeout = limits.stall_timeout;
         let writer = OutboundWriter {
-            tcp: &tcp,
+            peer_socket: &peer_socket,
             permit,
             link_state: &flow,
             stall_timeout,
@@ -265,7 +265,7 @@ pub(super) async fn relay(
 
         tokio::select! {
             reason = forward_inbound(
-                tcp_reader,
+                reader,
                 to_socket,
                 &flow,
                 limits.handshake_timeout,
@@ -273,12 +273,16 @@ pub(super) async fn relay(
             ) => reason,
             reason = forward_outbound(from_socket, writer, reply_receiver) => reason,
             reason = linger_after_drop(&flow) => reason,
-            reason = wait_for_eviction(eviction) => reason,
+            reason = wait_for_eviction(eviction.clone()) => reason,
         }
     };
 
-    // Close the TCP connection, and report its end to the link and to the zeromq socket.
-    drop(tcp);
+    // An eviction also ends a QUIC stream, whose error may have come first.
+    let is_evicted = eviction.is_some_and(|eviction| eviction.is_cancelled());
+    let reason = if is_evicted { DisconnectReason::TooManyUnauthenticated } else { reason };
+
+    // Close the connection, and report its end to the link and to the zeromq socket.
+    drop(peer_socket);
     violation_log.record_disconnect(peer.ip(), port, &reason);
     tracing::debug!(peer = %flow.peer, %reason, "session connection closed");
     flow.end(&reason);
@@ -287,14 +291,14 @@ pub(super) async fn relay(
     }
 }
 
-/// Forwards messages from the TCP connection to the zeromq socket, and queues replies to
+/// Forwards messages from the connection to the zeromq socket, and queues replies to
 /// heartbeats. Returns the reason why the connection ended.
 ///
 /// A minion may send a large message right after its part of the handshake, before the master's
 /// reply marks it as authenticated. Such a frame is left unread for up to `authentication_timeout`.
 /// If the peer is still unauthenticated then, the frame is rejected for its size.
 async fn forward_inbound(
-    mut reader: FrameReader<'_, TcpStream>,
+    mut reader: FrameReader<'_, PeerSocket>,
     to_socket: MuxSender<'_>,
     flow: &LinkState,
     authentication_timeout: Duration,
@@ -357,20 +361,20 @@ async fn forward_inbound(
     }
 }
 
-/// The state needed to write a session's messages to its TCP connection.
+/// The state needed to write a session's messages to its connection.
 struct OutboundWriter<'a> {
-    tcp: &'a TcpStream,
-    permit: Option<Permit>,
+    peer_socket: &'a PeerSocket,
+    permit: Option<Arc<Permit>>,
     link_state: &'a LinkState,
     stall_timeout: Duration,
     violation_log: &'a ViolationLog,
 }
 
-/// Forwards messages from the zeromq socket to the TCP connection, and writes heartbeat replies
+/// Forwards messages from the zeromq socket to the connection, and writes heartbeat replies
 /// between them. Returns the reason why the connection ended.
 async fn forward_outbound(
     from_socket: &mut mpsc::UnboundedReceiver<OutgoingFrame>,
-    mut writer: OutboundWriter<'_>,
+    writer: OutboundWriter<'_>,
     mut heartbeat_replies: mpsc::Receiver<Bytes>,
 ) -> DisconnectReason {
     let mut sent = 0;
@@ -401,7 +405,7 @@ async fn forward_outbound(
         // authentication to the inbound direction.
         if sent < MESSAGES_BEFORE_AUTHENTICATION {
             sent += 1;
-        } else if let Some(permit) = &mut writer.permit {
+        } else if let Some(permit) = &writer.permit {
             permit.mark_authenticated();
             writer.link_state.authenticated.cancel();
         }
@@ -409,10 +413,10 @@ async fn forward_outbound(
 }
 
 impl OutboundWriter<'_> {
-    /// Writes all of `bytes` to the TCP connection. Fails with `Evicted` if that takes longer than
+    /// Writes all of `bytes` to the connection. Fails with `Evicted` if that takes longer than
     /// the stall timeout.
     async fn write(&self, bytes: &mut Bytes) -> Result<(), DisconnectReason> {
-        match tokio::time::timeout(self.stall_timeout, write_all(self.tcp, bytes)).await {
+        match tokio::time::timeout(self.stall_timeout, write_all(self.peer_socket, bytes)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(DisconnectReason::Evicted),

@@ -1,25 +1,25 @@
 //! The minion's side of a subscription to a master's fan-out (port 4505). Each subscription has its
-//! own TCP connection at the ZMTP proxy, and all share one SUB socket behind the proxy.
+//! own connection at the ZMTP proxy, and all share one SUB socket behind the proxy.
 //!
 //! The SUB socket subscribes to everything, but the proxy does not forward that. Instead, it sends
 //! the master the minion's capability, a single-use secret, as the topic. The master's proxy
 //! confirms the subscription with an empty frame, the welcome.
 
 use super::client_sockets::{ClientSockets, SharedSocket};
+use super::connect::{Connected, Connector};
 use super::disconnect::DisconnectReason;
 use super::frame::{FrameError, READY_BYTES_MAX, control_message, encode_message};
 use super::mux::{MuxConnectionId, MuxSender};
 use super::proxy::{self, ReachedAddress};
 use super::relay::{CLOSED, LinkGuard, LinkState, ZmqLinkReceiver};
-use super::stream::{FrameReader, StreamError, write_all, zmtp_handshake};
-use crate::admission::limits::ConnectionLimits;
+use super::socket::PeerSocket;
+use super::stream::{FrameReader, StreamError, write_all};
 use crate::admission::violation::ViolationLog;
 use bytes::BytesMut;
 use saltern_wire::io::{Address, Capability, LinkReceiver, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 
 /// The first byte of a subscription message in ZMTP 3.0.
 pub(super) const SUBSCRIBE: u8 = 1;
@@ -32,16 +32,15 @@ pub(super) const SUBSCRIBE: u8 = 1;
 pub(super) async fn subscribe(
     address: &Address,
     capability: Capability,
-    limits: &ConnectionLimits,
-    violation_log: ViolationLog,
+    connector: &Connector,
     sockets: &ClientSockets,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let reached_address = ReachedAddress::default();
-    let opening = open(address, capability, &violation_log, sockets, &reached_address, limits);
+    let opening = open(address, capability, connector, sockets, &reached_address);
     proxy::dial_with_timeout(
         address,
-        limits.handshake_timeout,
-        &violation_log,
+        connector.limits.handshake_timeout,
+        &connector.violation_log,
         &reached_address,
         opening,
     )
@@ -56,10 +55,9 @@ pub(super) async fn subscribe(
 async fn open(
     address: &Address,
     capability: Capability,
-    violation_log: &ViolationLog,
+    connector: &Connector,
     sockets: &ClientSockets,
     reached_address: &ReachedAddress,
-    limits: &ConnectionLimits,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let peer = address.to_string();
     let closed = |cause: &dyn std::fmt::Display| TransportError::Closed {
@@ -67,24 +65,20 @@ async fn open(
         cause: cause.to_string(),
     };
 
-    // Connect, introduce this side as a SUB socket without further properties, and check that the
-    // peer is a PUB socket.
-    let tcp = proxy::connect(address, limits).await?;
-    let master = reached_address.record(&tcp)?;
+    let Connected { socket: peer_socket, read_ahead, master } =
+        connector.connect(address, ["SUB", "PUB"], reached_address).await?;
+    let violation_log = &connector.violation_log;
     let record_violation = |error: StreamError| {
         violation_log.record_disconnect(master.ip(), master.port(), &error.into());
     };
-    let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
-    if let Err(error) = zmtp_handshake(&mut reader, "SUB", &[], "PUB").await {
-        let failure = closed(&error);
-        record_violation(error);
-        return Err(failure);
-    }
+    let mut reader = FrameReader::resume(&peer_socket, read_ahead, READY_BYTES_MAX);
 
     // Send the capability as the subscription's topic.
     let mut subscription = vec![SUBSCRIBE];
     subscription.extend_from_slice(&capability.0);
-    write_all(&tcp, &mut encode_message(&subscription)).await.map_err(|error| closed(&error))?;
+    write_all(&peer_socket, &mut encode_message(&subscription))
+        .await
+        .map_err(|error| closed(&error))?;
 
     // The master confirms with an empty frame, or rejects by closing the connection.
     let welcome = match reader.next().await {
@@ -116,7 +110,7 @@ async fn open(
     let (connection_id, queue) = socket.register_connection();
     let link_state = LinkState::new(peer.clone());
     tokio::spawn(relay(
-        tcp,
+        peer_socket,
         read_ahead,
         socket,
         connection_id,
@@ -130,13 +124,13 @@ async fn open(
     Ok(Box::new(ZmqLinkReceiver { link_state, queue, _guard: guard }))
 }
 
-/// Forwards broadcast frames from the master's TCP connection to the SUB socket, until the
+/// Forwards broadcast frames from the master's connection to the SUB socket, until the
 /// connection ends or the subscription is dropped.
 ///
 /// If the application does not receive its frames, this task stops reading from TCP, and the master
 /// eventually disconnects the subscriber. That bounds the memory used on this side.
 async fn relay(
-    tcp: TcpStream,
+    peer_socket: PeerSocket,
     read_ahead: BytesMut,
     socket: Arc<SharedSocket<()>>,
     connection_id: MuxConnectionId,
@@ -147,14 +141,14 @@ async fn relay(
     let to_socket = socket.mux.sender(connection_id);
     let reason = tokio::select! {
         reason = forward_frames(
-            FrameReader::resume(&tcp, read_ahead, FANOUT_FRAME_BYTES_MAX),
+            FrameReader::resume(&peer_socket, read_ahead, FANOUT_FRAME_BYTES_MAX),
             to_socket,
             &link_state,
         ) => reason,
         () = link_state.dropped() => DisconnectReason::Dropped,
     };
 
-    drop(tcp);
+    drop(peer_socket);
     violation_log.record_disconnect(master.ip(), master.port(), &reason);
     link_state.end(&reason);
 
@@ -169,7 +163,7 @@ async fn relay(
 /// Validates each frame from the master and forwards it to the SUB socket, pausing while the
 /// connection's flow-control window is full. Returns the reason why the connection ended.
 async fn forward_frames(
-    mut frames: FrameReader<'_, TcpStream>,
+    mut frames: FrameReader<'_, PeerSocket>,
     to_socket: MuxSender<'_>,
     link_state: &LinkState,
 ) -> DisconnectReason {

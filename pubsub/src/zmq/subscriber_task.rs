@@ -6,36 +6,38 @@ use super::frame::{FrameError, READY_BYTES_MAX};
 use super::proxy;
 use super::pub_reader::{QueueCloseReason, Registration, Subscribers};
 use super::publish::FanoutHub;
-use super::stream::{FrameReader, StreamError, zmtp_handshake};
+use super::socket::PeerSocket;
+use super::stream::{FrameReader, Stream, StreamError};
 use super::subscribe::SUBSCRIBE;
 use crate::admission::limiter::Permit;
+use bytes::BytesMut;
 use saltern_wire::io::Capability;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 /// Serves one accepted connection to the fan-out until it ends, and records why it ended.
 pub(super) async fn serve(
     hub: Arc<FanoutHub>,
-    tcp: TcpStream,
+    peer_socket: PeerSocket,
     peer: SocketAddr,
-    mut permit: Permit,
+    permit: Arc<Permit>,
 ) {
     let timeout = hub.limits.handshake_timeout;
     let eviction = permit.eviction_token();
     let admitted = tokio::select! {
-        admitted = tokio::time::timeout(timeout, admit(&hub, &tcp)) => {
+        biased;
+        () = eviction.cancelled() => Err(DisconnectReason::TooManyUnauthenticated),
+        admitted = tokio::time::timeout(timeout, admit(&hub, &peer_socket)) => {
             admitted.unwrap_or(Err(DisconnectReason::TimedOut(timeout.as_millis())))
         }
-        () = eviction.cancelled() => Err(DisconnectReason::TooManyUnauthenticated),
     };
 
     let reason = match admitted {
         Ok(admitted) => {
             permit.mark_authenticated();
-            send_frames(&hub, &tcp, admitted).await
+            send_frames(&hub, &peer_socket, admitted).await
         }
         Err(reason) => reason,
     };
@@ -68,12 +70,14 @@ impl Drop for CapabilityGuard {
 /// connected to the PUB socket.
 async fn admit(
     hub: &Arc<FanoutHub>,
-    tcp: &TcpStream,
+    peer_socket: &PeerSocket,
 ) -> Result<AdmittedSubscriber, DisconnectReason> {
-    proxy::set_socket_options(tcp, &hub.limits.congestion)
-        .map_err(|error| DisconnectReason::Failed(error.into()))?;
-    let mut reader = FrameReader::new(tcp, READY_BYTES_MAX);
-    zmtp_handshake(&mut reader, "PUB", &[], "SUB").await?;
+    if let PeerSocket::Tcp(tcp) = peer_socket {
+        proxy::set_socket_options(tcp, &hub.limits.congestion)
+            .map_err(|error| DisconnectReason::Failed(error.into()))?;
+    }
+    let read_ahead = peer_socket.greet("PUB", "SUB").await?;
+    let mut reader = FrameReader::resume(peer_socket, read_ahead, READY_BYTES_MAX);
 
     // The first message must be a subscription with the capability as its topic, and nothing may
     // follow it.
@@ -103,7 +107,7 @@ async fn admit(
 /// reason.
 async fn send_frames(
     hub: &FanoutHub,
-    tcp: &TcpStream,
+    peer_socket: &PeerSocket,
     admitted: AdmittedSubscriber,
 ) -> DisconnectReason {
     let AdmittedSubscriber { _capability_guard: _guard, revoked, registration } = admitted;
@@ -117,7 +121,7 @@ async fn send_frames(
     loop {
         // Write whatever the connection accepts now, and stop if the queue was closed.
         tokio::task::consume_budget().await;
-        let status = match registration.flush(tcp) {
+        let status = match registration.flush(peer_socket) {
             Ok(status) => status,
             Err(error) => return error.into(),
         };
@@ -132,7 +136,7 @@ async fn send_frames(
             () = revoked.cancelled() => return DisconnectReason::Revoked,
             // The queue may be closed while the connection accepts no bytes.
             () = registration.queue().changed() => {}
-            writable = tcp.writable(), if status.has_pending => {
+            writable = peer_socket.writable(), if status.has_pending => {
                 if let Err(error) = writable {
                     return StreamError::from(error).into();
                 }
@@ -149,20 +153,20 @@ async fn send_frames(
                 written_at_last_tick = written;
             }
             // A subscriber must not send anything more. Reading also detects that it has left.
-            error = wait_for_close_or_data(tcp) => return error.into(),
+            error = wait_for_close_or_data(peer_socket) => return error.into(),
         }
     }
 }
 
 /// Waits until the subscriber closes the connection or sends data, which violates the protocol.
 /// Returns the corresponding error.
-async fn wait_for_close_or_data(tcp: &TcpStream) -> StreamError {
+async fn wait_for_close_or_data(peer_socket: &PeerSocket) -> StreamError {
     loop {
-        if let Err(error) = tcp.readable().await {
+        if let Err(error) = peer_socket.readable().await {
             return error.into();
         }
 
-        match tcp.try_read(&mut [0; 1]) {
+        match peer_socket.try_read(&mut BytesMut::with_capacity(1)) {
             Ok(0) => return StreamError::Closed,
             Ok(_) => return FrameError::Command.into(),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

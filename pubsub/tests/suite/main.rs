@@ -2,6 +2,7 @@
 //! the loopback interface.
 
 mod attacks;
+mod fallback;
 mod forgeries;
 mod neighbours;
 mod offenders;

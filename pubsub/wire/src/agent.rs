@@ -11,6 +11,7 @@
 //! no clock.
 
 use crate::JobId;
+use crate::io::TransportStatus;
 use crate::text::plural;
 use crate::value::is_hidden;
 use schemars::JsonSchema;
@@ -53,6 +54,9 @@ pub struct AgentReport {
     /// session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
+    /// The transport of this session. Its fallback may also concern the subscription alone.
+    #[serde(default, skip_serializing_if = "TransportStatus::is_default")]
+    pub transport: TransportStatus,
     /// The numbers of the minion's own schedules and beacons that do not work.
     #[serde(default, skip_serializing_if = "MinionProblems::is_empty")]
     pub problems: MinionProblems,
@@ -139,6 +143,10 @@ impl AgentReport {
             progress: self.progress.as_ref().map(|(jid, text)| (*jid, sanitize(text))),
             reboot: self.reboot,
             fanout_error: self.fanout_error.as_deref().map(sanitize),
+            transport: TransportStatus {
+                kind: self.transport.kind,
+                fallback: self.transport.fallback.as_deref().map(sanitize),
+            },
             problems: self.problems,
         }
     }

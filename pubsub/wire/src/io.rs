@@ -349,6 +349,59 @@ pub trait Fanout: Send + Sync + 'static {
     fn address(&self) -> Address;
 }
 
+/// The protocol between a minion and its master.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum TransportKind {
+    /// ZeroMQ over TCP.
+    #[default]
+    Zeromq,
+    /// QUIC over UDP. Its connections survive a change of the minion's address.
+    Quic,
+}
+
+impl TransportKind {
+    /// All kinds of transports.
+    pub const ALL: [Self; 2] = [Self::Zeromq, Self::Quic];
+
+    /// Returns the value of the minion's setting `transport` that selects this kind.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Zeromq => "zeromq",
+            Self::Quic => "quic",
+        }
+    }
+}
+
+/// The protocol that a minion's connection uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TransportStatus {
+    /// The protocol in use.
+    pub kind: TransportKind,
+    /// The reason why the minion uses TCP although it is configured for QUIC, with the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<String>,
+}
+
+impl TransportStatus {
+    /// Returns whether the minion uses ZeroMQ, and is configured to do so.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl fmt::Display for TransportStatus {
+    /// Writes the name of the transport, and the reason for a fallback.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.fallback {
+            Some(reason) => write!(out, "{} (fell back to TCP: {reason})", self.kind.name()),
+            None => out.write_str(self.kind.name()),
+        }
+    }
+}
+
 /// The network layer between minions and masters. It provides two-way session links (port 4506) and
 /// each master's broadcast channel, the fan-out (port 4505).
 #[async_trait::async_trait]
@@ -380,6 +433,10 @@ pub trait Transport: Send + Sync + 'static {
     /// `tcp_congestion`, or `None` if it does not.
     fn congestion_refusal(&self) -> Option<String> {
         None
+    }
+    /// Returns the protocol of the last link or subscription that was opened to `address`.
+    fn status(&self, _address: &Address) -> TransportStatus {
+        TransportStatus::default()
     }
 }
 

@@ -183,6 +183,7 @@ pub(super) fn minion_view(text: &str) -> MinionView {
         hold: None,
         storage_error: None,
         fanout_error: None,
+        transport: None,
         problems: saltern_wire::agent::MinionProblems::default(),
         events_throttled: None,
         congestion_refusal: None,

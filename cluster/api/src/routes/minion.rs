@@ -129,6 +129,7 @@ pub(crate) fn minion_view(
         events_throttled: api.consensus.tables().events_throttled(ordinal).unwrap_or_default(),
         storage_error: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
+        transport: whereabouts.transport,
         problems: whereabouts.problems,
         congestion_refusal: whereabouts.congestion_refusal,
         id,

@@ -90,6 +90,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         remote_write,
         minions_max: keys.minions_max,
         connections_per_address_max: keys.connections_per_address_max,
+        quic: keys.quic.unwrap_or(false),
         tcp_congestion: keys.tcp_congestion.unwrap_or_default(),
         backup,
         audit_copies,

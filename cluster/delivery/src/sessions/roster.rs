@@ -18,6 +18,7 @@ use saltern_wire::agent::AgentReport;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Capability;
+use saltern_wire::io::TransportStatus;
 use saltern_wire::session::ToMinion;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -496,6 +497,13 @@ impl Roster {
         let attached = count(table.by_key.len());
         let accepted = count(table.accepted.len());
         SessionCounts { attached, accepted, standby: count(table.standbys.len()) }
+    }
+
+    /// Returns the transport that each accepted minion has reported for its session.
+    pub fn transports(&self) -> Vec<TransportStatus> {
+        let table = self.table.lock();
+        let sessions = table.accepted.values().filter_map(|key| table.by_key.get(key));
+        sessions.map(|session| session.agent.transport.clone()).collect()
     }
 }
 

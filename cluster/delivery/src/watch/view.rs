@@ -414,6 +414,7 @@ mod tests {
                 round_trip_us: None,
                 trouble: None,
                 fanout_error: None,
+                transport: None,
                 problems: saltern_wire::agent::MinionProblems::default(),
                 congestion_refusal: None,
                 progress: None,

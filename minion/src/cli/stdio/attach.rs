@@ -35,7 +35,7 @@ use tokio::sync::mpsc;
 const USER_DATA_DIR: &str = "attached";
 
 /// The options that the caller decides: the minion's id, its cluster, and how it reaches that.
-const RESERVED_OPTIONS: [&str; 7] = [
+const RESERVED_OPTIONS: [&str; 8] = [
     "id",
     "append_domain",
     "master",
@@ -43,6 +43,7 @@ const RESERVED_OPTIONS: [&str; 7] = [
     "enrolment_token",
     "publish_port",
     "tcp_congestion",
+    "transport",
 ];
 
 /// The pause between two attempts to lock the data directory.

@@ -8,7 +8,7 @@ use super::{Config, MineFunction, SESSION_PORT_DEFAULT};
 use crate::grains;
 use saltern_config_loader::{ConfigLoadError, Schema};
 use saltern_states::definitions::{Kind, check_configured};
-use saltern_wire::io::{Address, AddressError};
+use saltern_wire::io::{Address, AddressError, TransportKind};
 use saltern_wire::limits::{STATISTICS_INTERVAL_MS_MAX, STATISTICS_INTERVAL_MS_MIN};
 use saltern_wire::{Map, MinionId, Value};
 use std::path::{Path, PathBuf};
@@ -233,6 +233,11 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
         ));
     }
 
+    if let Some(name) = &keys.transport {
+        let kind = TransportKind::ALL.into_iter().find(|kind| kind.name() == name);
+        let unknown = format!("{name:?} is not a transport of Saltern; use zeromq or quic");
+        config.transport = kind.ok_or_else(|| invalid("transport", &unknown))?;
+    }
     if let Some(name) = &keys.tcp_congestion {
         config.tcp_congestion = name.parse().map_err(|error| invalid("tcp_congestion", &error))?;
     }

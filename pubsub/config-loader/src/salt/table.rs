@@ -97,10 +97,17 @@ pub static ROWS: &[Row] = &[
         "discovery",
         "minions do not search the network for masters; list them in `master`",
     ),
+    row(MINION, Same, "transport", "the minion uses ZeroMQ, or QUIC with `transport: quic`"),
+    row(
+        MASTER,
+        NotNeeded,
+        "transport",
+        "a master always serves ZeroMQ, and `quic: true` adds QUIC",
+    ),
     row(
         BOTH,
         NotNeeded,
-        "transport ipv6 ipc_mode ipc_write_buffer sock_pool_size tcp_keepalive tcp_keepalive_cnt \
+        "ipv6 ipc_mode ipc_write_buffer sock_pool_size tcp_keepalive tcp_keepalive_cnt \
          tcp_keepalive_idle tcp_keepalive_intvl zmq_filtering zmq_monitor cache_sreqs \
          max_event_size file_buffer_size salt_cp_chunk_size",
         "Saltern has its own transport, which works over IPv4 and IPv6 without tuning",

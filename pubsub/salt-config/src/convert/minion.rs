@@ -18,6 +18,10 @@ impl Converter<'_> {
                 self.report(key, Class::Converted, "the minion keeps the id that it has in Salt");
             }
 
+            "transport" => {
+                let consequence = "the minion uses ZeroMQ, unless you set `transport: quic`";
+                self.report(key, Class::NotNeeded, consequence);
+            }
             "master_type" if value == "func" => {
                 let consequence = "no function is called to find the master; list the masters in \
                                    `master`";

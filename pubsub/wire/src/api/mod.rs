@@ -52,6 +52,7 @@ pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use crate::batch::BatchView;
 use crate::crypto::Fingerprint;
 use crate::id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal};
+use crate::io::TransportStatus;
 use crate::job::Progress;
 use crate::key::KeyState;
 use crate::master::{Endpoints, MasterState};
@@ -527,6 +528,9 @@ pub struct MinionView {
     /// reported by the minion. The minion receives every job through its session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
+    /// The transport of the minion's session. Absent if the minion is not connected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transport: Option<TransportStatus>,
     /// The numbers of the minion's own schedules and beacons that do not work. Absent if they all
     /// work, or if the minion is disconnected.
     #[serde(default, skip_serializing_if = "crate::agent::MinionProblems::is_empty")]

@@ -59,6 +59,9 @@ pub(in crate::dashboard) fn body(host: &Host, history: &[ConnectionChange]) -> M
             @if let Some(since) = minion.since {
                 (fact("Since", timestamp_with_age(since, host.now)))
             }
+            @if let Some(transport) = &minion.transport {
+                (fact("Transport", transport.to_string()))
+            }
             (fact("Round trip", round_trip.as_deref().unwrap_or(NO_VALUE)))
             (fact("Version", minion.version.as_deref().unwrap_or(NO_VALUE)))
             @if let Some(jid) = minion.last_job { (fact("Last job", job_link(jid))) }

@@ -26,6 +26,7 @@ mod remote_write;
 mod rollouts;
 mod statistics_store;
 mod traffic;
+mod transports;
 
 pub(super) use health::count_hosts;
 pub(super) use reactor::automation_statuses;
@@ -160,6 +161,7 @@ impl Metrics {
         );
 
         moves::register(&mut registry, api);
+        transports::register(&mut registry, api);
         output::register(&mut registry, api);
         traffic::register(&mut registry, api);
         statistics_store::register(&mut registry, api);

@@ -14,6 +14,7 @@ use saltern_consensus::mesh::presence::{
 use saltern_wire::agent::{AgentReport, MinionProblems};
 use saltern_wire::api::Presence as Presentness;
 use saltern_wire::cast;
+use saltern_wire::io::TransportStatus;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,6 +51,8 @@ pub struct MinionPresence {
     /// The reason why the minion cannot reach its master's broadcast (fan-out) socket, if it
     /// reports one.
     pub fanout_error: Option<String>,
+    /// The transport of the minion's session, if it is connected.
+    pub transport: Option<TransportStatus>,
     /// The numbers of the minion's own schedules and beacons that do not work.
     pub problems: MinionProblems,
     /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
@@ -490,6 +493,7 @@ impl PresenceTable {
             round_trip_us: session.round_trip_us,
             trouble: session.agent.trouble.clone(),
             fanout_error: session.agent.fanout_error.clone(),
+            transport: Some(session.agent.transport.clone()),
             problems: session.agent.problems,
             congestion_refusal: session.agent.congestion_refusal.clone(),
             progress: session.agent.progress.clone(),
@@ -533,6 +537,7 @@ impl PresenceTable {
             round_trip_us: None,
             trouble: None,
             fanout_error: None,
+            transport: None,
             problems: MinionProblems::default(),
             congestion_refusal: None,
             progress: None,

@@ -13,6 +13,7 @@ mod ca_shares;
 mod congestion;
 mod disks;
 mod holds;
+mod hosts;
 mod judge;
 mod machines;
 mod minion_events;
@@ -20,6 +21,7 @@ mod orchestrations;
 mod pillar;
 mod probe;
 mod reactor;
+mod transport;
 
 use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
@@ -183,6 +185,7 @@ pub(super) async fn examine(
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(minion_events::judge(&minions));
+    findings.extend(transport::judge(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
 
     // The cluster works without statistics, so their failure must not end the examination.

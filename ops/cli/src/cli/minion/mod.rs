@@ -218,6 +218,7 @@ fn describe_minion(minion: &MinionView) -> String {
     let master = minion.master.as_ref().map(|master| {
         if connected { master.clone() } else { format!("last connected to {master}") }
     });
+    let transport = minion.transport.as_ref().filter(|transport| !transport.is_default());
 
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
@@ -228,6 +229,7 @@ fn describe_minion(minion: &MinionView) -> String {
             .map(|error| format!("publish port unreachable ({})", style::sanitize(error))),
         minion.problems.text().map(|problems| style::paint(WARN, &problems)),
         master,
+        transport.map(|transport| style::sanitize(&format!("over {transport}"))),
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(round_trip),
         minion.version.as_ref().map(|version| format!("version {}", style::sanitize(version))),
@@ -298,6 +300,7 @@ impl Printable for MinionListOutput {
             "MINION",
             "PRESENCE",
             "MASTER",
+            "TRANSPORT",
             "SINCE",
             "ROUND TRIP",
             "VERSION",
@@ -315,6 +318,7 @@ impl Printable for MinionListOutput {
                 minion.id.to_string(),
                 status.join(", "),
                 minion.master.clone().unwrap_or_default(),
+                minion.transport.as_ref().map_or("", |transport| transport.kind.name()).to_owned(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(round_trip).unwrap_or_default(),
                 minion.version.clone().unwrap_or_default(),
@@ -412,6 +416,7 @@ mod tests {
             hold: None,
             storage_error: None,
             fanout_error: None,
+            transport: None,
             problems: saltern_wire::agent::MinionProblems::default(),
             events_throttled: None,
             congestion_refusal: None,

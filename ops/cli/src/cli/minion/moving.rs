@@ -262,6 +262,7 @@ mod tests {
             hold: None,
             storage_error: None,
             fanout_error: None,
+            transport: None,
             problems: saltern_wire::agent::MinionProblems::default(),
             events_throttled: None,
             congestion_refusal: None,
