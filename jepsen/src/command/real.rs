@@ -11,6 +11,7 @@ use crate::real::mix;
 use crate::real::namespaces::{self, MissingPrerequisite};
 use crate::real::run::{self, Options};
 use crate::real::testbed::Member;
+use crate::real::transports::Transports;
 use crate::real::workload::reads;
 use crate::report::{self, results};
 use anyhow::{Context, ensure};
@@ -53,6 +54,9 @@ pub(super) struct RealArgs {
         value_parser = clap::value_parser!(u64).range(1..=100)
     )]
     readers: u64,
+    /// Transport of the minions
+    #[arg(long, value_enum, default_value_t = Transports::Zeromq)]
+    transport: Transports,
     /// Write the history to this file, as JSON lines
     #[arg(long)]
     history: Option<PathBuf>,
@@ -100,6 +104,7 @@ impl RealArgs {
             power: self.power,
             planted: self.planted.clone(),
             readers: self.readers,
+            transports: self.transport,
         };
 
         println!(

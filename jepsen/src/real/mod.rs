@@ -18,6 +18,7 @@ pub mod run;
 mod settle;
 pub mod swarm;
 pub mod testbed;
+pub mod transports;
 pub mod workload;
 
 pub use saltern_lab::{namespaces, net};

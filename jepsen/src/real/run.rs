@@ -17,6 +17,7 @@ use super::nemesis::{InjectedFault, Nemesis};
 use super::report::{FaultCounts, Report};
 use super::settle;
 use super::testbed::{Layout, MasterDown, Testbed};
+use super::transports::{self, Transports};
 use super::workload::schedules::Schedules;
 use super::workload::{Workload, WorkloadContext, evidence, failover, reactor, reads};
 use crate::check::{self, Verdict, Violation};
@@ -83,6 +84,8 @@ pub struct Options {
     pub planted: Option<String>,
     /// The number of reading clients, in the mixes that have any.
     pub readers: u64,
+    /// The transports of the minions.
+    pub transports: Transports,
 }
 
 /// A finished run, with its history and its report.
@@ -139,16 +142,21 @@ fn keep(dir: tempfile::TempDir) -> std::path::PathBuf {
 
 /// Returns the `saltern-jepsen` command line that repeats a run with the same seed and options.
 pub fn replay(mix: &Mix, options: &Options) -> String {
-    let Options { seed, time, masters, power, planted, readers } = options;
+    let Options { seed, time, masters, power, planted, readers, transports } = options;
     let power = if *power { " --power" } else { "" };
     let planted = planted.as_ref().map(|name| format!(" --planted {name}")).unwrap_or_default();
     let readers =
         if *readers == reads::CLIENTS { String::new() } else { format!(" --readers {readers}") };
+    let transports = match transports {
+        Transports::Zeromq => "",
+        Transports::Quic => " --transport quic",
+        Transports::Mixed => " --transport mixed",
+    };
     let name = mix.name;
     let seconds = time.as_secs();
     format!(
         "saltern-jepsen real --mix {name} --seed {seed} --seconds {seconds} --masters \
-         {masters}{power}{planted}{readers}"
+         {masters}{power}{planted}{readers}{transports}"
     )
 }
 
@@ -164,6 +172,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         guests: GUESTS,
         swarm: SWARM,
         wires: mix.wires,
+        transports: options.transports,
         disks: mix.disks || options.power,
         clocks: mix.clocks,
         master_extra: mix.master_extra(),
@@ -172,6 +181,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     };
 
     let mut testbed = Testbed::start_all(layout, dir).await?;
+    transports::verify(&mut testbed, "before the faults").await?;
     let workloads = WorkloadContext::new(&testbed)?;
     for minion in &workloads.guests[..] {
         // Start-up accepted the guests' keys. Record that, so that the checkers see the decisions.
@@ -203,6 +213,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     if let Some(swarm) = &mut testbed.swarm {
         failover::wait_for_all(&workloads, swarm, ATTACHED_WITHIN).await;
     }
+    transports::verify(&mut testbed, "after the faults").await?;
 
     // Stop the guests (the minions whose keys come and go) before the final reads. They enrol again
     // whenever their key is deleted, which would change the keys between those reads.

@@ -17,6 +17,7 @@
 
 use super::namespaces::MissingPrerequisite;
 use super::net::{self, LinkKind, Net};
+use super::transports::Transports;
 use crate::real::client_context::{ClientContext, OpOutcome};
 use crate::real::disks::Disks;
 use anyhow::{Context, ensure};
@@ -98,6 +99,8 @@ pub struct Layout {
     pub swarm: usize,
     /// The kind of network link between the hosts.
     pub wires: LinkKind,
+    /// The transports of the minions.
+    pub transports: Transports,
     /// Whether every master and the first minion get their own loop-device disk.
     pub disks: bool,
     /// Whether the masters run under libfaketime, so that their wall clocks can be skewed.
@@ -218,7 +221,9 @@ impl Testbed {
             dir: dir.to_path_buf(),
             addresses: net.masters(),
             master_extra: format!(
-                "log_level: info\nconnections_per_address_max: 2000\n{DISK_RESERVE_CONFIG}{}",
+                "log_level: info\nconnections_per_address_max: 2000\nquic: {}\n\
+                 {DISK_RESERVE_CONFIG}{}",
+                layout.transports != Transports::Zeromq,
                 layout.master_extra
             ),
             minion_extra: "log_level: warn\n".into(),
@@ -233,6 +238,10 @@ impl Testbed {
         // Only the masters' clocks are skewed, so the minions run without libfaketime.
         for minion in &mut cluster.fleet.minions {
             super::nemesis::clock::remove_faketime(&mut minion.environment);
+        }
+
+        for (number, minion) in cluster.fleet.minions.iter_mut().enumerate() {
+            minion.transport = layout.transports.of_minion(number);
         }
 
         // The jobs of the workloads record their runs in these directories.
@@ -294,7 +303,7 @@ impl Testbed {
                 .map(|master| format!("{}:{port}", master.address))
                 .collect(),
             ca_fingerprint: self.cluster.ca_fingerprint.clone(),
-            extra: String::new(),
+            extra: format!("transport: {}\n", self.layout.transports.of_swarm().name()),
             per_second: SWARM_PER_SECOND,
         };
 

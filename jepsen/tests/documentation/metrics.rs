@@ -8,7 +8,7 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 17] = [
+const LABELS: [(&str, &str); 18] = [
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
@@ -31,6 +31,7 @@ const LABELS: [(&str, &str); 17] = [
     ("rule", "The name of a reactor rule, or `presence`. A cluster has at most 1,000."),
     ("schedule", "The name of a schedule of the cluster. A cluster has at most 1,000."),
     ("status", "The status of an orchestration or a rollout, such as `running` or `paused`."),
+    ("transport", "The transport of a minion's session: `zeromq` or `quic`."),
     ("tree", "`files`, `pillar` or `reactor`."),
     ("version", "The version of Saltern."),
 ];

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport,
-    TransportError,
+    TransportError, TransportStatus,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -301,6 +301,10 @@ impl Transport for CuttableTransport {
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
         self.inner.fanout(bind).await
+    }
+
+    fn status(&self, address: &Address) -> TransportStatus {
+        self.inner.status(address)
     }
 }
 

@@ -15,7 +15,7 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::id::IdError;
-use saltern_wire::io::{Clock, Io};
+use saltern_wire::io::{Clock, Io, TransportKind};
 use saltern_wire::testing::signature_cache;
 use saltern_wire::testing::swarm::{SwarmCommandResult, SwarmLine, SwarmStats};
 use std::sync::Arc;
@@ -101,8 +101,12 @@ pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
     // All minions of the worker share one disk, one transport and one clock.
     let pool = Arc::new(Pool::open(dir.join("pool"))?);
     let clock = Arc::new(SystemClock::new());
+    let mut transport = ZmqTransport::new(ConnectionLimits::default())?;
+    if plan.config.transport == TransportKind::Quic {
+        transport.prefer_quic();
+    }
     let io = Io {
-        transport: Arc::new(ZmqTransport::new(ConnectionLimits::default())?),
+        transport: Arc::new(transport),
         clock: clock.clone(),
         entropy: Arc::new(SystemEntropy),
         disk: pool.clone(),

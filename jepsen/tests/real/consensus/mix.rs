@@ -60,6 +60,21 @@ mod on_hosts_of_their_own {
     }
 
     #[test]
+    fn quic_minions_follow_leaders_that_die_again_and_again() {
+        assert_mix_passes("failover", 12, &["--masters", "3", "--transport", "quic"]);
+    }
+
+    #[test]
+    fn a_mixed_fleet_follows_leaders_that_die_again_and_again() {
+        assert_mix_passes("failover", 13, &["--masters", "3", "--transport", "mixed"]);
+    }
+
+    #[test]
+    fn a_mixed_fleet_runs_jobs_under_partitions_of_every_shape() {
+        assert_mix_passes("partitions", 14, &["--transport", "mixed"]);
+    }
+
+    #[test]
     fn jobs_start_once_and_return_under_kills_and_power_loss() {
         assert_mix_passes("kills", 3, &["--power"]);
     }

@@ -26,7 +26,8 @@ const METRIC_LIST_HEADER: &str = "\
 
 /// The allowed metric labels. Each has a bounded set of values, so none is a minion id, a jid, a
 /// user or a path.
-const LABELS: [&str; 18] = [
+const LABELS: [&str; 19] = [
+    "transport",
     "phase",
     "provider",
     "class",

@@ -10,6 +10,7 @@ mod host_failures;
 mod kill_at_every_step;
 mod peers;
 mod proxy;
+mod quic;
 mod rebalance;
 mod schedules;
 mod slow_links;

@@ -30,6 +30,7 @@ use crate::relay::{Distances, Jitter, Relay, RelayEndpoint, RelayError};
 use binaries::Binaries;
 use ports::Ports;
 use process::{Process, ProcessError};
+use saltern_wire::io::TransportKind;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -163,6 +164,8 @@ pub struct Minion {
     pub dir: PathBuf,
     /// The extra environment variables for the minion's next start.
     pub environment: Environment,
+    /// The transport that [`Fleet::write_minion_config`] configures.
+    pub transport: TransportKind,
     /// The minion's process, or `None` if it has not been started or was stopped on purpose.
     pub process: Option<Process>,
 }
@@ -235,7 +238,7 @@ impl Fleet {
             let id = format!("minion-{number}");
             let dir = plan.dir.join(&id);
             let environment = plan.environment_of(&dir);
-            Minion { id, dir, environment, process: None }
+            Minion { id, dir, environment, transport: TransportKind::default(), process: None }
         });
 
         let masters = masters.collect();
@@ -398,6 +401,9 @@ impl Fleet {
         for step in 0..self.masters.len() {
             let master = &self.masters[(number + step) % self.masters.len()];
             let _ = writeln!(text, "  - {}:{}", master.address, self.ports.session);
+        }
+        if minion.transport != TransportKind::default() {
+            let _ = writeln!(text, "transport: {}", minion.transport.name());
         }
 
         let data = minion.data();

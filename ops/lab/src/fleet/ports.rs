@@ -2,7 +2,7 @@
 
 use crate::fleet::FleetError;
 use saltern_wire::cast;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 /// The four ports on which each master of a local cluster listens. The masters share the port
 /// numbers, because each has its own address.
@@ -39,9 +39,11 @@ impl Ports {
     pub fn pick(network: [u8; 2], masters: usize) -> Result<Self, FleetError> {
         let free = |ports: &Self| {
             let all = [ports.publish, ports.session, ports.mesh, ports.api];
+            let quic = [ports.publish, ports.session];
             (1..=masters).all(|number| {
                 let host = host_of(network, number);
                 all.iter().all(|port| TcpListener::bind((host, *port)).is_ok())
+                    && quic.iter().all(|port| UdpSocket::bind((host, *port)).is_ok())
             })
         };
 

@@ -35,12 +35,14 @@ pub(super) struct Direction {
     link: AccessLink,
     /// The time at which the last queued packet will have been sent.
     idle_at: Duration,
+    /// The number of bytes that the link has sent, including IP headers and lost packets.
+    pub(super) sent_bytes: u64,
     rng: ChaCha8Rng,
 }
 
 impl Direction {
     pub(super) fn new(link: AccessLink, seed: u64) -> Self {
-        Self { link, idle_at: Duration::ZERO, rng: ChaCha8Rng::seed_from_u64(seed) }
+        Self { link, idle_at: Duration::ZERO, sent_bytes: 0, rng: ChaCha8Rng::seed_from_u64(seed) }
     }
 
     /// Returns the time at which a packet of `bytes` bytes that enters the link at `now` reaches
@@ -52,6 +54,7 @@ impl Direction {
         }
 
         self.idle_at = sent_at;
+        self.sent_bytes += bytes as u64;
 
         let is_lost = self.rng.random_range(0..100) < self.link.loss_percent;
         (!is_lost).then(|| sent_at + self.link.round_trip / 2)

@@ -94,13 +94,14 @@ fn transaction(grudge: &Grudge) -> String {
 }
 
 /// Returns the nftables rules with which a host answers all TCP packets from the addresses in
-/// `from` with a reset.
+/// `from` with a reset, and their UDP packets with "port unreachable".
 fn reset_rules(from: &[Ipv4Addr]) -> String {
     let from = from.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
     format!(
         "table inet refuse {{\n counter refused {{ }}\n chain arriving {{\n\
          type filter hook input priority -200; policy accept;\n\
-         ip saddr {{ {from} }} meta l4proto tcp counter name refused reject with tcp reset\n }}\n\
+         ip saddr {{ {from} }} meta l4proto tcp counter name refused reject with tcp reset\n\
+         ip saddr {{ {from} }} meta l4proto udp counter name refused reject\n }}\n\
          }}\n"
     )
 }

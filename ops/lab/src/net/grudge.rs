@@ -30,8 +30,8 @@ pub struct Grudge {
     /// The (sender, receiver) pairs whose packets are dropped with a probability of
     /// [`LOSS_PERCENT`].
     pub lossy: BTreeSet<Pair>,
-    /// The (sender, receiver) pairs whose packets are answered with a TCP reset instead of
-    /// delivered.
+    /// The (sender, receiver) pairs whose packets are answered with a TCP reset, or for UDP with
+    /// "port unreachable", instead of delivered.
     pub refused: BTreeSet<Pair>,
 }
 

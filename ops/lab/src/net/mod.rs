@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `master-1` … | 10.77.0.1 … |
 //! | `minion-1` … | 10.77.0.101 … |
+//! | a host whose address has changed | 10.77.0.150 … |
 //! | `swarm` | 10.77.0.200 |
 //! | the run itself, which acts as an operator and at times poses as a minion | 10.77.0.250 |
 //!
@@ -82,6 +83,15 @@ pub enum LinkKind {
     Bridge,
     /// A switch in this process, which delays, loses and duplicates packets as specified.
     Switch(LinkConditions),
+}
+
+/// A way in which a host's address changes. Packets for the old address vanish without an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AddressChange {
+    /// The host's interface gets a new address, as it does from DHCP or in another mobile network.
+    Interface,
+    /// A NAT maps the host to a new public address. Nothing on the host's interface shows that.
+    Nat,
 }
 
 /// The running link between the hosts. For a bridge, it remembers the partition that is in force.
@@ -178,14 +188,53 @@ impl Net {
     ///
     /// Fails if the hosts are linked by a bridge, which cannot delay packets.
     pub fn set_access_link(&mut self, host: usize, link: AccessLink) -> Result<(), NetError> {
+        self.switch()?.set_access_link(host, link);
+        Ok(())
+    }
+
+    /// Returns the bytes that the current access link of `host` has sent in both directions,
+    /// including IP headers.
+    ///
+    /// Fails if the hosts are linked by a bridge.
+    pub fn access_link_bytes(&self, host: usize) -> Result<u64, NetError> {
+        Ok(self.switch()?.access_link_bytes(host))
+    }
+
+    /// Changes the address at which other hosts see the host with index `host`.
+    ///
+    /// Fails if the hosts are linked by a bridge, or if `ip` or `nft` fails.
+    pub fn change_address(&self, host: usize, change: AddressChange) -> Result<(), NetError> {
+        let new = self.switch()?.assign_spare_address(host);
+        let no_nat = "add table ip mapping; delete table ip mapping";
+        let commands = match change {
+            AddressChange::Interface => {
+                format!(
+                    "ip addr add {new}/32 dev tun0; ip addr del $own/32 dev tun0; nft '{no_nat}'"
+                )
+            }
+            // The translation keeps no state, so it also applies to the open connections.
+            AddressChange::Nat => format!(
+                "nft -f - <<END\n{no_nat}\ntable ip mapping {{\n\
+                 chain leaving {{\n type filter hook postrouting priority 0\n\
+                 oifname tun0 ip saddr set {new}\n }}\n\
+                 chain arriving {{\n type filter hook prerouting priority 0\n\
+                 ip daddr {new} ip daddr set $own accept\n iifname tun0 drop\n }}\n\
+                 }}\nEND"
+            ),
+        };
+
+        let script = format!("set -- $(ip -4 -brief addr show tun0)\nown=${{3%/32}}\n{commands}\n");
+        let namespace = format!("--net=/run/netns/{}", self.hosts[host].name());
+        let result = tool("nsenter", &[&namespace, "sh", "-es"], &script);
+        result.map(drop).map_err(|error| NetError::Setup(error.to_string()))
+    }
+
+    fn switch(&self) -> Result<&switch::Switch, NetError> {
         match &self.link {
-            Link::Bridge { .. } => {
-                Err(NetError::Setup("an access link needs Wires::Switch, not a bridge".into()))
-            }
-            Link::Switch(switch) => {
-                switch.set_access_link(host, link);
-                Ok(())
-            }
+            Link::Bridge { .. } => Err(NetError::Setup(
+                "access links and address changes need LinkKind::Switch, not a bridge".into(),
+            )),
+            Link::Switch(switch) => Ok(switch),
         }
     }
 

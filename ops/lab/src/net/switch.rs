@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
 use std::io::Write;
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::unix::pipe::Receiver;
@@ -37,12 +38,19 @@ const PACKET_BYTES_MAX: usize = 2_048;
 /// The maximum number of packets in flight, which is about half a second of traffic at 100 Mbit/s.
 const IN_FLIGHT_MAX: usize = 8_192;
 
+/// The last octets of the addresses for hosts that change their address.
+const SPARE_HOSTS: Range<usize> = 150..200;
+
 /// A packet in flight: its arrival time, its sequence number, the receiving host and its bytes.
 /// `Reverse` makes the heap yield the earliest arrival first.
 type InFlightPacket = Reverse<(Duration, u64, usize, Vec<u8>)>;
 
 /// The mutable state of the switch: the packets in flight and the models that delay them.
 struct SwitchState {
+    /// The address at which each host is reached. Packets for any other address are dropped.
+    addresses: Vec<Ipv4Addr>,
+    /// The number of spare addresses that have been assigned.
+    spares_used: usize,
     impairments: Impairments,
     in_flight: BinaryHeap<InFlightPacket>,
     /// The number of packets queued so far. It keeps packets with equal arrival times in order.
@@ -66,20 +74,18 @@ struct SwitchCore {
     /// The signal that a packet was queued, which may be due before all others.
     sent: Notify,
     clock: SystemClock,
-    addresses: Vec<Ipv4Addr>,
 }
 
 impl SwitchCore {
     /// Handles a packet from the host `from`: drops it, or queues it for its arrival time.
     fn enqueue(&self, from: usize, packet: &[u8]) {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
         let Some(to) = destination(packet)
-            .and_then(|address| self.addresses.iter().position(|other| *other == address))
+            .and_then(|address| state.addresses.iter().position(|other| *other == address))
         else {
             return;
         };
-
-        let now = self.clock.monotonic();
-        let mut state = self.state.lock();
 
         // The packet crosses the sender's access link, the network, and the receiver's access link.
         // Each can drop it, and the network can also duplicate it.
@@ -164,6 +170,8 @@ impl Switch {
 
         let impairments = Impairments::new(conditions, seed);
         let state = Mutex::new(SwitchState {
+            addresses: hosts.iter().map(|host| host.address).collect(),
+            spares_used: 0,
             impairments,
             in_flight: BinaryHeap::new(),
             count: 0,
@@ -172,13 +180,7 @@ impl Switch {
             seed,
         });
 
-        let addresses = hosts.iter().map(|host| host.address).collect();
-        let core = Arc::new(SwitchCore {
-            state,
-            sent: Notify::new(),
-            clock: SystemClock::new(),
-            addresses,
-        });
+        let core = Arc::new(SwitchCore { state, sent: Notify::new(), clock: SystemClock::new() });
         let stop = CancellationToken::new();
 
         // Forward packets on a dedicated thread until the switch is dropped.
@@ -209,6 +211,22 @@ impl Switch {
         state.seed = seed;
         state.uplinks.insert(host, Direction::new(link, seed));
         state.downlinks.insert(host, Direction::new(link, seed.wrapping_add(1)));
+    }
+
+    pub(super) fn access_link_bytes(&self, host: usize) -> u64 {
+        let state = self.core.state.lock();
+        let directions = state.uplinks.get(&host).into_iter().chain(state.downlinks.get(&host));
+        directions.map(|direction| direction.sent_bytes).sum()
+    }
+
+    /// Routes the next of the [`SPARE_HOSTS`] to `host` instead of its current address, and returns
+    /// it. The addresses are used in a circle.
+    pub(super) fn assign_spare_address(&self, host: usize) -> Ipv4Addr {
+        let mut state = self.core.state.lock();
+        let address = super::address(SPARE_HOSTS.start + state.spares_used % SPARE_HOSTS.len());
+        state.spares_used += 1;
+        state.addresses[host] = address;
+        address
     }
 
     pub(super) fn dropped(&self) -> u64 {

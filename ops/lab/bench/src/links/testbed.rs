@@ -12,12 +12,12 @@ use saltern_lab::fleet::{FleetPlan, jobs};
 use saltern_lab::namespaces::tool;
 use saltern_lab::net::access::AccessLink;
 use saltern_lab::net::impairments::LinkConditions;
-use saltern_lab::net::{LinkKind, Net, write_launcher};
+use saltern_lab::net::{AddressChange, LinkKind, Net, write_launcher};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::congestion::Congestion;
 use saltern_wire::Value;
 use saltern_wire::api::{JobState, SubmitJobRequest};
-use saltern_wire::io::{Clock, Entropy};
+use saltern_wire::io::{Clock, Entropy, TransportKind};
 use std::fs;
 use std::num::NonZeroU64;
 use std::process::Command;
@@ -39,7 +39,7 @@ pub const SLOW_LINK: AccessLink = AccessLink {
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pause between two checks of a condition.
-const POLL: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(20);
 
 /// A running cluster with one minion behind a simulated link, and the cluster's virtual network.
 pub struct Testbed {
@@ -91,32 +91,63 @@ impl Testbed {
         Ok(Self { cluster, net, directory })
     }
 
-    /// Puts the minion behind `link` and restarts it, so that no TCP state remains from the
-    /// previous link.
+    /// Configures the minion's `transport` for its next start. QUIC needs `quic: true` on the
+    /// masters.
     ///
-    /// Returns when the minion has its session, its subscription and, if there are several masters,
-    /// its standby session.
+    /// Fails if the configuration cannot be written.
+    pub fn set_transport(&mut self, transport: TransportKind) -> anyhow::Result<()> {
+        self.cluster.fleet.minions[0].transport = transport;
+        Ok(self.cluster.fleet.write_minion_config(0, &self.cluster.ca_fingerprint)?)
+    }
+
+    /// Puts the minion behind `link` and restarts it, so that no connection remains from the
+    /// previous link. Waits until the minion has its session, its subscription and, if there are
+    /// several masters, its standby session.
+    ///
+    /// Returns the time from the start of the process to its first session.
     ///
     /// Fails if the link cannot be changed or the minion does not connect in time.
-    pub async fn connect_through(&mut self, link: AccessLink) -> anyhow::Result<()> {
+    pub async fn connect_through(&mut self, link: AccessLink) -> anyhow::Result<Duration> {
         self.cluster.fleet.minions[0].process = None;
-        let host = self.net.minion(0).context("the network has no minion")?;
-        self.net.set_access_link(host, link)?;
+        self.net.set_access_link(self.minion_host()?, link)?;
+        let clock = SystemClock::new();
         self.cluster.fleet.start_minion(0)?;
 
-        let connections = if self.cluster.fleet.masters.len() > 1 { 3 } else { 2 };
-        let connected = async {
-            while self.congestion_algorithms("minion-1")?.len() < connections {
-                tokio::time::sleep(POLL * 5).await;
-            }
-            anyhow::Ok(())
-        };
+        wait_until("a session", POLL, || Ok(self.sessions_opened() > 0)).await?;
+        let took = clock.monotonic();
 
-        tokio::time::timeout(TIMEOUT, connected).await.context("the minion did not connect")??;
+        let expected = if self.cluster.fleet.masters.len() > 1 { 3 } else { 2 };
+        let has_all = || Ok(self.connections("tcp")? + self.connections("udp")? >= expected);
+        wait_until("the minion's other connections", POLL * 25, has_all).await?;
 
-        // The last handshake takes a few round trips after its TCP connection is established.
+        // The last handshake takes a few round trips after its socket is connected.
         tokio::time::sleep(link.round_trip * 5).await;
-        self.run_job(jobs::for_all("test.ping", &[])).await.map(drop)
+        self.ping().await?;
+        Ok(took)
+    }
+
+    /// Changes the address at which the masters see the minion.
+    ///
+    /// Fails if the network cannot be changed.
+    pub fn change_address(&self, change: AddressChange) -> anyhow::Result<()> {
+        Ok(self.net.change_address(self.minion_host()?, change)?)
+    }
+
+    /// Returns the bytes that have crossed the link in both directions since the minion's start.
+    ///
+    /// Fails if the network has no such link.
+    pub fn link_bytes(&self) -> anyhow::Result<u64> {
+        Ok(self.net.access_link_bytes(self.minion_host()?)?)
+    }
+
+    /// Returns the duration of a `test.ping` job.
+    ///
+    /// Fails if the minion does not answer.
+    pub async fn ping(&self) -> anyhow::Result<Duration> {
+        let clock = SystemClock::new();
+        let returned = self.run_job(jobs::for_all("test.ping", &[])).await?;
+        ensure!(returned == true, "test.ping returned {returned}");
+        Ok(clock.monotonic())
     }
 
     /// Pushes a new file of `bytes` random bytes to the masters' file server, and returns the
@@ -201,15 +232,36 @@ impl Testbed {
     /// Returns the minion's log lines about each primary or standby session that it has lost since
     /// it was last started.
     pub fn lost_sessions(&self) -> Vec<String> {
-        let log = self.cluster.fleet.minions[0]
-            .process
-            .as_ref()
-            .map(Process::read_log)
-            .unwrap_or_default();
-        log.lines()
+        self.minion_log()
+            .lines()
             .filter(|line| line.contains(" disconnected from master; reconnecting "))
             .map(str::to_owned)
             .collect()
+    }
+
+    /// Returns the number of primary sessions that the minion has opened since it was last started.
+    pub fn sessions_opened(&self) -> usize {
+        self.minion_log().matches(" connected to master").count()
+    }
+
+    /// Returns what the minion has logged since it was last started.
+    pub fn minion_log(&self) -> String {
+        self.cluster.fleet.minions[0].process.as_ref().map(Process::read_log).unwrap_or_default()
+    }
+
+    /// Returns the number of the minion's connected sockets of `protocol`, which is `tcp` or `udp`.
+    ///
+    /// Fails if `ss` cannot be run on its host.
+    pub fn connections(&self, protocol: &str) -> anyhow::Result<usize> {
+        let command = ["ss", "--no-header", "--numeric", "-A", protocol, "state", "established"];
+        Ok(on_host("minion-1", &command)?.lines().count())
+    }
+
+    /// Returns the first master's metric `name`, which includes any labels.
+    ///
+    /// Fails if the master does not respond or has no such metric.
+    pub fn metric(&self, name: &str) -> anyhow::Result<f64> {
+        crate::fleet::testbed::metric(&self.cluster, 0, name)
     }
 
     /// Returns the congestion control algorithm (BBR, CUBIC or Reno) of each TCP connection on the
@@ -241,11 +293,31 @@ impl Testbed {
         );
         Ok(String::from_utf8(output.stdout)?)
     }
+
+    fn minion_host(&self) -> anyhow::Result<usize> {
+        self.net.minion(0).context("the network has no minion")
+    }
+}
+
+/// Checks `condition` after each `pause` until it holds. `what` names it in the error of a timeout.
+async fn wait_until(
+    what: &str,
+    pause: Duration,
+    condition: impl Fn() -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
+    let clock = SystemClock::new();
+    while !condition()? {
+        ensure!(clock.monotonic() < TIMEOUT, "timed out waiting for {what}");
+        tokio::time::sleep(pause).await;
+    }
+    Ok(())
 }
 
 /// Runs `command` in the network namespace of the master or minion named `member`, and returns its
 /// standard output.
-fn on_host(member: &str, command: &[&str]) -> anyhow::Result<String> {
+///
+/// Fails if the command cannot be started or exits with an error.
+pub fn on_host(member: &str, command: &[&str]) -> anyhow::Result<String> {
     let namespace = format!("--net=/run/netns/{member}");
     tool("nsenter", &[&[namespace.as_str()], command].concat(), "").map_err(anyhow::Error::from)
 }
