@@ -99,7 +99,6 @@ impl Connection {
     pub(super) fn take_turn(&self) -> Turn {
         let turn = self.access(|quic, status| {
             let now = clock::instant();
-            quic.handle_timeout(now);
             read_events(quic, status, now);
             if status.ended.is_some() || status.close_at.is_some_and(|time| time <= now) {
                 quic.close(now, VarInt::from_u32(0), Bytes::new());
@@ -113,11 +112,16 @@ impl Connection {
                 turn.packets.push((transmit, std::mem::take(&mut packet)));
             }
 
+            // The timers run after sending, as in quinn's own tasks. When the peer has just moved,
+            // the loss timer is still that of the old path, and only a sent packet replaces it.
+            let is_timer_due = quic.poll_timeout().is_some_and(|time| time <= now);
+            quic.handle_timeout(now);
+
             // The task reports the end of the connection to the endpoint itself.
             let events = std::iter::from_fn(|| quic.poll_endpoint_events());
             turn.events = events.filter(|event| !event.is_drained()).collect();
 
-            if turn.packets.len() == PACKETS_PER_TURN_MAX {
+            if is_timer_due || turn.packets.len() == PACKETS_PER_TURN_MAX {
                 turn.next = Some(now);
             } else if !quic.is_closed() {
                 turn.next = quic.poll_timeout().into_iter().chain(status.close_at).min();
