@@ -258,6 +258,7 @@ fn every_fault_point_is_registered_and_used_in_its_own_program() {
         "cluster/node",
         "cluster/api",
         "cluster",
+        "minion/machines",
         "minion/states",
         "minion",
         "ops",
@@ -320,6 +321,7 @@ fn every_planted_bug_is_registered_and_used() {
         "cluster/node",
         "cluster/api",
         "cluster",
+        "minion/machines",
         "minion/states",
         "minion",
     ] {

@@ -45,3 +45,14 @@ async fn a_minion_subscribes_over_tcp_if_udp_is_dropped_in_silence() {
     assert_eq!(subscription.recv().await.expect("a frame"), "job");
     assert_fell_back(&minion.status(&address), "does not answer over UDP");
 }
+
+#[tokio::test]
+async fn a_master_does_not_fall_back_if_its_udp_port_is_taken() {
+    let address =
+        zmq_transport(lenient_limits()).listen(&any_port()).await.expect("listen").address();
+
+    // If this fails, another process has taken the port, which serves as well.
+    let _taken = UdpSocket::bind(address.to_string());
+    let error = quic_transport(lenient_limits()).listen(&address).await.err().expect("an error");
+    assert!(error.to_string().contains("cannot bind the UDP port for QUIC"), "{error}");
+}

@@ -679,3 +679,16 @@ fn an_operation_ends_if_the_leader_cannot_build_its_job() {
     world.propose(Step { decisions: vec![decision], ..empty_step(jid) });
     assert_eq!(world.drive(jid).errors, ["too large"]);
 }
+
+#[test]
+fn a_malformed_island_or_machine_id_is_refused() {
+    let mut world = World::new();
+    let mut request = apply(&["a"]);
+    request["apply"]["island"] = "my shop".into();
+    let jid = world.new_jid();
+    let error = world.replica.run(start_command(jid, request)).unwrap_err();
+    assert!(error.to_string().contains("invalid island"), "{error}");
+
+    let error = "i-0abc".parse::<MachineId>().unwrap_err();
+    assert!(error.to_string().contains("invalid machine id"), "{error}");
+}
