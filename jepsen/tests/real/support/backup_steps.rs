@@ -243,14 +243,19 @@ pub async fn check_former_masters_are_refused(
     test_cluster: &mut RealCluster,
     minions: usize,
 ) -> anyhow::Result<()> {
+    // A minion repeats a warning only rarely, so note where each log ends before the first one.
+    let mut logs = Vec::new();
+    for minion in &test_cluster.cluster.fleet.minions[..minions] {
+        let log = minion.dir.join("log");
+        logs.push((std::fs::read_to_string(&log)?.len(), log));
+    }
+
     swap_data_dirs(test_cluster, "former", "now")?;
     test_cluster.cluster.wait_for_voters(3).await?;
 
     // Wait until each minion logs a new refusal, then check that none is connected.
     let refusal = "this minion belongs to cluster";
-    for number in 0..minions {
-        let log = test_cluster.cluster.fleet.minions[number].dir.join("log");
-        let old_length = std::fs::read_to_string(&log)?.len();
+    for (number, (old_length, log)) in logs.into_iter().enumerate() {
         let logged = async {
             loop {
                 let text = std::fs::read_to_string(&log)?;
