@@ -98,8 +98,9 @@ pub(crate) struct OpenOperation {
     pub(crate) changes: BTreeMap<usize, PendingChange>,
     /// The jobs whose results have not been read yet.
     pub(crate) jobs: Vec<DriverJob>,
-    /// The machines that were destroyed during the inspection. Its listings may still show them.
-    pub(crate) destroyed_meanwhile: BTreeSet<MachineId>,
+    /// The machine and the id of each instance that was destroyed during the inspection. Its
+    /// listings may still show them.
+    pub(crate) destroyed_meanwhile: BTreeSet<(MachineId, String)>,
     /// The reason why the operation was cancelled, if it was.
     pub(crate) cancelled: Option<String>,
 }

@@ -692,3 +692,38 @@ fn a_malformed_island_or_machine_id_is_refused() {
     let error = "i-0abc".parse::<MachineId>().unwrap_err();
     assert!(error.to_string().contains("invalid machine id"), "{error}");
 }
+
+#[test]
+fn a_destruction_waits_for_a_confirmed_instance_that_is_not_listed_yet() {
+    let mut world = World::new();
+    let id = world.run(apply(&["a"])).tasks[0].id;
+    let hidden = std::mem::replace(&mut world.instances, vec![instance(7, id, "a")]);
+    world.query();
+
+    let destruction = world.run(json!({"destroy": ["a"]}));
+    assert_eq!(statuses(&destruction), [TaskStatus::Waiting]);
+    assert_eq!(world.instances, []);
+
+    world.instances = hidden;
+    world.replica.now = world.replica.now.plus(Duration::from_secs(10));
+    assert_eq!(statuses(&world.drive(destruction.jid)), [Changed]);
+    assert_eq!(world.instances, []);
+}
+
+#[test]
+fn a_listing_during_a_destruction_reports_the_duplicate_that_survives_it() {
+    let mut world = World::new();
+    let id = world.run(apply(&["a"])).tasks[0].id;
+    let destruction = world.start(json!({"destroy": ["a"]}));
+    let (change, destroyed) = world.open_next_job(destruction).unwrap();
+
+    world.instances.push(instance(7, id, "a"));
+    let query = world.start(json!("query"));
+    let (inspection, listed) = world.open_next_job(query).unwrap();
+    world.answer(change, destroyed);
+    assert_eq!(statuses(&world.drive(destruction)), [Changed]);
+    world.answer(inspection, listed);
+    world.drive(query);
+
+    assert_eq!(world.orphans(), [OrphanKind::Unrecorded]);
+}

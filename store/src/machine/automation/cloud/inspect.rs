@@ -97,18 +97,20 @@ pub(super) fn advance(
     }
 }
 
-/// Removes the machines `ids` from the unrecorded instances of the stored listings, and of those
-/// that are on their way. The machines have been destroyed or adopted.
-pub(super) fn remove_from_listings(tx: &mut Transaction<'_>, ids: &[MachineId]) {
-    if ids.is_empty() {
+/// Removes `instances` from the unrecorded instances of the stored listings, and of those that are
+/// on their way. They have been destroyed or adopted. Other instances of the same machines stay,
+/// so that a duplicate which the provider has listed late is reported.
+pub(super) fn remove_from_listings(tx: &mut Transaction<'_>, instances: &[Instance]) {
+    if instances.is_empty() {
         return;
     }
+    let ids: BTreeSet<_> = instances.iter().map(identity).collect();
     let cloud = &mut tx.index.automations.cloud;
 
     let stored: Vec<ListingsRow> = cloud.listings.values().cloned().collect();
     for mut row in stored {
         for listing in row.providers.values_mut() {
-            listing.unrecorded.retain(|instance| !ids.contains(&instance.machine));
+            listing.unrecorded.retain(|instance| !ids.contains(&identity(instance)));
         }
         cloud.put_listings(&mut tx.overlay, row);
     }
@@ -116,9 +118,14 @@ pub(super) fn remove_from_listings(tx: &mut Transaction<'_>, ids: &[MachineId]) 
     let is_inspecting = |open: &&OpenOperation| open.operation.stage == OperationStage::Inspecting;
     let inspecting: Vec<_> = cloud.operations.values().filter(is_inspecting).cloned().collect();
     for mut open in inspecting {
-        open.destroyed_meanwhile.extend(ids);
+        open.destroyed_meanwhile.extend(ids.iter().cloned());
         cloud.put_operation(&mut tx.overlay, open);
     }
+}
+
+/// Returns the values that identify `instance` among those of all providers.
+fn identity(instance: &Instance) -> (MachineId, String) {
+    (instance.machine, instance.id.clone())
 }
 
 fn read(tx: &Transaction<'_>, job: &DriverJob) -> Result<Inspection, StoreError> {
@@ -188,13 +195,13 @@ fn store_providers(tx: &mut Transaction<'_>, inspection: &Inspection) {
 }
 
 /// Stores the `listing` of the provider `name` of the cloud minion `minion`, as of the time
-/// `listed`. The instances of the machines in `destroyed` no longer exist.
+/// `listed`. The instances in `destroyed` no longer exist.
 fn store_listing(
     tx: &mut Transaction<'_>,
     (minion, name): (&MinionId, &str),
     listing: &Result<Vec<Instance>, String>,
     listed: LogicalTime,
-    destroyed: &BTreeSet<MachineId>,
+    destroyed: &BTreeSet<(MachineId, String)>,
 ) {
     let Some(mut row) = tx.index.automations.cloud.listings.get(minion).cloned() else { return };
     let Some(stored) = row.providers.get_mut(name) else { return };
@@ -206,7 +213,7 @@ fn store_listing(
         Err(error) => stored.status.error = Some(jobs::shorten(error)),
         Ok(instances) => {
             stored.unrecorded = update_machines(tx, &stored.status.provider, instances, listed);
-            stored.unrecorded.retain(|instance| !destroyed.contains(&instance.machine));
+            stored.unrecorded.retain(|instance| !destroyed.contains(&identity(instance)));
             stored.status.listed = Some(listed);
             stored.status.error = None;
         }
@@ -235,7 +242,9 @@ fn update_machines(
         // only if its own provider was renamed, or has moved to another cloud minion.
         let is_own = row.machine.provider == *provider;
         let has_moved = !found.is_empty() && !orphans::is_served(tx.index, &row.machine.provider);
-        let proves_nothing = found.is_empty() && listed < row.in_doubt_until;
+        let lacks_one =
+            found.is_empty() || !rows::except(&row.machine.instances, &found).is_empty();
+        let proves_nothing = lacks_one && listed < row.in_doubt_until;
         if !(is_own || has_moved) || listed < row.observed || proves_nothing {
             continue;
         }

@@ -117,7 +117,7 @@ pub(super) fn decide(
             Err(format!("the situation has changed: {orphan}; run the command again"))
         } else if adopts {
             adopt(tx, &orphan).map(|comment| {
-                adopted.push(orphan.id);
+                adopted.extend_from_slice(&orphan.instances);
                 open.end_task(position, TaskStatus::Changed, comment);
             })
         } else {

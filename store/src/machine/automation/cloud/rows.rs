@@ -16,7 +16,7 @@ use crate::machine::{Transaction, enrolment, key};
 use crate::table::cloud::MachineRow;
 use saltern_wire::MinionId;
 use saltern_wire::cloud::operation::{MachineTask, WAIT_MS_MAX};
-use saltern_wire::cloud::{LISTING_LAG_MAX, Machine, MachinePhase};
+use saltern_wire::cloud::{Instance, LISTING_LAG_MAX, Machine, MachinePhase};
 use saltern_wire::enrolment::{Enrolment, secret_id_of};
 use saltern_wire::event::{Cause, Origin, SentEvent};
 use saltern_wire::key::KeyState;
@@ -162,6 +162,12 @@ pub(super) fn has_foreign_key(index: &Index, row: &MachineRow) -> bool {
     let key = index.keys.get(&row.machine.name).filter(|key| key.state != KeyState::Pending);
     let own_secret = row.enrolment.map(|key| enrolment::decider(secret_id_of(&key)));
     !row.had_instance && key.is_some_and(|key| key.decided_by != own_secret)
+}
+
+/// Returns the `instances` whose ids do not occur in `others`.
+pub(super) fn except(instances: &[Instance], others: &[Instance]) -> Vec<Instance> {
+    let is_other = |instance: &Instance| others.iter().any(|other| other.id == instance.id);
+    instances.iter().filter(|instance| !is_other(instance)).cloned().collect()
 }
 
 /// Returns whether `machine` was created, and nothing has tried to destroy it since.

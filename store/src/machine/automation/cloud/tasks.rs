@@ -14,7 +14,7 @@ use crate::machine::{Transaction, key};
 use crate::table::cloud::{Attempts, DriverJob, OpenOperation, PendingChange};
 use saltern_wire::cloud::driver::{Change, ChangeReply, Outcome};
 use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
-use saltern_wire::cloud::{Instance, Machine, MachineId, MachinePhase};
+use saltern_wire::cloud::{Instance, Machine, MachinePhase};
 use saltern_wire::key::KeyState;
 use std::time::Duration;
 
@@ -183,7 +183,7 @@ fn read_outcomes(
     let Some(provider) = first_task.and_then(|task| task.provider.as_ref()) else { return Ok(()) };
     let mut reply = jobs::reply::<ChangeReply>(tx, job, &provider.target)?;
 
-    let mut destroyed: Vec<MachineId> = Vec::new();
+    let mut destroyed: Vec<Instance> = Vec::new();
     for position in job.tasks.iter().copied() {
         let id = open.operation.tasks[position].id;
 
@@ -217,8 +217,17 @@ fn read_outcomes(
                 fail(tx, open, position, NOTHING_TO_DESTROY.into());
             }
             Outcome::Done(found) if change == Change::Destroy => {
-                complete_destruction(tx, open, position, &found)?;
-                destroyed.push(id);
+                if keep_missed_instances(tx, open, position, &found) {
+                    wait_for_listing(tx, open, position, job);
+                } else {
+                    // An orphan's instances were listed before this job, so they are gone by now.
+                    let task = &open.operation.tasks[position];
+                    if rows::of_task(tx.index, task).is_none() {
+                        destroyed.extend_from_slice(&task.instances);
+                    }
+                    complete_destruction(tx, open, position, &found)?;
+                }
+                destroyed.extend(found);
             }
             Outcome::Done(instances) => complete(tx, open, position, instances),
             Outcome::NotListedYet => wait_for_listing(tx, open, position, job),
@@ -261,6 +270,39 @@ fn complete(
     }
 }
 
+/// Returns whether the destruction of the task at `position` needs another attempt, because the
+/// machine has an instance besides those that the driver has `found` and destroyed. The provider
+/// may not have listed that instance yet. It then becomes the machine's only instance.
+fn keep_missed_instances(
+    tx: &mut Transaction<'_>,
+    open: &mut OpenOperation,
+    position: usize,
+    found: &[Instance],
+) -> bool {
+    let task = &mut open.operation.tasks[position];
+    let Some(mut row) = rows::of_task(tx.index, task).filter(|row| row.listings_lag).cloned()
+    else {
+        return false;
+    };
+
+    // A driver reports that it has found nothing only after the doubt has ended. That settles the
+    // instances which were known before its job.
+    let settled = if found.is_empty() { &task.instances } else { found };
+    let missed = rows::except(&row.machine.instances, settled);
+    if missed.is_empty() {
+        return false;
+    }
+
+    task.instances.clone_from(&missed);
+    row.machine.instances = missed;
+    row.observed = tx.time;
+    rows::put(tx, row);
+    if let Some(pending) = open.changes.get_mut(&position) {
+        pending.expects_instance = false;
+    }
+    true
+}
+
 /// Records that the provider has destroyed the instances `found` of the task at `position`, and has
 /// none left.
 fn complete_destruction(
@@ -291,6 +333,8 @@ fn complete_destruction(
         )
     } else if found.is_empty() && !task.instances.is_empty() {
         Some("the provider no longer listed the instance")
+    } else if found.is_empty() {
+        Some("the machine had no instance, so only its record was removed")
     } else {
         None
     };
