@@ -162,6 +162,11 @@ impl Layers {
                     let problem = format!("`{name}` cannot be set here; set it in the {layer}");
                     return Err(ConfigError::new(place, problem));
                 }
+                None if name == "enable_hard_maps" && value != true => {
+                    let problem = "`enable_hard_maps` cannot forbid `salt-cloud -H`; remove the key, \
+                                   and let only trusted tokens destroy machines";
+                    return Err(ConfigError::new(place, problem));
+                }
                 None if is_ignored(name) && (name != "script" || is_salt_bootstrap(value)) => {
                     self.ignored.insert(name.clone());
                 }
