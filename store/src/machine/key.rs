@@ -100,6 +100,11 @@ fn submit(
         None => {}
     }
 
+    if super::automation::cloud::was_just_destroyed(tx, minion)? {
+        let message = format!("the machine {minion} has just been destroyed; try again shortly");
+        return Err(CommandError::Conflict(message).into());
+    }
+
     // On both paths, `take_denied` removes an earlier denied record of this key, if there is one.
     if tx.index.settings.auto_accept && check_spellings(tx.index, [minion]).is_ok() {
         take_denied(tx, minion, &record.fingerprint())?;

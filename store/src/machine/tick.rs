@@ -126,6 +126,7 @@ fn due_max(kind: TimerKind) -> usize {
         | TimerKind::Enrolment
         | TimerKind::Freeze
         | TimerKind::Workflow
+        | TimerKind::DestroyedMachine
         | TimerKind::Session => DUE_PER_TICK_MAX,
     }
 }
@@ -141,6 +142,7 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         TimerKind::AcceptDeadline
         | TimerKind::JoinToken
         | TimerKind::ApiToken
+        | TimerKind::DestroyedMachine
         | TimerKind::Session
         | TimerKind::SlotTimeout
         | TimerKind::SlotCooldown
@@ -172,9 +174,8 @@ fn fire_timer(
     match kind {
         TimerKind::PendingKey => key::expire_pending(tx, subject),
         TimerKind::DeniedKey => key::expire_denied(tx, subject)?,
-        // `tick` handles acceptance timers itself. A signed-out session has no data besides its
-        // timer.
-        TimerKind::AcceptDeadline | TimerKind::Session => {}
+        // `tick` handles acceptance timers itself. The other two have no data besides their timers.
+        TimerKind::AcceptDeadline | TimerKind::Session | TimerKind::DestroyedMachine => {}
         // `retention` deletes finished jobs in ranges.
         TimerKind::Retention => {}
         TimerKind::Request => table::request::delete(&mut tx.overlay, subject),

@@ -62,11 +62,14 @@ pub(crate) enum TimerKind {
     /// The deletion of the record of an orchestration or a rollout, counted from its end. The timer
     /// is identified by the jid.
     Workflow,
+    /// The time until which a key of a destroyed machine may still be on its way into the log. The
+    /// timer is identified by the machine's name.
+    DestroyedMachine,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
@@ -83,6 +86,7 @@ impl TimerKind {
         Self::Freeze,
         Self::Reaction,
         Self::Workflow,
+        Self::DestroyedMachine,
     ];
 
     /// Returns the code that represents this kind of timer in row keys.
@@ -102,6 +106,7 @@ impl TimerKind {
             Self::Session => 12,
             Self::Enrolment => 13,
             Self::Freeze => 14,
+            Self::DestroyedMachine => 15,
             Self::Reaction => 18,
             Self::Workflow => 27,
         }

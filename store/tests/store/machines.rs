@@ -727,3 +727,14 @@ fn a_listing_during_a_destruction_reports_the_duplicate_that_survives_it() {
 
     assert_eq!(world.orphans(), [OrphanKind::Unrecorded]);
 }
+
+#[test]
+fn a_key_that_arrives_just_after_its_machine_was_destroyed_is_refused() {
+    let mut world = World::new();
+    world.run(apply(&["a"]));
+    world.run(json!({"destroy": ["a"]}));
+    assert!(world.replica.run(submit_key("a")).is_err());
+
+    world.replica.advance_seconds(15);
+    world.replica.run(submit_key("a")).expect("another host may take the name");
+}

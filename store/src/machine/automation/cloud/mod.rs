@@ -35,7 +35,7 @@ pub(crate) mod orphans;
 mod rows;
 mod tasks;
 
-pub(in crate::machine) use rows::handle_accepted_key;
+pub(in crate::machine) use rows::{handle_accepted_key, was_just_destroyed};
 
 use super::{history, runner, workflow};
 use crate::command::CommandError;

@@ -14,6 +14,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{Transaction, enrolment, key};
 use crate::table::cloud::MachineRow;
+use crate::table::timeline::{self, TimerKind};
 use saltern_wire::MinionId;
 use saltern_wire::cloud::operation::{MachineTask, WAIT_MS_MAX};
 use saltern_wire::cloud::{Instance, LISTING_LAG_MAX, Machine, MachinePhase};
@@ -23,6 +24,10 @@ use saltern_wire::key::KeyState;
 use saltern_wire::testing::planted::{self, Planted};
 use serde_json::json;
 use std::time::Duration;
+
+/// The time for which the name of a destroyed machine gets no new key. A master keeps proposing a
+/// key for ten seconds, even if its minion has died in the meantime.
+const LATE_KEY_WITHIN: Duration = Duration::from_secs(15);
 
 /// Returns the row of the machine of `task`. A row that has the same name but another id belongs to
 /// another machine.
@@ -121,6 +126,8 @@ pub(super) fn delete(
         has_foreign_key(tx.index, row) || planted::is(Planted::DestroyedMachineKeepsKey);
     forget(tx, &machine.name)?;
 
+    refuse_late_keys(tx, &machine.name);
+
     // The events of the keys get the cause too, so that a rule recognises its own work.
     let first_effect = tx.effects.len();
     key::delete_keys_of(tx, &machine.name, |_| !keeps_keys)?;
@@ -130,6 +137,25 @@ pub(super) fn delete(
 
     send_event(tx, machine, "destroyed", cause);
     Ok(())
+}
+
+/// Notes that an instance of the machine `name` has just been destroyed.
+pub(super) fn refuse_late_keys(tx: &mut Transaction<'_>, name: &MinionId) {
+    let until = tx.time.plus(LATE_KEY_WITHIN);
+    timeline::put(&mut tx.overlay, TimerKind::DestroyedMachine, until, name.as_str().as_bytes());
+}
+
+/// Returns whether a new key for `minion` may come from an instance that has just been destroyed.
+/// Once another machine of that name has an instance, its key must not wait.
+pub(in crate::machine) fn was_just_destroyed(
+    tx: &Transaction<'_>,
+    minion: &MinionId,
+) -> Result<bool, StoreError> {
+    if tx.index.automations.cloud.machines.get(minion).is_some_and(|row| row.had_instance) {
+        return Ok(false);
+    }
+    let timers = timeline::all(&tx.overlay, TimerKind::DestroyedMachine)?;
+    Ok(timers.iter().any(|(until, name)| tx.time < *until && name == minion.as_str().as_bytes()))
 }
 
 /// Sends the event `salt/cloud/NAME/STAGE` for `machine`, with the fields that Salt's event has.

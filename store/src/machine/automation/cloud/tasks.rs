@@ -323,7 +323,10 @@ fn complete_destruction(
             return Ok(());
         }
         // The instance was an orphan. A key that an operator has decided on may be another host's.
-        None => key::delete_keys_of(tx, &task.name, |state| state == KeyState::Pending)?,
+        None => {
+            rows::refuse_late_keys(tx, &task.name);
+            key::delete_keys_of(tx, &task.name, |state| state == KeyState::Pending)?;
+        }
     }
 
     let comment = if tx.index.keys.contains_key(&task.name) {
