@@ -147,6 +147,8 @@ fn keys() -> Vec<KeyRecord> {
         decided: None,
         decided_by: None,
         cloned: None,
+        stock: None,
+        parked: None,
     };
 
     vec![

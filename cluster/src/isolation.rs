@@ -5,6 +5,7 @@
 //!   saltern-group    Raft core, entries and heartbeats between masters    highest priority
 //!   saltern-apply    applies log entries, unless they are few and small
 //!   saltern-common   HTTP, the inbox of returns, everything else
+//!   saltern-gateway  sockets and pings of stock minions, with `salt_gateway`
 //!   saltern-session  handshakes, minion sessions, publishing              lowest priority
 //! ```
 //!
@@ -48,6 +49,8 @@ pub struct Isolation {
     pub apply: Handle,
     /// The runtime for minion sessions and for publishing jobs.
     pub sessions: Handle,
+    /// The runtime for the sockets of stock minions, if the master serves them.
+    pub gateway: Option<Handle>,
 }
 
 impl Isolation {
@@ -70,7 +73,21 @@ impl Isolation {
         ];
 
         let [sessions, group, apply] = runtimes.each_ref().map(|runtime| runtime.handle().clone());
-        Ok(Self { runtimes: runtimes.into(), group, apply, sessions })
+        Ok(Self { runtimes: runtimes.into(), group, apply, sessions, gateway: None })
+    }
+
+    /// Adds the runtime for the sockets of stock minions, if `has_gateway` is set.
+    ///
+    /// Fails like [`Self::start`].
+    pub fn with_gateway(mut self, has_gateway: bool) -> io::Result<Self> {
+        if has_gateway {
+            let mut builder = Builder::new_multi_thread();
+            let runtime =
+                build_runtime("saltern-gateway", keep_priority()?, builder.worker_threads(1))?;
+            self.gateway = Some(runtime.handle().clone());
+            self.runtimes.push(runtime);
+        }
+        Ok(self)
     }
 }
 

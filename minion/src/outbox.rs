@@ -14,7 +14,7 @@ use saltern_wire::codec::{decode, encode};
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
-use saltern_wire::{JobId, Value, fault_point, shorten_details};
+use saltern_wire::{JobId, Value, fault_point};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,10 +24,6 @@ const FILE_BYTES_MAX: u64 = RETURN_BYTES_MAX as u64 + DIGEST_BYTES;
 
 /// The length in bytes of the digest at the start of an outbox file.
 const DIGEST_BYTES: u64 = 32;
-
-/// The lengths in bytes to which the diffs and comments of an oversized state run are cut. They are
-/// tried in this order.
-const DETAIL_LIMITS_BYTES: [usize; 4] = [256 << 10, 16 << 10, 1 << 10, 64];
 
 /// An I/O error from reading or writing the outbox of job outcomes.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +49,7 @@ pub fn write(
 ) -> Result<(), OutboxError> {
     let mut body = encode(outcome);
     if body.len() > RETURN_BYTES_MAX {
-        body = encode_shortened(outcome).unwrap_or_else(|| encode(&oversized(outcome, body.len())));
+        body = encode(&outcome.reduced(body.len()));
     }
 
     let mut bytes = blake3::hash(&body).as_bytes().to_vec();
@@ -67,40 +63,6 @@ pub fn write(
     written.map_err(|source| OutboxError { path, source })?;
     fault_point!("outbox.rename.after");
     Ok(())
-}
-
-/// Encodes the outcome of a state run with its details shortened until it fits into a return.
-/// Returns `None` if `outcome` is not a state run, or if it is too large even without details.
-fn encode_shortened(outcome: &Outcome) -> Option<Vec<u8>> {
-    for bytes_max in DETAIL_LIMITS_BYTES {
-        let mut shortened = outcome.clone();
-        if !shorten_details(&mut shortened.value, bytes_max) {
-            return None;
-        }
-        let body = encode(&shortened);
-        if body.len() <= RETURN_BYTES_MAX {
-            return Some(body);
-        }
-    }
-    None
-}
-
-/// Returns the failure that replaces `outcome`, whose encoded size of `len` bytes is over the
-/// limit.
-fn oversized(outcome: &Outcome, len: usize) -> Outcome {
-    let text = format!(
-        "the function finished with retcode {}, but its result of {len} bytes exceeds the limit \
-         of {RETURN_BYTES_MAX} bytes and was discarded; write large results to a file and return \
-         its name",
-        outcome.retcode
-    );
-
-    Outcome {
-        success: false,
-        retcode: outcome.retcode.max(1),
-        value: Value::String(text),
-        ..outcome.clone()
-    }
 }
 
 /// The agent's index of the job outcomes that are stored on disk and not committed yet.

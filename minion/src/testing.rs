@@ -175,6 +175,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         trace: None,
         nested: Vec::new(),
         by_admin: false,
+        may_run_anything: false,
         revisions: None,
         unmatched: Vec::new(),
         follow: false,

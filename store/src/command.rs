@@ -103,6 +103,8 @@ pub enum Command {
     Webhook(crate::webhook::WebhookCommand),
     /// A change to the saved commands, which are jobs that operators run by name.
     Saved(SavedCommandChange),
+    /// A change that concerns the gateway or stock minions.
+    Gateway(crate::gateway::GatewayCommand),
 }
 
 /// A change to the saved commands.
@@ -218,6 +220,28 @@ pub struct MinionEvents {
     /// Whether the minion has exceeded its rate limit with these events.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
+    /// The identity of a stock minion's events. It takes the place of their numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<EventCopy>,
+}
+
+/// The identity of the events in a request of a stock minion, which sends a copy to each master.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EventCopy {
+    /// The start event, which is published once for each process of the minion.
+    Start {
+        /// A number that differs for each process.
+        process: u64,
+    },
+    /// Any other events. They are published as often as any single master has received them.
+    Received {
+        /// A hash of the events.
+        digest: u64,
+        /// The master that has received this copy.
+        master: MasterId,
+        /// A random number, which stays the same when the master repeats its proposal.
+        number: u32,
+    },
 }
 
 /// A command that opens or controls a job, or records its progress.
@@ -671,6 +695,8 @@ pub enum Reply {
     /// The records of the minion keys that changed. For deleted keys, these are the records before
     /// deletion.
     Keys(Vec<saltern_wire::key::KeyRecord>),
+    /// Whether each claim has won, in the order of the command.
+    Claimed(Vec<bool>),
     /// The job was opened.
     Opened {
         /// The job's id.

@@ -45,6 +45,7 @@ pub mod feature_level;
 mod frame;
 #[cfg(test)]
 mod fuzz;
+pub mod gateway;
 mod health;
 mod index;
 pub mod kv;

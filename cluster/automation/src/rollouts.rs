@@ -95,6 +95,15 @@ async fn draft(
         return Err(no_minions(&request));
     };
 
+    // Stock minions would use up the failure budget in the last waves.
+    if !tables.stock_minions_among(&plan.expected).is_empty() {
+        return Err(invalid(format!(
+            "plan {} includes stock minions, which do not support rollouts; make a plan for only \
+             the native minions, which -G 'saltern_version:*' selects",
+            request.plan.jid
+        )));
+    }
+
     // Checks and the rollback use the plan's pillar too. Newer grains must not select from it.
     revisions.chosen.get_or_insert(plan.job.opened);
 

@@ -124,6 +124,35 @@ saltern_config_loader::keys! {
             quic: bool,
         }
 
+        section "Stock minions" {
+            /// Whether the master serves stock minions, which run Salt's own `salt-minion`. The
+            /// ports open once `saltern gateway init` or `saltern import` has given the cluster a
+            /// gateway key.
+            ///
+            /// With the gateway, the master needs six file descriptors per minion instead of two.
+            #[key(Boolean, default = "false")]
+            salt_gateway: bool,
+
+            /// The IP address on which the master listens for stock minions.
+            #[key(Text, unset = "The value of `interface`.", example = "192.0.2.10")]
+            salt_gateway_interface: Interface,
+
+            /// The TCP port on which stock minions sign in, fetch files and send their returns. It
+            /// is `master_port` in their configuration.
+            ///
+            /// To take the place of a Salt master, set it to 4506. `ret_port` then needs another
+            /// number, unless the two ports are on different addresses.
+            #[key(Integer, default = "4508")]
+            salt_gateway_ret_port: Port,
+
+            /// The TCP port on which stock minions receive jobs. They learn it when they sign in.
+            ///
+            /// To take the place of a Salt master, set it to 4505. `publish_port` then needs
+            /// another number, unless the two ports are on different addresses.
+            #[key(Integer, default = "4507")]
+            salt_gateway_publish_port: Port,
+        }
+
         section "Logging" {
             /// The least severe messages that are logged: `error`, `warning`, `info`, `debug` or
             /// `trace`. The log goes to standard error.

@@ -102,6 +102,8 @@ pub struct Config {
     pub tcp_congestion: Congestion,
     /// Whether the two minion ports accept QUIC as well as TCP.
     pub quic: bool,
+    /// The addresses for stock minions, if this master serves them.
+    pub salt_gateway: Option<SaltGateway>,
     /// The schedule of automatic backups, if this master makes any.
     pub backup: Option<BackupPlan>,
     /// The destinations to which this master copies the audit log.
@@ -114,6 +116,17 @@ pub struct Config {
     pub configured_settings: ConfiguredSettings,
     /// The settings for rendering pillar.
     pub pillar: pillar::PillarConfig,
+}
+
+/// The addresses on which a master listens for stock minions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SaltGateway {
+    /// The IP address of both ports.
+    pub interface: IpAddr,
+    /// The port for requests.
+    pub ret_port: u16,
+    /// The port for jobs.
+    pub publish_port: u16,
 }
 
 /// A destination to which the audit log is copied.

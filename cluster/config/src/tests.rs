@@ -40,6 +40,24 @@ fn an_empty_file_gives_the_defaults() {
 }
 
 #[test]
+fn the_gateway_shares_a_port_number_only_on_another_address() {
+    let takeover = "salt_gateway: true\nsalt_gateway_ret_port: 4506\n";
+    let own_address = format!("{takeover}salt_gateway_interface: 192.0.2.2\n");
+    for yaml in [takeover, &own_address] {
+        assert!(refused(yaml).contains("`ret_port` and `salt_gateway_ret_port` are both 4506"));
+    }
+
+    for yaml in [format!("{takeover}ret_port: 4606"), format!("{own_address}interface: 192.0.2.1")]
+    {
+        let gateway = load(&yaml).expect(&yaml).salt_gateway.expect("a gateway");
+        assert_eq!((gateway.ret_port, gateway.publish_port), (4506, 4507));
+    }
+
+    assert_eq!(load("ret_port: 4508").expect("a free port").salt_gateway, None);
+    assert!(refused("salt_gateway_ret_port: 4608").contains("without `salt_gateway`"));
+}
+
+#[test]
 fn remote_write_refuses_options_that_it_cannot_obey() {
     let yaml = |options: &str| format!("statistics_remote_write: {{{options}}}\n");
     let config = load(&yaml("url: 'https://a/write', token_file: /t")).expect("valid options");

@@ -25,6 +25,7 @@
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
 };
+use saltern_store::gateway::GatewayCommand;
 use saltern_store::webhook::WebhookCommand;
 use saltern_wire::MasterId;
 use saltern_wire::enrolment::EnrolmentCommand;
@@ -132,6 +133,10 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
             | AutomationCommand::SetPaused { .. }
             | AutomationCommand::ControlRollout { .. },
         ) => SpaceLevel::Full,
+        Command::Gateway(GatewayCommand::Submit { .. } | GatewayCommand::Claim(_)) => {
+            SpaceLevel::Normal
+        }
+        Command::Gateway(_) => SpaceLevel::Critical,
         // Small administrative changes are accepted longer.
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)

@@ -126,6 +126,7 @@ impl SingleMaster {
             unmatched: Vec::new(),
             user: "ada".into(),
             by_admin: false,
+            may_run_anything: false,
             opened: now,
             ttl_ms: 3_600_000,
             batched: false,

@@ -211,6 +211,11 @@ impl Applier {
         Box::new(GuardedListener { listener, minions_allowed, closed: 0 })
     }
 
+    /// Returns a token that is cancelled once [`Self::guard`] lets minions in.
+    pub fn minions_allowed(&self) -> CancellationToken {
+        self.minions_allowed.child_token()
+    }
+
     /// Applies the cluster settings from this master's configuration file. `self.applied` holds
     /// those written earlier, and `self.pending` the new and edited ones.
     ///

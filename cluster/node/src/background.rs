@@ -181,6 +181,7 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
             lost_share,
             configured: _,
             remote_write: _,
+            gateway: _,
         }) => {
             consensus.signer().handle_lost_share(id, lost_share);
             let round_trip = received_at.saturating_sub(sent_at);

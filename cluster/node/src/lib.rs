@@ -27,3 +27,4 @@ mod service;
 
 pub use error::{NodeError, StartError};
 pub use node::{Dependencies, DiskWatch, Node, NodeConfig, bind_address, removal_message};
+pub use saltern_gateway::{Gateway, GatewayConfig};

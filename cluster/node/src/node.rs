@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   log, tables, snapshots ▶ mesh ▶ Raft group ▶ mesh server ▶ consensus ▶ background tasks
-//!       ▶ presence, inbox, fan-out, sessions ▶ publishing ▶ watch, submit ▶ HTTP (in `main`)
+//!       ▶ presence, inbox, fan-out, sessions ▶ publishing ▶ submit ▶ gateway ▶ HTTP (in `main`)
 //! ```
 //!
 //! Everything that differs between production, tests and the simulation is passed in as
@@ -30,6 +30,7 @@ use saltern_delivery::watch::Watch;
 use saltern_delivery::{inbox, publish};
 use saltern_fileserver::FileServer;
 use saltern_fileserver::{Files, Repositories};
+use saltern_gateway::{Gateway, GatewayConfig};
 use saltern_members::drill::Drill;
 use saltern_members::drill::undo::{self, Cleanup};
 use saltern_members::membership::change::MemberAdmin;
@@ -133,6 +134,8 @@ pub struct Dependencies {
     /// limit is approached, standby sessions (the spare connections of minions that use another
     /// master) are closed.
     pub connections_max: u64,
+    /// The transport to stock minions and its ports, or `None` if this master does not serve them.
+    pub gateway: Option<GatewayConfig>,
 }
 
 /// A running master. Stop it with [`Node::stop`]; dropping it leaves its tasks to the runtime.
@@ -147,6 +150,8 @@ pub struct Node {
     pub presence: Presence,
     /// The sessions of the minions attached to this master.
     pub sessions: Sessions,
+    /// The gateway for stock minions, if this master has one.
+    pub gateway: Option<Gateway>,
     /// The statistics of all hosts.
     pub statistics: Statistics,
     /// The progress of remote write, which is empty unless this master uses it.
@@ -202,8 +207,15 @@ impl Node {
         let starting = start_group(&config, &dependencies, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) =
             in_runtime(dependencies.raft_runtime.as_ref(), starting).await?;
-        let Dependencies { io, engine, repositories, sessions_runtime, connections_max, .. } =
-            dependencies;
+        let Dependencies {
+            io,
+            engine,
+            repositories,
+            sessions_runtime,
+            connections_max,
+            gateway,
+            ..
+        } = dependencies;
         let consensus = Consensus::new(
             credentials.master,
             Arc::clone(&credentials.shares),
@@ -312,6 +324,7 @@ impl Node {
             &config.data_dir,
         );
         let listener = applier.guard(listener);
+        let minions_allowed = applier.minions_allowed();
         tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
 
         // Accept minion sessions and publish jobs to them.
@@ -368,6 +381,24 @@ impl Node {
         sessions.enable_startup_states(Arc::clone(&jobs));
         sessions.enable_peer_calls(Arc::clone(&jobs), runners.read_access("the calling minion"));
 
+        // Handle the requests of stock minions on the same runtime as those of native ones.
+        let gateway = gateway.map(|gateway_config| {
+            let _runtime_guard = sessions_runtime.as_ref().map(Handle::enter);
+            let context = saltern_gateway::Context {
+                consensus: consensus.clone(),
+                io: io.clone(),
+                sessions: sessions.clone(),
+                presence: presence.clone(),
+                files: files.clone(),
+                pillar: pillar.clone(),
+                ring: Arc::clone(&credentials.ring),
+            };
+            Gateway::start(gateway_config, context, minions_allowed, &tasks, &stop)
+        });
+        if let Some(gateway) = &gateway {
+            service.set_gateway(gateway.clone());
+        }
+
         // Drive the reactor whenever this master leads.
         let automation_context = saltern_automation::Context {
             replica: Arc::clone(&replica),
@@ -393,6 +424,7 @@ impl Node {
             pillar,
             presence,
             sessions,
+            gateway,
             statistics,
             remote_write: service.remote_write(),
             jobs,
@@ -487,6 +519,9 @@ impl Node {
     /// Prepares for a graceful shutdown: hands over leadership, moves the minions to other masters,
     /// and waits for pending writes. Each step has a timeout.
     pub async fn prepare_shutdown(&self) {
+        if let Some(gateway) = &self.gateway {
+            gateway.close();
+        }
         drain::prepare_shutdown(&self.consensus, &self.sessions).await;
     }
 

@@ -13,6 +13,7 @@ use saltern_consensus::raft::service::RaftService;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Files;
+use saltern_gateway::Gateway;
 use saltern_members::bootstrap::grant;
 use saltern_members::membership::{change, secrets, wiped};
 use saltern_pillar::Pillars;
@@ -38,6 +39,8 @@ pub struct MasterService {
     handlers: OnceLock<RequestHandlers>,
     /// The minion sessions of this master. They are set once it accepts minions.
     sessions: OnceLock<Sessions>,
+    /// The gateway for stock minions. It is set once it has started, if this master has one.
+    gateway: OnceLock<Gateway>,
     /// The statistics of hosts. They are set once their database has been opened.
     statistics: OnceLock<Statistics>,
     /// The progress of remote write, which responses to probes report.
@@ -64,6 +67,7 @@ impl MasterService {
             admitted: RwLock::default(),
             handlers: OnceLock::new(),
             sessions: OnceLock::new(),
+            gateway: OnceLock::new(),
             statistics: OnceLock::new(),
             remote_write: Progress::default(),
             configured,
@@ -90,6 +94,12 @@ impl MasterService {
     pub fn set_sessions(&self, sessions: Sessions) {
         // A second call can be ignored, because each process has only one set of sessions.
         let _ = self.sessions.set(sessions);
+    }
+
+    /// Supplies the gateway, so that other masters can read its status and pass answers on to it.
+    pub fn set_gateway(&self, gateway: Gateway) {
+        // A second call can be ignored, because each process has only one gateway.
+        let _ = self.gateway.set(gateway);
     }
 
     /// Returns the handle in which remote write records its progress for the other masters.
@@ -230,6 +240,7 @@ impl MeshService for MasterService {
                 lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),
                 remote_write: self.remote_write.status(consensus.clock().monotonic()).map(Box::new),
+                gateway: self.gateway.get().map(|gateway| Box::new(gateway.ports())),
             },
             // The peer reports which minions are attached to it.
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
@@ -276,6 +287,12 @@ impl MeshService for MasterService {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
                 None => Response::Failed("this master is still starting; try again shortly".into()),
             },
+            Request::StockAnswer(answer) => {
+                if let Some(gateway) = self.gateway.get() {
+                    gateway.deliver_answer(*answer);
+                }
+                Response::Done
+            }
             Request::ReadOutput { minion, request } => match self.sessions.get() {
                 Some(sessions) => Response::Output(sessions.read_output(minion, request).await),
                 None => Response::Output(None),

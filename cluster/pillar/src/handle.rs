@@ -87,6 +87,11 @@ impl Pillars {
         self.master.renderings.load(Ordering::Relaxed)
     }
 
+    /// Returns this master's pillar settings.
+    pub fn config(&self) -> &PillarConfig {
+        &self.master.config
+    }
+
     /// Returns a digest of the pillar settings. Masters with the same digest render pillars the
     /// same way.
     pub fn settings_digest(&self) -> String {

@@ -10,7 +10,7 @@ use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
 use futures::FutureExt;
 use lru::LruCache;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use saltern_config::pillar::{PillarConfig, WorkerConfig};
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
@@ -67,6 +67,9 @@ pub(crate) const REACTION_TIMEOUT_SECONDS: u64 = 10;
 /// so that the error names the runner.
 const RUNNER_TIMEOUT: Duration = Duration::from_secs(REACTION_TIMEOUT_SECONDS - 2);
 
+/// The number of changed or deleted secrets whose former values are remembered for masking.
+const FORMER_SECRETS_MAX: usize = 1024;
+
 /// The configuration, caches and helper processes that all pillar renderings of one master share.
 pub(crate) struct PillarMaster {
     pub config: PillarConfig,
@@ -101,6 +104,8 @@ struct DecryptedSecrets {
     /// The time of the last change to the secrets when this cache was filled.
     changed: Option<LogicalTime>,
     values: Vec<(SecretRecord, Zeroizing<String>)>,
+    /// The entries that `values` had earlier, newest first.
+    former: Vec<(SecretRecord, Zeroizing<String>)>,
 }
 
 impl PillarMaster {
@@ -285,6 +290,28 @@ impl PillarMaster {
         minion: &MinionId,
         labels: &Labels,
     ) -> Result<BTreeMap<String, String>, RenderError> {
+        let decrypted = self.decrypted_secrets()?;
+        let readable =
+            decrypted.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
+        Ok(readable.map(|(record, value)| (record.name.clone(), value.to_string())).collect())
+    }
+
+    /// Returns the current and the remembered former values of the secrets that `minion` may read.
+    pub(crate) fn secrets_ever_given(&self, minion: &MinionId) -> Result<Vec<String>, RenderError> {
+        let labels = self.tables().labels(minion)?;
+        let decrypted = self.decrypted_secrets()?;
+        let all = decrypted.values.iter().chain(&decrypted.former);
+        let readable = all.filter(|(record, _)| record.readers.include(minion, &labels));
+        Ok(readable.map(|(_, value)| value.to_string()).collect())
+    }
+
+    /// Reads the secrets if they have changed. After a failure, the next call tries again.
+    pub(crate) fn note_secrets(&self) {
+        drop(self.decrypted_secrets());
+    }
+
+    /// Returns the cache of decrypted secrets, after bringing it up to date.
+    fn decrypted_secrets(&self) -> Result<MutexGuard<'_, DecryptedSecrets>, RenderError> {
         let mut decrypted = self.secrets.lock();
         let changed = self.tables().secrets_changed()?;
         if changed != decrypted.changed {
@@ -293,11 +320,13 @@ impl PillarMaster {
             let values = sealed
                 .iter()
                 .filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
-            *decrypted = DecryptedSecrets { changed, values: values.collect() };
-        }
+            let values: Vec<_> = values.collect();
 
-        let readable =
-            decrypted.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
-        Ok(readable.map(|(record, value)| (record.name.clone(), value.to_string())).collect())
+            let previous = std::mem::take(&mut *decrypted);
+            let replaced = previous.values.into_iter().filter(|entry| !values.contains(entry));
+            let former = replaced.chain(previous.former).take(FORMER_SECRETS_MAX).collect();
+            *decrypted = DecryptedSecrets { changed, values, former };
+        }
+        Ok(decrypted)
     }
 }

@@ -64,6 +64,21 @@ impl Pillars {
         })
     }
 
+    /// Returns the values of the secrets that `minion` may read, and of those that it could read
+    /// earlier. A former value is known only if this process has used or noted it.
+    ///
+    /// Fails with `Busy` if the secrets cannot be read.
+    pub fn secrets_ever_given(&self, minion: &MinionId) -> Result<Vec<String>, CallError> {
+        let secrets = self.master.secrets_ever_given(minion);
+        secrets.map_err(|_| CallError::Busy { retry_after_ms: RETRY_AFTER_MS })
+    }
+
+    /// Notes the current secrets, so that [`Self::secrets_ever_given`] knows them after a change.
+    /// This reads a single row unless they have changed.
+    pub fn note_secrets(&self) {
+        self.master.note_secrets();
+    }
+
     /// Returns the message of `error` for a reader who is not an admin. It has the full text only
     /// if that is public or `pillar_safe_render_error` is off.
     pub(crate) fn message_for_non_admin(&self, error: &RenderError, minion: &MinionId) -> String {

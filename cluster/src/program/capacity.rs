@@ -12,7 +12,7 @@
 //! Instead, the master logs what to change, at startup and whenever the fleet outgrows it. It logs
 //! an error, because the shortage would otherwise go unnoticed until another master dies.
 
-use saltern_consensus::handle::Consensus;
+use saltern_node::Node;
 use saltern_pubsub::zmq::{AvailableResources, RequiredResources};
 use saltern_wire::cast;
 use saltern_wire::master::MasterState;
@@ -25,7 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Periodically checks whether this master could serve its share of the minions if another master
 /// failed. Logs an error with the limits to raise each time a shortage begins. Never returns.
-pub(super) async fn monitor(consensus: &Consensus, minions_max: Option<u64>) -> Infallible {
+pub(super) async fn monitor(node: &Node, minions_max: Option<u64>) -> Infallible {
+    let consensus = &node.consensus;
+    let has_gateway = node.gateway.is_some();
     let mut is_reported = false;
     loop {
         let master_list =
@@ -34,9 +36,12 @@ pub(super) async fn monitor(consensus: &Consensus, minions_max: Option<u64>) -> 
             master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
 
+        // A stock minion that uses all masters at once counts in full on each of them.
         let accepted = consensus.tables().counts().accepted;
-        let part = failover_share(accepted, cast::saturating::<u64>(active));
-        let remedies = limits_to_raise(part, minions_max, &AvailableResources::read());
+        let shared = node.presence.shared_sessions_of(consensus.id());
+        let part = shared
+            + failover_share(accepted.saturating_sub(shared), cast::saturating::<u64>(active));
+        let remedies = limits_to_raise(part, minions_max, has_gateway, &AvailableResources::read());
         if !remedies.is_empty() && !is_reported {
             tracing::error!(
                 accepted,
@@ -63,9 +68,10 @@ fn failover_share(accepted: u64, masters: u64) -> u64 {
 fn limits_to_raise(
     minions: u64,
     minions_max: Option<u64>,
+    has_gateway: bool,
     system_limits: &AvailableResources,
 ) -> Vec<String> {
-    let needs = RequiredResources::for_minions(minions);
+    let needs = RequiredResources::for_minions(minions).with_gateway(has_gateway);
     let mut remedies = Vec::new();
     if minions_max.is_some_and(|max| max < minions) {
         remedies.push(format!("minions_max to {minions} in master.yaml"));
@@ -115,13 +121,13 @@ mod tests {
 
     #[test]
     fn each_insufficient_limit_is_reported_with_its_required_value() {
-        assert!(limits_to_raise(10_000, None, &PLENTY).is_empty());
-        assert!(limits_to_raise(10_000, Some(10_000), &PLENTY).is_empty());
+        assert!(limits_to_raise(10_000, None, false, &PLENTY).is_empty());
+        assert!(limits_to_raise(10_000, Some(10_000), false, &PLENTY).is_empty());
 
         // The system's limits are checked even if `minions_max` is not set.
         let low_limits =
             AvailableResources { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
-        let advice = limits_to_raise(10_000, None, &low_limits).join(", ");
+        let advice = limits_to_raise(10_000, None, false, &low_limits).join(", ");
         for expected in [
             "LimitNOFILE=24048 in the systemd unit (now 20000)",
             "net.core.somaxconn=4096",
@@ -132,7 +138,7 @@ mod tests {
 
         assert!(!advice.contains("minions_max"), "{advice}");
         assert_eq!(
-            limits_to_raise(3_000, Some(2_000), &PLENTY),
+            limits_to_raise(3_000, Some(2_000), false, &PLENTY),
             ["minions_max to 3000 in master.yaml"]
         );
     }

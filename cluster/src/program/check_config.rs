@@ -126,6 +126,14 @@ fn listener_problems(config: &Config) -> Vec<MasterCliError> {
         return problems;
     }
 
+    // The gateway's ports are not checked, because the master waits until they are free.
+    if let Some(gateway) = config.salt_gateway
+        && let Err(source) = try_bind((gateway.interface, 0).into())
+    {
+        let address = gateway.interface.to_string();
+        problems.push(MasterCliError::Bind { key: "salt_gateway_interface", address, source });
+    }
+
     // A running master holds its ports, and releases them before it starts again.
     if is_running {
         return problems;
@@ -147,7 +155,8 @@ fn listener_problems(config: &Config) -> Vec<MasterCliError> {
 
 /// Returns the system limit that is too low for `minions_max`, if there is one.
 fn limit_problem(config: &Config) -> Option<MasterCliError> {
-    let required = RequiredResources::for_minions(config.minions_max?);
+    let required = RequiredResources::for_minions(config.minions_max?)
+        .with_gateway(config.salt_gateway.is_some());
     let available = AvailableResources::read();
     if let Err(shortage) =
         required.check(&AvailableResources { descriptors: u64::MAX, ..available })

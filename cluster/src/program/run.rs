@@ -3,7 +3,7 @@
 use super::{MasterCliError, capacity, enrolled, full_disk, logging, watchdog};
 use crate::isolation::Isolation;
 use saltern_api::routes::{Api, ZmtpProxy};
-use saltern_config::Config;
+use saltern_config::{Config, SaltGateway};
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::{Credentials, browser};
@@ -17,7 +17,8 @@ use saltern_members::membership::{removed, wiped};
 use saltern_members::regions::tasks;
 use saltern_node::backup_schedule::BackupSchedule;
 use saltern_node::{
-    Dependencies, DiskWatch, Node, NodeConfig, NodeError, bind_address, removal_message,
+    Dependencies, DiskWatch, GatewayConfig, Node, NodeConfig, NodeError, bind_address,
+    removal_message,
 };
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
@@ -115,7 +116,9 @@ pub async fn run(
 
     // Build the runtimes and the real dependencies of the node. `drill` lets an operator inject
     // faults on purpose, to rehearse an outage.
-    let isolation = Isolation::start().map_err(|error| {
+    let isolation = Isolation::start()
+        .and_then(|runtimes| runtimes.with_gateway(config.salt_gateway.is_some()));
+    let isolation = isolation.map_err(|error| {
         MasterCliError::Core(format!(
             "cannot start this master's worker threads: {error}; check its task and memory limits"
         ))
@@ -210,7 +213,7 @@ pub async fn run(
         }
         () = node.shutdown_requested().cancelled() => None,
         never = watchdog::notify_systemd(&api, Some(isolation.sessions.clone())) => match never {},
-        never = capacity::monitor(&node.consensus, config.minions_max) => match never {},
+        never = capacity::monitor(&node, config.minions_max) => match never {},
     };
 
     // After a write to a full disk, restart in place. This returns only if the restart fails.
@@ -397,9 +400,11 @@ async fn announce_quarantine(
 /// Fails if the system's limits are too low for `minions_max`.
 fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError> {
     let system_limits = AvailableResources::read();
-    let mut limits = ConnectionLimits::default();
+    let has_gateway = config.salt_gateway.is_some();
+    let mut limits =
+        if has_gateway { ConnectionLimits::with_gateway() } else { ConnectionLimits::default() };
     if let Some(minions) = config.minions_max {
-        RequiredResources::for_minions(minions).check(&system_limits)?;
+        RequiredResources::for_minions(minions).with_gateway(has_gateway).check(&system_limits)?;
         limits = ConnectionLimits::for_minions(minions);
     }
     if let Some(configured) = config.connections_per_address_max {
@@ -448,6 +453,18 @@ fn build_dependencies(
     let entropy = Arc::new(SystemEntropy);
 
     // Wrap the transports and the clock, so that a drill can inject faults into them.
+    let gateway = config.salt_gateway.zip(isolation.gateway.clone()).map(|(ports, runtime)| {
+        let SaltGateway { interface, ret_port, publish_port } = ports;
+        let drill = drill.clone();
+        GatewayConfig {
+            transport: transport.stock().cut_while(move || drill.cuts_minions()),
+            runtime,
+            interface,
+            has_own_address: interface != config.interface && !interface.is_unspecified(),
+            ret_port,
+            publish_port,
+        }
+    });
     let transport = Arc::new(DrillTransport::new(Arc::new(transport), drill.clone()));
     let clock = Arc::new(DrillClock::new(drill.clock(), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
@@ -461,6 +478,7 @@ fn build_dependencies(
         raft_runtime: Some(isolation.group.clone()),
         sessions_runtime: Some(isolation.sessions.clone()),
         connections_max,
+        gateway,
     };
 
     Ok((dependencies, proxy, downloads))

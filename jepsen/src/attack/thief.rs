@@ -164,6 +164,7 @@ impl ThiefState {
             trace: None,
             nested: Vec::new(),
             by_admin: false,
+            may_run_anything: false,
             revisions: None,
             unmatched: Vec::new(),
             follow: false,

@@ -65,6 +65,8 @@ pub struct RealClusterOptions {
     pub regions: Vec<String>,
     /// The simulated network distances between the regions, if any.
     pub distances: Option<Distances>,
+    /// Whether the masters serve stock minions.
+    pub salt_gateway: bool,
     /// Extra lines for every master's configuration file.
     pub master_extra: String,
     /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
@@ -242,6 +244,7 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
         regions: options.regions.clone(),
         distances: options.distances.clone(),
         dir: dir.to_path_buf(),
+        salt_gateway: options.salt_gateway,
         master_extra: options.master_extra.clone(),
         master_data_bytes_max: options.master_data_bytes_max,
         minion_extra: options.minion_extra.clone(),
@@ -254,8 +257,18 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
 /// Calls `check` every 100 ms until it succeeds, and returns its result.
 ///
 /// Fails with the last error of `check` after [`SETTLE_TIMEOUT`].
-pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let mut deadline = std::pin::pin!(tokio::time::sleep(SETTLE_TIMEOUT));
+pub async fn eventually<T>(check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    eventually_within(SETTLE_TIMEOUT, check).await
+}
+
+/// Calls `check` every 100 ms until it succeeds, and returns its result.
+///
+/// Fails with the last error of `check` after `timeout`.
+pub async fn eventually_within<T>(
+    timeout: Duration,
+    mut check: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut deadline = std::pin::pin!(tokio::time::sleep(timeout));
     loop {
         let error = match check().await {
             Ok(value) => return Ok(value),

@@ -19,13 +19,8 @@ impl AgentCore {
     pub(super) fn enrolment_message(&self) -> Option<ToMaster> {
         let settings = &self.config.startup;
         let grains = self.facts.current();
-        let secret_of_grain = |name: &String| {
-            let value = grains.get(name)?;
-            Some(EnrolmentSecret::from_grain(
-                name,
-                &value.as_str().map_or_else(|| value.to_string(), str::to_owned),
-            ))
-        };
+        let secret_of_grain =
+            |name: &String| Some(EnrolmentSecret::from_grain_value(name, grains.get(name)?));
 
         let secrets = settings
             .enrolment_token

@@ -146,6 +146,12 @@ enum Command {
         /// The id under which the minion was installed
         id: MinionId,
     },
+    /// Run one step of an adoption (used internally by `saltern minion adopt`)
+    #[command(hide = true)]
+    Adopt {
+        /// The step
+        step: stdio::adopt::Step,
+    },
     /// Render the pillar of another host (used internally by salt-ssh)
     #[command(hide = true)]
     RenderPillar,
@@ -307,6 +313,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Stdio => stdio::run(),
         Command::Install => stdio::unattended::install(),
         Command::Uninstall { id } => stdio::unattended::uninstall(&id),
+        Command::Adopt { step } => stdio::adopt::run(step),
         Command::RenderPillar => render_pillar::run(),
         Command::Supervise { data_dir } => run_supervisor(data_dir),
     };

@@ -34,6 +34,10 @@
 # how-to/slow-links.md in the documentation.
 #tcp_congestion: bbr
 
+# Whether this master also serves Salt's own salt-minion, on ports 4507 and 4508. See
+# how-to/stock-minions.md in the documentation.
+#salt_gateway: false
+
 # Directories of states and pillar that this master watches and publishes to the cluster, for example
 # {base: [/srv/salt]}. Set them on one master only. See how-to/publish-files.md in the documentation.
 #file_roots: {}

@@ -6,7 +6,7 @@
 //! during a fault, and [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML
 //! reports share. [`net`] gives each process its own virtual host, within the Linux namespaces that
 //! [`namespaces`] creates. [`postgres`] starts a database for returners, and [`ssh`] starts
-//! hosts with an OpenSSH server.
+//! hosts with an OpenSSH server. [`stock`] runs Salt's own minion and master.
 //!
 //! This crate does not link the master or the minion. It runs their programs and uses the API.
 
@@ -19,4 +19,5 @@ pub mod postgres;
 pub mod probe;
 pub mod relay;
 pub mod ssh;
+pub mod stock;
 pub mod timeline;

@@ -89,6 +89,39 @@ pub enum ImportError {
         role: Role,
     },
 
+    /// An option of Salt's master rules out the import of its keys.
+    #[error(
+        "cannot take over a Salt master with this value of `{option}`: {advice}, and change the \
+         option in the master's configuration or in a copy of it"
+    )]
+    Obstacle {
+        /// The name of the option.
+        option: &'static str,
+        /// The reason, and the first step of the remedy.
+        advice: &'static str,
+    },
+
+    /// The Salt master's private key, or a directory of its minions' keys, cannot be read.
+    #[error(
+        "cannot read Salt's keys in {path}: {cause}; run the import as root on the Salt master, \
+         and check `pki_dir`"
+    )]
+    Keys {
+        /// The file or directory.
+        path: PathBuf,
+        /// The error of the operating system.
+        cause: io::Error,
+    },
+
+    /// The cluster has refused the Salt master's private key.
+    #[error("cannot import the master's key {path}: {cause}")]
+    MasterKey {
+        /// The key's file.
+        path: PathBuf,
+        /// The cluster's reason.
+        cause: String,
+    },
+
     /// The output directory is inside Salt's.
     #[error("the output directory {0} is inside Salt's configuration; choose another one")]
     InsideSource(PathBuf),
@@ -401,9 +434,13 @@ fn master_steps(
         ));
     }
 
+    steps.push(format!(
+        "To keep salt-minion on the hosts, set `salt_gateway: true` and import Salt's keys: \
+         saltern import {source} --role keys"
+    ));
     steps.push(
-        "Run `saltern-minion import` on each host. Minions get new keys, because Salt's RSA keys \
-         cannot be used; accept them with `saltern key accept` or `saltern enrolment token`."
+        "To replace salt-minion instead, run `saltern-minion import` on each host. Accept the new \
+         keys with `saltern key accept` or `saltern enrolment token`."
             .into(),
     );
     steps

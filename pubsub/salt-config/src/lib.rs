@@ -15,6 +15,7 @@ pub mod cloud;
 mod convert;
 mod glob;
 mod import;
+pub mod pki;
 mod read;
 
 pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, TREES, convert};

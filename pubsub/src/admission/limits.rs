@@ -14,6 +14,15 @@ pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
 /// and one for the subscription to broadcasts.
 pub(crate) const DESCRIPTORS_PER_MINION: u64 = 2;
 
+/// The number of connections to the request port that are provided for each stock minion: one that
+/// stays open, and two for its jobs.
+pub(crate) const STOCK_REQUEST_CONNECTIONS: u64 = 3;
+
+/// The number of file descriptors per minion on a master that also serves stock minions. Each port
+/// has its own limit, so all four ports must be able to fill up at once.
+pub(crate) const DESCRIPTORS_WITH_GATEWAY: u64 =
+    DESCRIPTORS_PER_MINION + STOCK_REQUEST_CONNECTIONS + 1;
+
 /// The number of file descriptors reserved for the rest of the process, such as databases, other
 /// masters and API clients.
 pub(crate) const DESCRIPTORS_RESERVED: u64 = 2_000;

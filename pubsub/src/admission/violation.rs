@@ -52,7 +52,7 @@ counters! {
     refused_rate,
     /// Connections refused or evicted because too many connections were unauthenticated.
     refused_unproven,
-    /// Connections closed because they did not finish the handshake in time.
+    /// Connections closed because they did not finish the handshake, or a large request, in time.
     timed_out,
     /// Connections closed because they did not start with a supported ZMTP or TLS greeting.
     bad_greeting,

@@ -29,6 +29,10 @@ pub(super) enum DisconnectReason {
     Evicted,
     #[error("the subscribed minion missed a broadcast message")]
     FrameLost,
+    #[error("the stock minion has stopped answering pings")]
+    Silent,
+    #[error("the stock minion sent a request too slowly while others waited for its memory")]
+    SlowRequest,
     #[error("local error: {0}")]
     Failed(StreamError),
     #[error("this process closed the connection on purpose")]
@@ -63,9 +67,11 @@ impl DisconnectReason {
                 | FrameError::Ready(_)
                 | FrameError::SocketType { .. }
                 | FrameError::Command
+                | FrameError::Unexpected(_)
                 | FrameError::Multipart => (&counters.bad_frame, Some("bad_frame")),
             },
-            Self::TimedOut(_) => (&counters.timed_out, Some("timed_out")),
+            Self::Silent => (&counters.closed, None),
+            Self::TimedOut(_) | Self::SlowRequest => (&counters.timed_out, Some("timed_out")),
             Self::TooManyUnauthenticated => (&counters.refused_unproven, Some("refused_unproven")),
             Self::BadCapability => (&counters.bad_capability, Some("bad_capability")),
             Self::Misrouted => (&counters.misrouted, None),

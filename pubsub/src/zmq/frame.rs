@@ -12,8 +12,8 @@
 //! its original bytes, so it can be forwarded without being encoded again.
 //!
 //! The parser rejects every security mechanism except NULL, ZMTP 2, reserved flags, commands with
-//! the "more" flag, and malformed properties. Saltern sends no heartbeats, but it replies to them
-//! on connections that carry messages in both directions.
+//! the "more" flag, and malformed properties. Saltern sends heartbeats only to stock minions, but
+//! it replies to them on all connections that carry messages in both directions.
 
 use bytes::{Buf, Bytes, BytesMut};
 use saltern_wire::cast;
@@ -79,6 +79,9 @@ pub enum FrameError {
     /// it to subscribe.
     #[error("the subscriber's first message is not a subscription token")]
     Subscription,
+    /// A stock minion's frame is not the one that its socket type has to send next.
+    #[error("the peer sent another ZeroMQ frame where {0} was expected")]
+    Unexpected(&'static str),
 }
 
 /// Returns the greeting that this side sends: ZMTP 3.0 with the NULL mechanism.
@@ -133,6 +136,13 @@ fn push_property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
 /// Checks that `frame` is a well-formed READY command that announces the socket type `expected` and
 /// no peer identity.
 pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), FrameError> {
+    let has_identity = check_socket_type(frame, expected)?;
+    if has_identity { Err(FrameError::Identity) } else { Ok(()) }
+}
+
+/// Checks that `frame` is a well-formed READY command that announces the socket type `expected`.
+/// Returns whether it also announces a peer identity.
+pub(super) fn check_socket_type(frame: &Frame, expected: &'static str) -> Result<bool, FrameError> {
     if !frame.is_command {
         return Err(FrameError::Ready("is missing"));
     }
@@ -141,6 +151,7 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
     let mut rest =
         frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has the wrong name"))?;
     let mut socket_type = None;
+    let mut has_identity = false;
 
     // Each property is a 1-byte name length, the name, a 4-byte value length and the value.
     while let Some((name_len, after)) = rest.split_first() {
@@ -154,7 +165,7 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
         rest = after;
 
         if name.eq_ignore_ascii_case(b"Identity") && !value.is_empty() {
-            return Err(FrameError::Identity);
+            has_identity = true;
         }
         if name.eq_ignore_ascii_case(b"Socket-Type") {
             socket_type = Some(value);
@@ -167,7 +178,7 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
         return Err(FrameError::SocketType { found: socket_type, expected });
     }
 
-    Ok(())
+    Ok(has_identity)
 }
 
 /// One ZMTP frame, with the bytes exactly as they were received.
@@ -273,16 +284,26 @@ pub(super) fn heartbeat_reply(frame: &Frame) -> Option<Bytes> {
 /// Encodes `body` as a single-frame ZMTP message.
 pub(super) fn encode_message(body: &[u8]) -> Bytes {
     let mut frame = Vec::with_capacity(9 + body.len());
-    match u8::try_from(body.len()) {
+    push_header(&mut frame, body.len());
+    frame.extend_from_slice(body);
+    frame.into()
+}
+
+/// Encodes the header of a message's last frame, whose body has `len` bytes.
+pub(super) fn encode_header(len: usize) -> Vec<u8> {
+    let mut header = Vec::with_capacity(9);
+    push_header(&mut header, len);
+    header
+}
+
+fn push_header(frame: &mut Vec<u8>, len: usize) {
+    match u8::try_from(len) {
         Ok(len) => frame.extend_from_slice(&[0, len]),
         Err(_) => {
             frame.push(LONG);
-            frame.extend_from_slice(&(body.len() as u64).to_be_bytes());
+            frame.extend_from_slice(&(len as u64).to_be_bytes());
         }
     }
-
-    frame.extend_from_slice(body);
-    frame.into()
 }
 
 /// Encodes a connection's id as the first frame of a multi-frame message.

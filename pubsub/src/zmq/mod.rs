@@ -21,6 +21,7 @@
 //!   has a task (`subscriber_task.rs`), and all subscribers share a reader (`pub_reader.rs`).
 //! - `proxy.rs` sets up TCP sockets, and `disconnect.rs` records why connections end.
 //! - `stream.rs` and `frame.rs` implement ZMTP.
+//! - [`stock`] serves Salt's own minions on two further ports.
 //!
 //! Only this directory uses the `zeromq` crate. One TCP connection carries one link or one
 //! subscription, and this layer never reconnects. Every queue between two ends is bounded in bytes.
@@ -46,6 +47,7 @@ mod publish;
 mod relay;
 mod resources;
 mod socket;
+pub mod stock;
 mod stream;
 mod subscribe;
 mod subscriber_task;
@@ -122,6 +124,12 @@ impl ZmqTransport {
         let (sender, receiver) = mpsc::channel(HTTP_QUEUE_MAX);
         self.http = Some(sender);
         receiver
+    }
+
+    /// Returns a transport to stock minions. Its limits are derived from this transport's.
+    pub fn stock(&self) -> stock::StockTransport {
+        let Connector { limits, violation_log, .. } = self.connector.clone();
+        stock::StockTransport::new(limits, violation_log)
     }
 
     /// Returns the counters of accepted, refused and closed connections, by reason.

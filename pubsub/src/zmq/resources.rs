@@ -8,12 +8,11 @@
 //! [`AvailableResources::read`] queries the system.
 
 use super::proxy::BACKLOG;
-use crate::admission::limits::{ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED};
+use crate::admission::limits::{
+    ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED, DESCRIPTORS_WITH_GATEWAY,
+};
 use saltern_wire::cast;
 use std::str::FromStr;
-
-/// The number of ports for minions. Each minion has one connection to each port.
-const PORTS: u64 = 2;
 
 /// The maximum number of connections allowed in addition to one per minion. They serve unknown
 /// peers, and minions that reconnect before their old connection is detected as dead.
@@ -27,6 +26,8 @@ const SOCKET_BYTES: u64 = 2 * 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequiredResources {
     minions: u64,
+    /// The number of connections, and thus of file descriptors, for each minion.
+    per_minion: u64,
     /// The number of file descriptors for the whole process.
     pub descriptors: u64,
     /// The length of the listen backlog, which holds connections that wait to be accepted.
@@ -53,13 +54,15 @@ pub enum ResourceShortage {
     /// The process may open too few file descriptors.
     #[error(
         "minions_max is {minions}, which needs {required} file descriptors \
-         ({DESCRIPTORS_PER_MINION} per minion plus {DESCRIPTORS_RESERVED}), but the limit of this \
+         ({per_minion} per minion plus {DESCRIPTORS_RESERVED}), but the limit of this \
          process is {available}; raise the limit (LimitNOFILE={required} in the systemd unit, or \
          `ulimit -Hn {required}` before starting), or set minions_max to {fits} or less"
     )]
     Descriptors {
         /// The configured `minions_max`.
         minions: u64,
+        /// The number of file descriptors for each minion.
+        per_minion: u64,
         /// The number of file descriptors required.
         required: u64,
         /// The number of file descriptors available.
@@ -109,14 +112,23 @@ impl RequiredResources {
     /// Computes the resources needed to serve `minions` minions.
     #[must_use]
     pub fn for_minions(minions: u64) -> Self {
+        Self::new(minions, DESCRIPTORS_PER_MINION)
+    }
+
+    /// Adds the resources of the ports for stock minions, if `has_gateway` is set.
+    #[must_use]
+    pub fn with_gateway(self, has_gateway: bool) -> Self {
+        if has_gateway { Self::new(self.minions, DESCRIPTORS_WITH_GATEWAY) } else { self }
+    }
+
+    fn new(minions: u64, per_minion: u64) -> Self {
         let per_port = connections_per_port(minions);
         Self {
             minions,
-            descriptors: per_port
-                .saturating_mul(DESCRIPTORS_PER_MINION)
-                .saturating_add(DESCRIPTORS_RESERVED),
+            per_minion,
+            descriptors: per_port.saturating_mul(per_minion).saturating_add(DESCRIPTORS_RESERVED),
             backlog: minions.min(u64::try_from(BACKLOG).unwrap_or(u64::MAX)),
-            socket_bytes: per_port.saturating_mul(PORTS * SOCKET_BYTES),
+            socket_bytes: per_port.saturating_mul(per_minion * SOCKET_BYTES),
         }
     }
 
@@ -133,7 +145,11 @@ impl RequiredResources {
             let mut high = minions;
             while low < high {
                 let middle = low + (high - low).div_ceil(2);
-                if fits(&Self::for_minions(middle)) { low = middle } else { high = middle - 1 }
+                if fits(&Self::new(middle, self.per_minion)) {
+                    low = middle
+                } else {
+                    high = middle - 1
+                }
             }
             low
         };
@@ -144,6 +160,7 @@ impl RequiredResources {
             let fits = largest_fleet(&|needs| needs.descriptors <= given);
             return Err(ResourceShortage::Descriptors {
                 minions,
+                per_minion: self.per_minion,
                 required: needed,
                 available: given,
                 fits,
@@ -202,7 +219,19 @@ impl ConnectionLimits {
     /// have their defaults.
     #[must_use]
     pub fn for_minions(minions: u64) -> Self {
-        let connections_max = cast::saturating::<usize>(connections_per_port(minions));
+        Self::for_connections(connections_per_port(minions))
+    }
+
+    /// Returns the default limits of a master that shares its file descriptors between the ports
+    /// for native minions and those for stock minions.
+    #[must_use]
+    pub fn with_gateway() -> Self {
+        let descriptors = Self::default().connections_max as u64 * DESCRIPTORS_PER_MINION;
+        Self::for_connections(descriptors / DESCRIPTORS_WITH_GATEWAY)
+    }
+
+    fn for_connections(per_port: u64) -> Self {
+        let connections_max = cast::saturating::<usize>(per_port);
         let unauthenticated_max = Self::unauthenticated_limit(connections_max);
         Self {
             connections_max,
@@ -225,6 +254,7 @@ mod tests {
         let needs = RequiredResources::for_minions(2_000);
         assert_eq!(needs.descriptors, (2_000 + 500) * 2 + 2_000);
         assert_eq!((needs.backlog, needs.socket_bytes), (2_000, 2 * 2_500 * 8_192));
+        assert_eq!(needs.with_gateway(true).descriptors, (2_000 + 500) * 6 + 2_000);
         assert_eq!(needs.check(&PLENTY), Ok(()));
         assert!(
             RequiredResources::for_minions(u64::MAX)

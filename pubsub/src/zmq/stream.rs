@@ -125,6 +125,12 @@ impl<'a, S: Stream> FrameReader<'a, S> {
         self.body_bytes_max = body_bytes_max;
     }
 
+    /// Moves the bytes that were read ahead to a new buffer. They would otherwise keep the memory
+    /// of the previous frame allocated.
+    pub(super) fn shrink_buffer(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
     /// Returns the next frame. Fails if the stream ends or the frame is invalid or too large.
     /// Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Frame, StreamError> {
@@ -243,10 +249,19 @@ pub(super) async fn zmtp_handshake<S: Stream>(
     identity: &[u8],
     their_type: &'static str,
 ) -> Result<(), StreamError> {
+    let peer_ready = exchange_greetings(reader, our_type, identity).await?;
+    Ok(check_ready(&peer_ready, their_type)?)
+}
+
+/// Exchanges greetings and sends a READY command with the socket type `our_type` and `identity`.
+/// Returns the peer's first frame, which the caller has to check.
+pub(super) async fn exchange_greetings<S: Stream>(
+    reader: &mut FrameReader<'_, S>,
+    our_type: &'static str,
+    identity: &[u8],
+) -> Result<Frame, StreamError> {
     write_all(reader.stream, &mut Bytes::copy_from_slice(&greeting())).await?;
     reader.read_greeting().await?;
     write_all(reader.stream, &mut encode_ready(our_type, identity).into()).await?;
-    let peer_ready = reader.next().await?;
-    check_ready(&peer_ready, their_type)?;
-    Ok(())
+    reader.next().await
 }

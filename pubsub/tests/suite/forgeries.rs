@@ -199,6 +199,7 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         trace: None,
         nested: Vec::new(),
         by_admin: false,
+        may_run_anything: false,
         revisions: None,
         unmatched: Vec::new(),
         follow: false,

@@ -7,6 +7,7 @@ mod forgeries;
 mod neighbours;
 mod offenders;
 mod sessions;
+mod stock;
 mod stuck;
 mod support;
 mod transports;

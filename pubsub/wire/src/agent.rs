@@ -60,6 +60,9 @@ pub struct AgentReport {
     /// The numbers of the minion's own schedules and beacons that do not work.
     #[serde(default, skip_serializing_if = "MinionProblems::is_empty")]
     pub problems: MinionProblems,
+    /// The status of a stock minion. Only the gateway sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stock: Option<crate::stock::StockReport>,
 }
 
 /// The numbers of a minion's own schedules and beacons that do not work, as the minion reports
@@ -148,6 +151,7 @@ impl AgentReport {
                 fallback: self.transport.fallback.as_deref().map(sanitize),
             },
             problems: self.problems,
+            stock: None,
         }
     }
 }

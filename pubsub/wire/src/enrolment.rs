@@ -110,6 +110,11 @@ impl EnrolmentSecret {
         Self(format!("{name}\0{}", value.trim()))
     }
 
+    /// Does the same as [`Self::from_grain`] for a grain of any type.
+    pub fn from_grain_value(name: &str, value: &crate::Value) -> Self {
+        Self::from_grain(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    }
+
     /// Returns the secret as text. For a token, this is the string that the operator must store.
     pub fn text(&self) -> &str {
         &self.0

@@ -115,7 +115,8 @@ pub struct FileUploadPart {
     /// The destination path on the master, relative to the directory for this minion's uploads.
     pub path: String,
     /// The git blob id of the complete file. It prevents parts of different files from being mixed.
-    pub id: ObjectId,
+    /// It is `None` for the upload of a stock minion, which sends no hash.
+    pub id: Option<ObjectId>,
     /// The byte offset of this part in the file.
     pub offset: u64,
     /// The bytes of this part and the size of the complete file.

@@ -151,17 +151,17 @@ impl Invocation {
             return [scheduled].into_iter().chain(further).collect();
         }
 
-        // Build the placeholder's keyword. No argument pattern in a permission grant allows it, so
-        // only a user who may run `cmd.run` with any arguments is authorized for the placeholder.
-        let keywords = Map::from_iter([("any command".into(), true.into())]);
         let runs_any_command = self.can_run_any_command()
             || self.mine_send_inner_call().is_some_and(|call| call.can_run_any_command());
-        let any_command = runs_any_command.then(|| Self {
-            function: "cmd.run".into(),
-            keywords,
-            ..Self::default()
-        });
+        let any_command = runs_any_command.then(Self::any_command);
         self.mine_send_inner_call().into_iter().chain(any_command).collect()
+    }
+
+    /// Returns the placeholder for an arbitrary command. No argument pattern allows its keyword, so
+    /// only a caller who may run `cmd.run` with any arguments is authorized for it.
+    pub fn any_command() -> Self {
+        let keywords = Map::from_iter([("any command".into(), true.into())]);
+        Self { function: "cmd.run".into(), keywords, ..Self::default() }
     }
 
     /// Removes the positional arguments that are written as `name=value`, and returns them as

@@ -7,7 +7,7 @@
 use crate::freeze::name_some;
 use crate::job::Job;
 use crate::plan::{DEPLOY, STARTUP_KEYWORD};
-use crate::{JobId, LogicalTime, MinionId};
+use crate::{JobId, LEFT_OUT, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -84,6 +84,17 @@ impl Hold {
             }
             RunSource::Automatic => true,
         }
+    }
+
+    /// Returns the note that takes the place of the results of a run which the hold stops, or
+    /// `None` if it does not [stop](Self::stops) the run.
+    pub fn note(&self, source: RunSource, now: LogicalTime) -> Option<String> {
+        self.stops(source, now).then(|| {
+            format!(
+                "{LEFT_OUT}no state was applied, because this minion is {self}; automatic runs \
+                 apply states again once that rollout has succeeded or is dismissed"
+            )
+        })
     }
 }
 

@@ -14,6 +14,10 @@ use roaring::RoaringBitmap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The lengths in bytes to which the diffs and comments of an oversized state run are cut. They are
+/// tried in this order.
+const DETAIL_LIMITS_BYTES: [usize; 4] = [256 << 10, 16 << 10, 1 << 10, 64];
+
 /// A job as signed by the master that accepted it. It contains everything that a minion needs to
 /// run the job, so the signature covers all of it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -63,6 +67,10 @@ pub struct Job {
     /// the plan's arguments. Only an admin's arguments can give a minion additional pillar data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_admin: bool,
+    /// Whether the caller may run any command on the job's minions. Salt's functions accept more
+    /// than the built-in ones, so a stock minion gets other callers' jobs only after more checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_run_anything: bool,
     /// The time at which the master accepted the job.
     pub opened: LogicalTime,
     /// The time after `opened` during which a minion may still accept the job, in milliseconds.
@@ -190,6 +198,36 @@ pub struct Outcome {
 
 impl Encoded for Outcome {
     const KIND: u8 = 11;
+}
+
+impl Outcome {
+    /// Returns the replacement for this outcome, whose encoded size of `len` bytes is over the
+    /// limit for returns.
+    ///
+    /// A state run has its details shortened until it fits. Any other outcome becomes a failure
+    /// that names the limit.
+    #[must_use]
+    pub fn reduced(&self, len: usize) -> Self {
+        use crate::limits::RETURN_BYTES_MAX;
+
+        for bytes_max in DETAIL_LIMITS_BYTES {
+            let mut shortened = self.clone();
+            if !crate::shorten_details(&mut shortened.value, bytes_max) {
+                break;
+            }
+            if crate::encode(&shortened).len() <= RETURN_BYTES_MAX {
+                return shortened;
+            }
+        }
+
+        let text = format!(
+            "the function finished with retcode {}, but its result of {len} bytes exceeds the \
+             limit of {RETURN_BYTES_MAX} bytes and was discarded; write large results to a file \
+             and return its name",
+            self.retcode
+        );
+        Self { success: false, retcode: self.retcode.max(1), value: text.into(), ..*self }
+    }
 }
 
 /// One part of an encoded job result ([`Outcome`]). Results are sent and written to the Raft log in

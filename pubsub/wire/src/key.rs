@@ -2,6 +2,7 @@
 
 use crate::crypto::{Fingerprint, PublicKey};
 use crate::id::{MinionId, Ordinal};
+use crate::stock::{MinionKind, ParkedKey, StockKey};
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,7 @@ pub enum KeyState {
 pub struct KeyRecord {
     /// The minion id that the key was submitted for.
     pub minion: MinionId,
-    /// The minion's public key.
+    /// The minion's public key. For a stock minion, this is the [`StockKey::identity`].
     pub public_key: PublicKey,
     /// The acceptance status of the key.
     pub state: KeyState,
@@ -64,12 +65,45 @@ pub struct KeyRecord {
     /// are on hold until an operator accepts the key again or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
+    /// The RSA key of a stock minion, or `None` for a native minion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stock: Option<StockKey>,
+    /// The key of the host's other minion, if `saltern minion adopt` has installed a second one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parked: Option<Box<ParkedKey>>,
 }
 
 impl KeyRecord {
+    /// Creates the record of a native minion's key that was `submitted` from an unknown address.
+    pub fn pending(minion: MinionId, public_key: PublicKey, submitted: LogicalTime) -> Self {
+        Self {
+            minion,
+            public_key,
+            state: KeyState::Pending,
+            ordinal: None,
+            submitted,
+            source: None,
+            decided: None,
+            decided_by: None,
+            cloned: None,
+            stock: None,
+            parked: None,
+        }
+    }
+
+    /// Returns the kind of minion that has this key.
+    pub fn kind(&self) -> MinionKind {
+        if self.stock.is_some() { MinionKind::Stock } else { MinionKind::Native }
+    }
+
+    /// Returns whether `key` is parked beside this key.
+    pub fn has_parked(&self, key: &PublicKey) -> bool {
+        self.parked.as_ref().is_some_and(|parked| parked.public_key == *key)
+    }
+
     /// Returns the key's fingerprint, which operators compare with the output of
-    /// `saltern-minion fingerprint`.
+    /// `saltern-minion fingerprint`, or of `salt-call --local key.finger` on a stock minion.
     pub fn fingerprint(&self) -> Fingerprint {
-        self.public_key.fingerprint()
+        self.stock.as_ref().map_or_else(|| self.public_key.fingerprint(), StockKey::fingerprint)
     }
 }

@@ -56,6 +56,7 @@
 //! belongs in a higher-level crate.
 
 pub mod access;
+pub mod adoption;
 pub mod agent;
 pub mod api;
 pub mod archive;
@@ -109,10 +110,12 @@ pub mod saved_command;
 pub mod schedule;
 pub mod session;
 pub mod settings;
+pub mod shadow;
 pub mod stale;
 mod state_result;
 pub mod state_run;
 pub mod statistics;
+pub mod stock;
 mod submission;
 pub mod target;
 pub mod test_states;

@@ -29,7 +29,7 @@ pub const CALL_BYTES_MAX: usize = 2 * EVENT_BYTES_MAX;
 const PATTERNS_MAX: usize = 64;
 
 /// The fields of the envelope that only the masters write.
-const ENVELOPE_FIELDS: [&str; 5] = ["id", "tag", "data", "cmd", "_stamp"];
+pub const ENVELOPE_FIELDS: [&str; 5] = ["id", "tag", "data", "cmd", "_stamp"];
 
 /// An event as a minion's function or beacon produces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -119,7 +119,7 @@ impl MinionEvent {
     }
 
     /// Creates a beacon event. Shortens `tag` and omits `data` if the event is invalid otherwise.
-    fn valid_beacon_event(tag: &str, data: Value) -> Self {
+    pub fn valid_beacon_event(tag: &str, data: Value) -> Self {
         let mut event = Self { is_beacon: true, ..Self::new(shorten_tag(tag), data) };
         if let Err(error) = event.check() {
             event.data = json!({"omitted": error.to_string()});
@@ -174,6 +174,30 @@ pub fn shorten_tag(text: &str) -> String {
     let mut tag: String = text.chars().map(visible).collect();
     tag.truncate(tag.floor_char_boundary(EVENT_TAG_BYTES_MAX));
     tag
+}
+
+/// Replaces the parts of a state's result that can be large with a note. The event still says
+/// whether the state succeeded and whether it made changes.
+///
+/// `data` is the data of an event about a state, and must be a mapping.
+pub fn omit_details(data: &mut Value) {
+    let note = format!("The result exceeds the limit of {EVENT_BYTES_MAX} bytes for an event");
+    let result = &data["ret"];
+    let changes = if result["changes"] == json!({}) { json!({}) } else { json!({"omitted": note}) };
+    let short = |key: &str| result[key].as_str().map(shorten_tag);
+
+    let reduced = json!({
+        "name": short("name"),
+        "changes": changes,
+        "result": result["result"],
+        "comment": note,
+        "__sls__": short("__sls__"),
+        "__run_num__": result["__run_num__"],
+        "start_time": result["start_time"],
+        "duration": result["duration"],
+        "__id__": short("__id__"),
+    });
+    data["ret"] = reduced;
 }
 
 /// Returns the tag of the event that `minion` sends when it has started.

@@ -10,10 +10,11 @@
 //! No message has a jid. A master finds the job through the caller's own [`PeerCallId`], so a
 //! minion has no way to name a job that it did not open.
 
-use crate::function::Invocation;
+use crate::automation::runner::RunnerCall;
+use crate::function::{ArgumentParseError, Invocation};
 use crate::limits::{NAME_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
 use crate::target::Target;
-use crate::{MinionId, Ordinal, Value};
+use crate::{MinionId, Ordinal, Value, catalog};
 use serde::{Deserialize, Serialize};
 
 /// The keyword argument in which the function of a peer's job gets the caller's id, as in Salt.
@@ -29,6 +30,13 @@ pub const TIMEOUT_MS_MAX: u64 = 3_600_000;
 /// The maximum size of the values in one response, in bytes of JSON. The rest of a session message
 /// is reserved for the envelope.
 pub const RESPONSE_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX / 4;
+
+/// The maximum total size of the returns of one call, in bytes of JSON. It bounds the memory that
+/// other minions can make the caller use.
+pub const RETURNS_BYTES_MAX: usize = 8 << 20;
+
+/// The key with which Salt marks a map of keyword arguments in a list of arguments.
+const KEYWORDS_MARKER: &str = "__kwarg__";
 
 /// The random number that a minion draws for one call of `publish.publish` or `publish.full_data`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +104,52 @@ pub struct PeerReturn {
     pub retcode: i32,
     /// Whether the function reported success.
     pub success: bool,
+}
+
+/// Builds a call of `function` from the `items` of Salt's argument `arg`.
+///
+/// A string is read like a word of a command line, so `name=value` is a keyword argument. Any other
+/// value is passed as it is.
+///
+/// Fails if a keyword is given twice, or if a list or mapping in a word is too complex.
+pub fn parse_call(
+    function: String,
+    items: Vec<Value>,
+    is_runner: bool,
+) -> Result<Invocation, ArgumentParseError> {
+    // Words alone are parsed with the function's parameters, exactly as an operator's words are.
+    let words = items.iter().map(|item| item.as_str().map(str::to_owned));
+    if let Some(words) = words.collect::<Option<Vec<String>>>() {
+        if !is_runner {
+            return Invocation::from_words(&function, &words);
+        }
+        let RunnerCall { arguments, keywords, .. } = RunnerCall::from_words(&function, &words)?;
+        return Ok(Invocation { function, arguments, keywords });
+    }
+
+    let mut call = Invocation { function, ..Invocation::default() };
+    for item in items {
+        match item {
+            Value::String(word) => {
+                let parsed =
+                    Invocation::from_words_with_parameters("", catalog::ANYTHING, &[word])?;
+                call.arguments.extend(parsed.arguments);
+                call.keywords.extend(parsed.keywords);
+            }
+            Value::Object(mut keywords) if keywords.contains_key(KEYWORDS_MARKER) => {
+                keywords.shift_remove(KEYWORDS_MARKER);
+                call.keywords.extend(keywords);
+            }
+            Value::Null
+            | Value::Bool(_)
+            | Value::Number(_)
+            | Value::Array(_)
+            | Value::Object(_) => {
+                call.arguments.push(item);
+            }
+        }
+    }
+    Ok(call)
 }
 
 /// Returns the name under which the jobs of the calling `minion` are listed and audited. No API

@@ -19,6 +19,10 @@ pub const USER: &str = "schedule";
 /// The schedule name under which a finished call of `salt-call --return` is reported.
 pub const SALT_CALL: &str = "salt-call";
 
+/// The number of every report of a stock minion, whose runs have always ended already. Several
+/// masters report them at once, so the cluster recognises a repeated run by its local jid alone.
+pub const UNNUMBERED: u64 = u64::MAX;
+
 /// The maximum size of an encoded report, in bytes.
 pub const REPORT_BYTES_MAX: usize = 32 * 1024;
 

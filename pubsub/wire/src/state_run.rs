@@ -5,11 +5,12 @@
 
 use crate::api::changes::StateStatus;
 use crate::catalog::{self, Flag};
+use crate::freeze::Freeze;
 use crate::function::Invocation;
 use crate::job::{Outcome, OutcomeKind};
 use crate::plan::{APPLIED_BY_KEY, APPLY_PLAN, ChangeCause, DEPLOY, PLAN, name_set};
 use crate::rollback::AT_KEYWORD;
-use crate::{LEFT_OUT, Value};
+use crate::{LEFT_OUT, MinionId, Value};
 use serde::{Deserialize, Serialize};
 
 /// The beginning of the error with which a minion refuses states, for example if it is frozen.
@@ -155,6 +156,19 @@ pub fn was_not_attempted(outcome: &Outcome) -> bool {
     outcome.kind == OutcomeKind::Refused
         || [LEFT_OUT, REFUSED_PREFIX, BUSY_PREFIX].iter().any(|prefix| message.starts_with(prefix))
         || first_state.is_some_and(|entry| entry.get(APPLIED_BY_KEY).is_some())
+}
+
+/// Returns the message that explains `consequence` with the `freezes` of `minion`, or `None` if
+/// there are none.
+pub fn freeze_refusal(minion: &MinionId, consequence: &str, freezes: &[Freeze]) -> Option<String> {
+    let freezes: Vec<String> = freezes.iter().map(ToString::to_string).collect();
+    (!freezes.is_empty()).then(|| {
+        format!(
+            "{REFUSED_PREFIX}{consequence}, because this minion is {}; when that work is done, run \
+             `saltern unfreeze {minion}` and apply the states again",
+            freezes.join(" and ")
+        )
+    })
 }
 
 /// Returns a short hash of `text`, such as the tag of a state. It is stored, so it must not change.

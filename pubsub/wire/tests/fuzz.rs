@@ -61,6 +61,7 @@ fn job() -> Job {
         trace: None,
         nested: Vec::new(),
         by_admin: false,
+        may_run_anything: false,
         revisions: None,
         unmatched: Vec::new(),
         follow: false,

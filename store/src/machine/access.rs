@@ -235,7 +235,7 @@ pub(crate) fn authorize(
         | Command::Secret(_)
         | Command::Pillar(_)
         | Command::Access(_) => require_admin(),
-        Command::Webhook(_) | Command::Saved(_) => require_admin(),
+        Command::Webhook(_) | Command::Saved(_) | Command::Gateway(_) => require_admin(),
         Command::Event(crate::command::EventCommand::Send { tag, .. }) => {
             granted.may_send_event(&actor.name, tag)
         }

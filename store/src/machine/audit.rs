@@ -16,6 +16,7 @@ use crate::command::{
     MasterCommand, Proposal, Reply, SecretCommand, SettingsCommand,
 };
 use crate::error::StoreError;
+use crate::gateway::GatewayCommand;
 use crate::index::Index;
 use crate::table::{audit, meta};
 use crate::webhook::WebhookCommand;
@@ -125,6 +126,9 @@ fn is_routine(command: &Command) -> bool {
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
         // The event of a delivery names its webhook, and deliveries can be frequent.
         Command::Webhook(command) => matches!(command, WebhookCommand::Deliver { .. }),
+        Command::Gateway(command) => {
+            matches!(command, GatewayCommand::Submit { .. } | GatewayCommand::Claim(_))
+        }
         Command::Event(_) => false,
         // An admin has granted what a step does, and its reactions have their own history. A step
         // audits its changes of keys and its outside calls itself.
@@ -249,6 +253,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         }
         Command::Webhook(command) => super::webhook::describe(command),
         Command::Automation(command) => super::automation::describe(command),
+        Command::Gateway(command) => super::gateway::describe(command),
         Command::Saved(change) => super::saved_command::describe(change),
         Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),

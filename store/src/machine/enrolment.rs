@@ -166,17 +166,13 @@ fn redeem(
     minion: &MinionId,
     proof: &EnrolmentProof,
 ) -> Result<Option<KeyRecord>, ApplyError> {
-    let pending_key = tx
-        .index
-        .keys
-        .get(minion)
-        .filter(|record| record.state == KeyState::Pending)
-        .map(|record| record.public_key);
+    let pending_key =
+        tx.index.keys.get(minion).filter(|record| record.state == KeyState::Pending).cloned();
 
     // Both the secret and a pending key must exist, and the proof must be valid for them.
     let candidate = table::get(&tx.overlay, proof.id)?.zip(pending_key);
-    let Some((enrolment, key)) =
-        candidate.filter(|(enrolment, key)| enrolment.admits(minion, key, proof, tx.time))
+    let Some((enrolment, key)) = candidate
+        .filter(|(enrolment, key)| enrolment.admits(minion, &key.public_key, proof, tx.time))
     else {
         return Err(CommandError::Token(format!(
             "cannot enrol minion {minion} automatically: it has no pending key, or its enrolment \

@@ -10,6 +10,7 @@
 //! # Invariants
 //!
 //! - A minion id has at most one key that is not denied.
+//! - The key of a stock minion never displaces that of a native minion.
 //! - No two accepted minions have ids that differ only in case. Grain targets ignore case, so such
 //!   a minion could get the jobs and the pillar that `G@id:…` gives to the other one.
 //! - A key gets an *ordinal*, the minion's number, when it is first accepted. Ordinals count up
@@ -17,7 +18,7 @@
 //! - When a minion's key stops being accepted, the same log entry marks the minion as unreachable
 //!   in all jobs that wait for it.
 
-use super::{ApplyError, Transaction, job};
+use super::{ApplyError, Transaction, gateway, job};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
 use crate::error::StoreError;
 use crate::fair_limit::FairLimitError;
@@ -44,7 +45,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Re
     let mut changed = Vec::new();
     match command {
         KeyCommand::Submit { minion, public_key, source } => {
-            changed.extend(submit(tx, minion, *public_key, source.clone())?);
+            let record = KeyRecord::pending(minion.clone(), *public_key, tx.time);
+            changed.extend(submit(tx, KeyRecord { source: source.clone(), ..record })?);
         }
         KeyCommand::Cloned { minion, public_key } => {
             changed.extend(mark_cloned(tx, minion, public_key))
@@ -52,6 +54,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Re
         KeyCommand::Enrolment(command) => changed.extend(super::enrolment::apply(tx, command)?),
         KeyCommand::Accept { keys, by } => {
             check_spellings(tx.index, keys.iter().map(|(minion, _)| minion))?;
+            check_replacements(tx, keys)?;
             for (minion, fingerprint) in keys {
                 changed.extend(accept(tx, minion, fingerprint, by)?);
             }
@@ -71,31 +74,19 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Re
     Ok(Reply::Keys(changed))
 }
 
-/// Registers a key that a minion has presented from the address `source`.
+/// Registers the key in `record`, which a minion has presented.
 ///
 /// The key becomes pending, or accepted if `auto_accept` is set, or denied if another key has the
 /// minion id. Returns the new record, or `None` if the key was already known. Fails if there are
 /// too many pending or denied keys.
-fn submit(
+pub(super) fn submit(
     tx: &mut Transaction<'_>,
-    minion: &MinionId,
-    public_key: PublicKey,
-    source: Option<String>,
+    mut record: KeyRecord,
 ) -> Result<Option<KeyRecord>, ApplyError> {
-    let mut record = KeyRecord {
-        minion: minion.clone(),
-        public_key,
-        state: KeyState::Pending,
-        ordinal: None,
-        submitted: tx.time,
-        source,
-        decided: None,
-        decided_by: None,
-        cloned: None,
-    };
-
+    let minion = &record.minion.clone();
     match tx.index.keys.get(minion) {
-        Some(existing) if existing.public_key == public_key => return Ok(None),
+        Some(existing) if existing.public_key == record.public_key => return Ok(None),
+        Some(existing) if existing.has_parked(&record.public_key) => return Ok(None),
         Some(_) => return deny(tx, record),
         None => {}
     }
@@ -149,6 +140,36 @@ pub(super) fn check_spellings<'a>(
         }
     }
     Ok(())
+}
+
+/// Checks that accepting `keys` would put no stock key in the place of a native minion's key. That
+/// would move the host to a weaker protocol. Fails with `Conflict` otherwise.
+fn check_replacements(
+    tx: &Transaction<'_>,
+    keys: &[(MinionId, Fingerprint)],
+) -> Result<(), ApplyError> {
+    for (minion, fingerprint) in keys {
+        if would_replace_native(tx, minion, fingerprint)? {
+            return Err(CommandError::Conflict(format!(
+                "cannot accept the key of a stock salt-minion for {minion}, because that id belongs \
+                 to a saltern-minion; delete that minion's key first if the host has changed back"
+            ))
+            .into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `fingerprint` is that of a denied stock key whose id has a native key.
+fn would_replace_native(
+    tx: &Transaction<'_>,
+    minion: &MinionId,
+    fingerprint: &Fingerprint,
+) -> Result<bool, StoreError> {
+    if tx.index.keys.get(minion).is_none_or(|current| current.stock.is_some()) {
+        return Ok(false);
+    }
+    Ok(key::denied(&tx.overlay, minion, fingerprint)?.is_some_and(|denied| denied.stock.is_some()))
 }
 
 /// Checks that there is capacity for one more pending minion key from the address `source`.
@@ -244,6 +265,10 @@ pub(super) fn accept(
         return Ok(Some(record));
     }
 
+    if would_replace_native(tx, minion, fingerprint)? {
+        return Ok(None);
+    }
+
     // The key is not the id's current key, so it can only be a denied one. The current key is then
     // denied in its place, and its minion's data is deleted.
     let Some(mut record) = take_denied(tx, minion, fingerprint)? else { return Ok(None) };
@@ -251,6 +276,8 @@ pub(super) fn accept(
     // An ordinal is the number under which an accepted minion's data is stored.
     if let Some(mut displaced) = existing {
         remove(tx, &displaced);
+        gateway::handle_revocation(tx, &displaced)?;
+        displaced.parked = None;
         let ordinal = displaced.ordinal.take();
         displaced.state = KeyState::Denied;
         displaced.cloned = None;
@@ -282,6 +309,7 @@ fn reject(
     };
 
     set_key_state(tx, &mut record, KeyState::Rejected, by)?;
+    gateway::handle_revocation(tx, &record)?;
     if let Some(ordinal) = record.ordinal {
         job::mark_unreachable(tx, ordinal)?;
     }
@@ -313,6 +341,7 @@ fn delete(
     };
 
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: true });
+    gateway::handle_revocation(tx, &record)?;
     delete_minion_data(tx, record.ordinal)?;
     Ok(Some(record))
 }
@@ -358,7 +387,7 @@ pub(super) fn expire_denied(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<
 /// Changes a minion key to `state` on behalf of `by`, stores it and notifies the rest of the
 /// master. If the key is accepted for the first time, its minion gets an ordinal (a permanent
 /// number).
-fn set_key_state(
+pub(super) fn set_key_state(
     tx: &mut Transaction<'_>,
     record: &mut KeyRecord,
     state: KeyState,
@@ -413,7 +442,7 @@ fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal
 
 /// Stores a minion key that is not denied, in the table and in the in-memory index. Schedules its
 /// expiry if it is pending.
-fn put(tx: &mut Transaction<'_>, record: &KeyRecord) {
+pub(super) fn put(tx: &mut Transaction<'_>, record: &KeyRecord) {
     key::put(&mut tx.overlay, record);
     if record.state == KeyState::Pending {
         timeline::put(
@@ -450,7 +479,7 @@ fn put_denied(tx: &mut Transaction<'_>, record: &KeyRecord) {
 
 /// Removes a denied minion key and its expiry timer. Returns the key, or `None` if there is no such
 /// key.
-fn take_denied(
+pub(super) fn take_denied(
     tx: &mut Transaction<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,

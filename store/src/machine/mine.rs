@@ -127,6 +127,16 @@ fn report(
     Ok(Reply::Done)
 }
 
+/// Lets any report replace the values of the minion `ordinal`. The stock minion and the native
+/// minion of one host have stamps that cannot be compared.
+pub(super) fn reset_stamps(tx: &mut Transaction<'_>, ordinal: Ordinal) -> Result<(), ApplyError> {
+    for (function, row) in mine::all_of_minion(&tx.overlay, ordinal)? {
+        let row = mine::encode(MineStamp::default(), row.value.as_ref());
+        mine::put(&mut tx.overlay, ordinal, &function, row);
+    }
+    Ok(())
+}
+
 /// Returns the id of the minion that has the number `ordinal`. Fails with `NotFound` unless its key
 /// is accepted.
 fn require_accepted_minion(

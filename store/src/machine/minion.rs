@@ -15,6 +15,22 @@ use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 use saltern_wire::{Map, MinionId};
 
+/// The stored incarnation of a host that has switched to its other minion, until that one reports.
+const EXPECTED_INCARNATION: u64 = u64::MAX;
+
+/// Lets the next incarnation of the minion `ordinal` count as enrolled from now, so that it gets the
+/// jobs that are opened before it connects. Fails if the minion's row cannot be read.
+pub(super) fn expect_new_incarnation(
+    tx: &mut Transaction<'_>,
+    ordinal: saltern_wire::Ordinal,
+) -> Result<(), crate::error::StoreError> {
+    if let Some(row) = facts::get(&tx.overlay, ordinal)? {
+        let row = FactsRow { incarnation: EXPECTED_INCARNATION, enrolled: tx.time, ..row };
+        facts::put(&mut tx.overlay, ordinal, &row);
+    }
+    Ok(())
+}
+
 /// Applies a command that carries a minion's grains, one of its scheduled runs, or the events of
 /// several minions.
 ///
@@ -59,7 +75,10 @@ fn store_facts(
 
     // Determine since when this incarnation has been enrolled. The first one counts from the key's
     // acceptance.
-    let previous = facts::get(&tx.overlay, ordinal)?;
+    let mut previous = facts::get(&tx.overlay, ordinal)?;
+    if let Some(row) = previous.as_mut().filter(|row| row.incarnation == EXPECTED_INCARNATION) {
+        row.incarnation = *incarnation;
+    }
     let enrolled = match &previous {
         Some(previous) if previous.incarnation == *incarnation => previous.enrolled,
         Some(_) => tx.time,

@@ -33,6 +33,7 @@ mod event;
 pub(crate) mod files;
 mod force_new_cluster;
 mod freeze;
+pub(crate) mod gateway;
 mod grain_changes;
 mod health;
 mod hold;
@@ -264,6 +265,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Event(command) => event::apply(tx, command, proposal.actor.as_ref()),
         Command::Webhook(command) => webhook::apply(tx, command, proposal.actor.as_ref()),
         Command::Automation(command) => automation::apply(tx, command, proposal.actor.as_ref()),
+        Command::Gateway(command) => gateway::apply(tx, command, proposal.actor.as_ref()),
         Command::Saved(change) => saved_command::apply(tx, change, proposal.actor.as_ref()),
         Command::Freeze(command) => freeze::apply(tx, command, proposal.actor.as_ref()),
         Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
@@ -295,6 +297,7 @@ fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applie
             | Reply::Sent { .. }
             | Reply::Joined { .. }
             | Reply::Runner(_)
+            | Reply::Claimed(_)
             | Reply::Token { .. },
         )
         | Err(_) => StoredResponse::Whole(applied.clone()),

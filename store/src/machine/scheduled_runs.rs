@@ -2,7 +2,8 @@
 //!
 //! A minion repeats a report until a master responds, so the same report can reach the log several
 //! times and through different masters. The minion numbers its reports and sends one at a time. The
-//! state machine skips a report whose number is not above the highest so far.
+//! state machine skips a report whose number is not above the highest so far. The reports of a
+//! stock minion have no numbers, so its latest runs are remembered instead.
 //!
 //! **Invariants.** The job targets only the reporting minion, and is accepted from the start. It is
 //! therefore never offered, and has no `new` event, as in Salt.
@@ -13,7 +14,7 @@ use crate::index::Index;
 use crate::table::scheduled_runs::{self, ReporterRow};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::run_report::RunVerdict;
+use saltern_wire::run_report::{RunVerdict, UNNUMBERED};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
@@ -25,10 +26,17 @@ const OPEN_PER_MINION_MAX: usize = 16;
 /// room. Its result may have been lost with a disk, and would otherwise block that room for ever.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(3600);
 
+/// The number of runs that are remembered for a stock minion. Salt gives up on the copy of a return
+/// after half a minute, so this is enough for two runs a second.
+const UNNUMBERED_RUNS_MAX: usize = 64;
+
 /// Returns the response to the report `number` about `run`, or `None` if the report is new. `row`
 /// is the minion's latest report.
 pub(crate) fn verdict(row: &ReporterRow, number: u64, run: JobId) -> Option<RunVerdict> {
-    if row.run == run {
+    if number == UNNUMBERED {
+        let known = row.unnumbered.iter().find(|(known, _)| *known == run);
+        known.map(|(_, jid)| RunVerdict::Opened(*jid))
+    } else if row.run == run {
         Some(RunVerdict::Opened(row.jid))
     } else {
         (number <= row.number).then_some(RunVerdict::NumberUsed { last_number: row.number })
@@ -94,6 +102,14 @@ pub(super) fn apply(
     }
 
     let open = open_jobs(tx.index, previous.as_ref()).chain([jid]).collect();
-    scheduled_runs::put(&mut tx.overlay, minion, &ReporterRow { number, run, jid, open });
+    let mut row = ReporterRow { number, run, jid, open, unnumbered: Vec::new() };
+    if number == UNNUMBERED {
+        // The host may go back to its native minion, whose numbers must then continue.
+        row.number = previous.as_ref().map_or(0, |previous| previous.number);
+        row.unnumbered = previous.map(|previous| previous.unnumbered).unwrap_or_default();
+        row.unnumbered.push((run, jid));
+        row.unnumbered.drain(..row.unnumbered.len().saturating_sub(UNNUMBERED_RUNS_MAX));
+    }
+    scheduled_runs::put(&mut tx.overlay, minion, &row);
     Ok(Reply::Done)
 }

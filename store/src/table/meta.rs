@@ -41,6 +41,8 @@ pub(crate) const NEXT_MASTER: &str = "next_master";
 /// The name of the row with the total size in bytes of the stored returns for unknown jobs, a
 /// `u64`.
 pub(crate) const ORPHANS_BYTES: &str = "orphans_bytes";
+/// The name of the row with the RSA key of the gateway.
+pub(crate) const GATEWAY_KEY: &str = "gateway_key";
 /// The name of the row with the highest jid so far, which has 16 bytes.
 pub(crate) const NEWEST_JOB: &str = "newest_job";
 /// The name of the row with the number of jobs that have failed on some minion, a `u64`.
@@ -137,6 +139,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         AUDIT => super::decode::<AuditHead>(Table::Meta, row).map(drop),
         CA_CUSTODY => super::decode::<Custody>(Table::Meta, row).map(drop),
         PURGED_EVENTS => super::decode::<PurgedEvents>(Table::Meta, row).map(drop),
+        GATEWAY_KEY => super::decode::<crate::gateway::GatewayKey>(Table::Meta, row).map(drop),
         PLAN => super::decode::<PlanRow>(Table::Meta, row).map(drop),
         _ => Err(super::bad_key(Table::Meta)),
     }

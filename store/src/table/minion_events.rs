@@ -7,20 +7,37 @@ use crate::error::StoreError;
 use crate::kv::{Key, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
-use saltern_wire::{LogicalTime, Ordinal};
+use saltern_wire::{LogicalTime, MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
 
 /// The byte that follows the ordinal in a row's key.
 const SUFFIX: u8 = b'e';
 
 /// The cluster's knowledge of one minion as a sender of events.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SenderRow {
     /// The highest number among the minion's events.
     pub(crate) last_number: u64,
     /// The time at which the minion last exceeded its rate limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) throttled: Option<LogicalTime>,
+    /// The latest processes of a stock minion whose start events were published, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) started: Vec<u64>,
+    /// The requests of a stock minion of which more copies may arrive, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) requests: Vec<PublishedRequest>,
+}
+
+/// A request of a stock minion whose events were published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PublishedRequest {
+    /// The hash of the events.
+    pub(crate) digest: u64,
+    /// The time of the first copy.
+    pub(crate) time: LogicalTime,
+    /// The master and the number of each copy so far.
+    pub(crate) copies: Vec<(MasterId, u32)>,
 }
 
 impl Encoded for SenderRow {

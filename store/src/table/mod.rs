@@ -27,6 +27,7 @@ pub(crate) mod environment;
 pub(crate) mod event;
 pub(crate) mod facts;
 pub(crate) mod freeze;
+pub(crate) mod gateway;
 pub(crate) mod grain_history;
 pub(crate) mod health;
 pub(crate) mod hold;

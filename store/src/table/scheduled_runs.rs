@@ -24,6 +24,9 @@ pub(crate) struct ReporterRow {
     pub(crate) jid: JobId,
     /// The jobs of the minion's scheduled runs that were open after this report.
     pub(crate) open: Vec<JobId>,
+    /// The local jid and the job of the latest runs whose reports had no number, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unnumbered: Vec<(JobId, JobId)>,
 }
 
 impl Encoded for ReporterRow {

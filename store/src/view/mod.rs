@@ -13,6 +13,7 @@ mod enrolment;
 pub mod events;
 mod files;
 mod freezes;
+mod gateway;
 mod health;
 mod holds;
 mod jobs;

@@ -3,14 +3,14 @@
 
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
-use saltern_wire::Value;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::files::TreeKind;
-use saltern_wire::freeze::NAMED_MAX;
+use saltern_wire::freeze::{NAMED_MAX, name_some};
 use saltern_wire::hold::RunSource;
 use saltern_wire::job::Job;
 use saltern_wire::plan::{APPLY_PLAN, PLAN};
 use saltern_wire::rollback::{AT_KEYWORD, hold_notice};
+use saltern_wire::{MinionId, Ordinal, Value};
 
 impl Tables {
     /// Returns one line for each condition that affects `job` now: freezes and holds of its
@@ -32,6 +32,11 @@ impl Tables {
             notices.push(format!("the rest of the batch waits for {}", window.waiting_text()));
         }
 
+        let silent = if job.follow { self.stock_minions_among(&minions) } else { Vec::new() };
+        if !silent.is_empty() {
+            notices.push(format!("stock minions send no live output: {}", name_some(&silent)));
+        }
+
         let Some(revisions) = &job.revisions else { return notices };
         notices.extend(selected_revision_notice(job));
 
@@ -42,6 +47,19 @@ impl Tables {
             notices.extend(current.map(|current| hold_notice(row.tree, &row.name, current)));
         }
         notices
+    }
+
+    /// Returns whether `ordinal` belongs to an accepted stock minion.
+    pub fn is_stock(&self, ordinal: Ordinal) -> bool {
+        let live = self.live();
+        let key = live.index.names.get(&ordinal).and_then(|id| live.index.keys.get(id));
+        key.is_some_and(|key| key.stock.is_some())
+    }
+
+    /// Returns the sorted ids of the stock minions whose ordinals are in `minions`.
+    pub fn stock_minions_among(&self, minions: &RoaringBitmap) -> Vec<MinionId> {
+        let stock = minions.iter().filter(|number| self.is_stock(Ordinal(*number)));
+        self.sorted_names(&stock.collect())
     }
 
     /// Returns one line for each rollout that holds some of `minions`, if `job` runs states and is

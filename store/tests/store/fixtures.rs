@@ -108,7 +108,7 @@ fn sample_event_commands() -> [(&'static str, Command); 3] {
     let data = json!({ "version": "1.4" });
     let event = MinionEvent::new("deployed", data.clone());
     let events = vec![NumberedEvent { number: 7, age_ms: 5, event }];
-    let calls = vec![MinionEvents { minion: Ordinal(2), events, throttled: false }];
+    let calls = vec![MinionEvents { minion: Ordinal(2), events, throttled: false, copy: None }];
     let delivery = WebhookCommand::Deliver {
         name: "github".into(),
         version: 4,
@@ -247,10 +247,12 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
 
 #[test]
 fn proposals_of_earlier_versions_are_read() {
-    // These samples need a cloud minion, so `populated` could not apply them.
-    let on_machines = crate::machines::sample_commands(LogicalTime::from_unix_micros(START_MICROS));
+    // These samples need a cloud minion or a stock minion, so `populated` could not apply them.
+    let start = LogicalTime::from_unix_micros(START_MICROS);
+    let mut others = crate::machines::sample_commands(start);
+    others.extend(crate::gateway::sample_commands(start));
 
-    for (name, command) in sample_commands().into_iter().chain(on_machines) {
+    for (name, command) in sample_commands().into_iter().chain(others) {
         let request = Some(RequestId::from_bytes([0xaa; 16]));
         let stamp = LogicalTime::from_unix_micros(START_MICROS);
         let proposal = Proposal { request, by: MasterId(3), stamp, command, actor: None };

@@ -21,6 +21,7 @@ mod entry;
 mod environments;
 mod events;
 mod fixtures;
+mod gateway;
 mod grains;
 mod health;
 mod ids;

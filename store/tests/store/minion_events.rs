@@ -26,7 +26,7 @@ fn send(
 ) -> Option<SentEvent> {
     let event = MinionEvent { job, ..MinionEvent::new("a", json!({})) };
     let events = vec![NumberedEvent { number, age_ms: 5, event }];
-    let calls = vec![MinionEvents { minion, events, throttled: false }];
+    let calls = vec![MinionEvents { minion, events, throttled: false, copy: None }];
 
     let applied = replica.apply(Command::Minion(MinionCommand::Events { calls }));
     applied.applied.unwrap();

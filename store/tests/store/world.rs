@@ -249,6 +249,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         trace: None,
         nested: Vec::new(),
         by_admin: false,
+        may_run_anything: false,
         revisions: None,
         unmatched: Vec::new(),
         follow: false,

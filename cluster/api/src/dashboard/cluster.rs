@@ -92,6 +92,9 @@ pub(super) fn sections(masters: &Masters) -> Markup {
         @if !forecasts.is_empty() {
             (live_section("cluster-forecast", forecast_section(forecasts)))
         }
+        @if status.members.iter().any(|member| member.gateway.is_some()) {
+            (live_section("cluster-gateway", gateway_section(&status.members)))
+        }
         (live_section("cluster-rest", details_section(status)))
     }
 }
@@ -356,6 +359,36 @@ fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
             td { (forecast.after.leader.as_deref().unwrap_or(NO_VALUE)) }
             td class="number" { (forecast.minions_moved) }
         }
+    }
+}
+
+/// Renders the status of each master's ports for stock minions.
+fn gateway_section(members: &[MemberStatus]) -> Markup {
+    let rows = html! {
+        @for member in members {
+            tr {
+                th scope="row" { (member.name) }
+                @if let Some(ports) = &member.gateway {
+                    @let is_open = ports.state == saltern_wire::api::GatewayState::Listening;
+                    td {
+                        (badge(if is_open { Tone::Good } else { Tone::Warn }, ports.state))
+                        @if let Some(error) = &ports.error { " " (error) }
+                    }
+                    td { (ports.minions) }
+                    td class="wide" { (ports.ret_port) ", " (ports.publish_port) }
+                } @else {
+                    td { @if member.reachable { (badge(Tone::Warn, "off")) } @else { (NO_VALUE) } }
+                    td { (NO_VALUE) }
+                    td class="wide" { (NO_VALUE) }
+                }
+            }
+        }
+    };
+
+    let caption = "A stock minion can be connected to several masters at once";
+    html! {
+        h2 { "Gateway for stock minions" }
+        (table(caption, &["Master", "State", "Stock minions", "~Ports"], rows))
     }
 }
 

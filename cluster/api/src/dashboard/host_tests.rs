@@ -63,6 +63,7 @@ fn host_view(text: &str, conditions: &[Condition]) -> HostView {
         drift: Some(HostDrift { jid: job_id(), checked: NOW, states: 2 }),
         low_disk: Some(text.to_owned()),
         grains: Map::new(),
+        kind: Default::default(),
     }
 }
 

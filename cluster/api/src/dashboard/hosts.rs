@@ -385,11 +385,13 @@ fn host_row(host: &HostView, details: &HostDetails, now: LogicalTime) -> Markup 
     }
 }
 
-/// Renders a short badge for each problem that is not a condition. The host's page explains them.
+/// Renders a short badge for a stock minion, and for each problem that is not a condition. The
+/// host's page explains them.
 fn problem_badges(minion: &MinionView, summary: Option<&HostSummary>) -> Markup {
     let checks = summary.map(|summary| summary.failing_checks.as_slice()).unwrap_or_default();
 
     html! {
+        @if !minion.kind.is_native() { (badge(Tone::Plain, minion.kind)) " " }
         @if minion.cloned.is_some() { (badge(Tone::Warn, "cloned")) " " }
         @if minion.storage_error.is_some() { (badge(Tone::Warn, "storage error")) " " }
         @if minion.hold.is_some() { (badge(Tone::Warn, "held")) " " }

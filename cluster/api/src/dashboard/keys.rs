@@ -229,9 +229,17 @@ fn form_value(key: &KeyView) -> String {
     format!("{}{SEPARATOR}{}", key.minion, key.fingerprint)
 }
 
-/// Renders a key's fingerprint in groups of four digits, which are easier to compare by eye.
+/// Renders a key's fingerprint in groups of four digits, which are easier to compare by eye. A
+/// stock minion's is marked as such, and has colons as in Salt.
 fn fingerprint(key: &KeyView) -> Markup {
-    let digits = key.fingerprint.to_string();
+    let digits = key.fingerprint_text();
+    if !key.kind.is_native() {
+        return html! {
+            code class="print" { @for pair in digits.split_inclusive(':') { (pair) wbr; } }
+            " " span class="soft" { "stock minion" }
+        };
+    }
+
     let groups: Vec<_> = digits.as_bytes().chunks(4).map(String::from_utf8_lossy).collect();
 
     html! { code class="print" title=(digits) { (groups.join(" ")) } }
@@ -318,7 +326,8 @@ fn consequences(decision: Decision) -> &'static str {
         Decision::Accept => {
             "Each of these machines will be trusted under its minion id and will receive every \
              job that targets that id. Before you accept a key, compare its fingerprint with the \
-             output of `saltern-minion fingerprint` on the machine itself."
+             output of `saltern-minion fingerprint` on the machine itself. On a stock minion, run \
+             `salt-call --local key.finger`."
         }
         Decision::Reject => {
             "Every master will refuse these keys from now on. A minion that is connected with one \

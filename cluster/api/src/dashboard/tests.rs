@@ -98,6 +98,8 @@ fn key(text: &str, state: KeyState) -> KeyView {
         source: None,
         decided: Some(NOW),
         decided_by: Some(text.to_owned()),
+        kind: Default::default(),
+        parked: None,
     }
 }
 
@@ -127,6 +129,7 @@ fn member_status(text: &str) -> MemberStatus {
         version: Some(text.to_owned()),
         level: None,
         congestion_refusal: None,
+        gateway: None,
     }
 }
 
@@ -187,6 +190,9 @@ pub(super) fn minion_view(text: &str) -> MinionView {
         problems: saltern_wire::agent::MinionProblems::default(),
         events_throttled: None,
         congestion_refusal: None,
+        kind: Default::default(),
+        stock: None,
+        masters: Vec::new(),
     }
 }
 

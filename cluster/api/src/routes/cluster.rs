@@ -13,8 +13,8 @@ use saltern_members::bootstrap::grant;
 use saltern_node::background::PROBE_TIMEOUT;
 use saltern_wire::MasterId;
 use saltern_wire::api::{
-    ApiErrorCode, ClusterStatus, JoinGrant, JoinRequest, JoinTokenRequest, JoinTokenView,
-    MemberStatus,
+    ApiErrorCode, ClusterStatus, GatewayPorts, JoinGrant, JoinRequest, JoinTokenRequest,
+    JoinTokenView, MemberStatus,
 };
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
 use saltern_wire::settings::ConfiguredSettings;
@@ -35,7 +35,7 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterStatus> {
     // `configured` holds the cluster settings from each master's configuration file. The survey
     // says which file revisions each master has.
-    let Probes { unresponsive, configured, remote_write } = probe_members(&api).await;
+    let Probes { unresponsive, configured, remote_write, gateways } = probe_members(&api).await;
     let responsive =
         api.consensus.reachable().into_iter().filter(|id| !unresponsive.contains(id)).collect();
     let file_survey = api.files.survey_of(&responsive).await;
@@ -61,7 +61,9 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
         let members = master_list
             .masters
             .iter()
-            .map(|record| member_status(api, &raft, &file_survey, newest_log_index, record))
+            .map(|record| {
+let gateway = gateways.get(&record.id).cloned();
+member_status(api, &raft, &file_survey, newest_log_index, record, gateway)})
             .collect();
 
         let mut warnings = super::warnings::collect(api, &master_list, &configured, &responsive);
@@ -101,6 +103,8 @@ pub(super) struct Probes {
     configured: BTreeMap<MasterId, ConfiguredSettings>,
     /// The status of remote write on each of these masters that uses it.
     remote_write: BTreeMap<MasterId, RemoteWriteStatus>,
+    /// The status of the ports for stock minions on each of these masters that has them.
+    pub(super) gateways: BTreeMap<MasterId, GatewayPorts>,
 }
 
 /// Probes the masters that answered their last periodic probe, to check that they are still up.
@@ -129,12 +133,14 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
         unresponsive: Vec::new(),
         configured: [(api.consensus.id(), api.configured_settings.clone())].into(),
         remote_write: own_status.map(|status| (api.consensus.id(), status)).into_iter().collect(),
+        gateways: api.gateway.iter().map(|gateway| (api.consensus.id(), gateway.ports())).collect(),
     };
 
     for (id, response) in futures::future::join_all(requests).await {
-        if let Ok(Response::Probe { configured, remote_write, .. }) = response {
+        if let Ok(Response::Probe { configured, remote_write, gateway, .. }) = response {
             probes.configured.insert(id, configured);
             probes.remote_write.extend(remote_write.map(|status| (id, *status)));
+            probes.gateways.extend(gateway.map(|ports| (id, *ports)));
         } else {
             probes.unresponsive.push(id);
         }
@@ -240,6 +246,7 @@ fn member_status(
     survey: &Survey,
     newest_log_index: Option<u64>,
     record: &MasterRecord,
+    gateway: Option<GatewayPorts>,
 ) -> MemberStatus {
     let raft_member = raft.members.iter().find(|member| member.id == record.id);
     let last_log = raft_member.and_then(|member| member.last_log);
@@ -276,6 +283,7 @@ fn member_status(
             .and_then(|_| api.presence.sessions_of(record.id)),
         version: raft_member.and_then(|member| member.version.clone()),
         level: raft_member.and_then(|member| member.level),
+        gateway,
         congestion_refusal: api.presence.congestion_refusal_of(record.id),
     }
 }

@@ -45,7 +45,9 @@ pub async fn predict(
 
         // Describe the cluster as it is now.
         let members = tasks::members(&api.consensus, &master_list, |id| {
-            api.presence.sessions_of(id).unwrap_or(0)
+            // A stock minion that uses several masters at once does not have to move.
+            let shared = api.presence.shared_sessions_of(id);
+            api.presence.sessions_of(id).unwrap_or(0).saturating_sub(shared)
         });
         let cluster = ForecastInput {
             members: &members,

@@ -156,6 +156,7 @@ impl<'a> HostReader<'a> {
         }
 
         Ok(HostView {
+            kind: super::minion::kind_of(self.tables, &id),
             id,
             ordinal,
             conditions,
@@ -172,6 +173,13 @@ impl<'a> HostReader<'a> {
             low_disk,
             grains: Map::new(),
         })
+    }
+
+    /// Returns whether `name` is the master of `host`, or one of the masters of a stock minion.
+    fn is_at(&self, host: &HostView, name: &str) -> bool {
+        let has_name = |master| master_name(self.master_list.as_ref(), master) == name;
+        host.master.as_deref() == Some(name)
+            || self.api.presence.stock_reports(&host.id).into_keys().any(has_name)
     }
 
     /// Counts all hosts of the cluster by condition.
@@ -236,7 +244,7 @@ pub(super) async fn find(
             }
 
             let host = reader.view(ordinal, id)?;
-            let is_elsewhere = query.master.is_some() && query.master != host.master;
+            let is_elsewhere = query.master.as_ref().is_some_and(|name| !reader.is_at(&host, name));
             if is_elsewhere
                 || query.presence.is_some_and(|wanted| wanted != host.presence)
                 || !has_words(tables, &host, &words)?

@@ -215,6 +215,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
         | Reply::Sent { .. }
         | Reply::Joined { .. }
         | Reply::Runner(_)
+        | Reply::Claimed(_)
         | Reply::Token { .. } => Err(HttpError::new(
             ApiErrorCode::Conflict,
             "this request id was already used for a different write; retry with a new request id",
@@ -451,6 +452,11 @@ pub(super) fn view(record: &KeyRecord) -> KeyView {
         minion: record.minion.clone(),
         state: record.state,
         fingerprint: record.fingerprint(),
+        kind: record.kind(),
+        parked: record.parked.as_ref().map(|parked| match &parked.stock {
+            Some(key) => key.fingerprint(),
+            None => parked.public_key.fingerprint(),
+        }),
         ordinal: record.ordinal,
         submitted: record.submitted,
         source: record.source.clone(),
@@ -476,6 +482,8 @@ mod tests {
             decided: None,
             decided_by: None,
             cloned: None,
+            stock: None,
+            parked: None,
         }
     }
 

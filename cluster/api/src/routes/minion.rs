@@ -10,6 +10,7 @@ use saltern_store::Tables;
 use saltern_wire::api::{ApiErrorCode, MinionList, MinionView};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::{MasterList, master_name};
+use saltern_wire::stock::MinionKind;
 use saltern_wire::{MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -111,6 +112,11 @@ pub(super) fn require_accepted(tables: &Tables, id: &MinionId) -> Result<Ordinal
     Err(HttpError::new(ApiErrorCode::NotFound, message))
 }
 
+/// Returns the program that the accepted minion `id` runs.
+pub(super) fn kind_of(tables: &Tables, id: &MinionId) -> MinionKind {
+    tables.key(id).map(|key| key.kind()).unwrap_or_default()
+}
+
 /// Builds a minion's API representation from what is known about its connection. The caller fills
 /// in the conditions, the last job, the grains and the coverage (how many masters currently report
 /// their minions).
@@ -121,7 +127,11 @@ pub(crate) fn minion_view(
     id: MinionId,
 ) -> MinionView {
     let whereabouts = api.presence.where_is(&id);
+    let stock_reports = api.presence.stock_reports(&id);
     MinionView {
+        kind: kind_of(api.consensus.tables(), &id),
+        stock: whereabouts.master.and_then(|master| stock_reports.get(&master).copied()),
+        masters: stock_reports.keys().map(|master| master_name(master_list, *master)).collect(),
         cloned: api.consensus.tables().cloned_since(&id),
         freezes: api.consensus.tables().freezes_of(ordinal),
         hold: api.consensus.tables().hold_of(ordinal),

@@ -23,6 +23,7 @@
 //! Lists are returned in pages of limited size, never as streams. The number of event streams is
 //! limited, and all of them end when the master stops.
 
+mod adoption;
 pub mod audit;
 pub mod automation;
 mod binaries;
@@ -39,6 +40,7 @@ pub mod files;
 pub(crate) mod filter;
 pub mod forecast;
 pub mod freeze;
+mod gateway;
 mod git;
 pub mod health;
 pub mod history;
@@ -164,6 +166,8 @@ pub struct Api {
     pub statistics: saltern_statistics::Statistics,
     /// The progress of remote write, which is empty unless this master uses it.
     remote_write: saltern_statistics::remote_write::Progress,
+    /// The gateway for stock minions, if this master has one.
+    gateway: Option<saltern_node::Gateway>,
     /// The statistics of the ZMTP proxy in front of the minion ports, if a proxy is running.
     pub(crate) proxy: Option<ZmtpProxy>,
     /// The source of job streams and event streams.
@@ -246,6 +250,7 @@ impl Api {
             sessions: node.sessions.clone(),
             statistics: node.statistics.clone(),
             remote_write: node.remote_write.clone(),
+            gateway: node.gateway.clone(),
             proxy,
             watch: node.watch.clone(),
             jobs: Arc::clone(&node.jobs),

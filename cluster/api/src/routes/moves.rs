@@ -18,7 +18,9 @@ use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::DispatchOutcome;
-use saltern_wire::api::moves::{MOVES_MAX, MoveRequest, MoveResponse, UnmovedMinion};
+use saltern_wire::api::moves::{
+    MOVES_MAX, MoveRequest, MoveResponse, STOCK_CANNOT_MOVE, UnmovedMinion,
+};
 use saltern_wire::api::{ApiErrorCode, Presence};
 use saltern_wire::master::{MasterList, MasterState, master_name};
 use saltern_wire::{MasterId, MinionId, Ordinal};
@@ -215,6 +217,9 @@ fn move_status(
     let Some(ordinal) = api.consensus.tables().ordinal_of(minion) else {
         return MoveStatus::Unreachable("no accepted minion has this id".into());
     };
+    if !super::minion::kind_of(api.consensus.tables(), minion).is_native() {
+        return MoveStatus::Unreachable(STOCK_CANNOT_MOVE.into());
+    }
 
     // Presence is `Unknown` if the master that would know about the minion does not respond.
     let whereabouts = api.presence.where_is(minion);

@@ -111,6 +111,9 @@ pub async fn stream(
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
 
+    // The job's notices name the stock minions, which have no live output.
+    minions.retain(|ordinal, _| !tables.is_stock(*ordinal));
+
     let next = |mut stream: OutputStream| async move {
         stream.next_event().await.map(|event| (event, stream))
     };

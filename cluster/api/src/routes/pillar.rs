@@ -171,6 +171,17 @@ pub async fn delete_secret(
 /// rotated.
 pub(super) async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
+    confirm_encryption_key(api).await?;
+
+    let keys = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
+        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
+    Ok(keys.seal(value, &*api.io.entropy))
+}
+
+/// Has a majority confirm that this master's cluster encryption key is current.
+///
+/// Fails if there is no quorum, or if the key is being rotated.
+pub(super) async fn confirm_encryption_key(api: &Api) -> Result<(), HttpError> {
     api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
 
     // Do not encrypt during a rotation, because a master that was just removed still has the
@@ -183,10 +194,7 @@ pub(super) async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpErro
              in a moment",
         ));
     }
-
-    let keys = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
-        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
-    Ok(keys.seal(value, &*api.io.entropy))
+    Ok(())
 }
 
 fn invalid(cause: impl ToString) -> HttpError {

@@ -2,10 +2,10 @@
 
 use super::openapi::Route;
 use super::{
-    audit, automation, binaries, changes, cluster, config, drill, drill_reports, enrolment, event,
-    event_history, files, forecast, freeze, history, host, inventory, job, job_control, key,
-    machine, member, mine, minion, moves, orchestration, output, pillar, rollout, saved_command,
-    scrape, snapshot, token, webhook,
+    adoption, audit, automation, binaries, changes, cluster, config, drill, drill_reports,
+    enrolment, event, event_history, files, forecast, freeze, gateway, history, host, inventory,
+    job, job_control, key, machine, member, mine, minion, moves, orchestration, output, pillar,
+    rollout, saved_command, scrape, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -41,6 +41,20 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/enrolments/{id}",
             enrolment::revoke,
             "Revoke an enrolment token or a grain value",
+        ),
+        Route::get(
+            "/v1/gateway",
+            gateway::status,
+            "Get the status of the gateway for stock minions",
+        )
+        .role(Viewer),
+        Route::post("/v1/gateway/init", gateway::init, "Generate the gateway's RSA key"),
+        Route::post("/v1/gateway/rotate", gateway::rotate, "Renew the gateway's symmetric keys"),
+        Route::post("/v1/gateway/key", gateway::import_key, "Import a Salt master's RSA key"),
+        Route::post(
+            "/v1/gateway/minion-keys",
+            gateway::import_minion_keys,
+            "Import the keys of a Salt master's minions",
         ),
         Route::get("/v1/jobs", job::list, "List jobs, newest first").role(Viewer),
         Route::post("/v1/jobs", job::submit, "Start a job")
@@ -211,6 +225,8 @@ pub(super) fn routes() -> Vec<Route> {
             "Release the minions of a rollout that has ended",
         )
         .role(Operator),
+        Route::post("/v1/minions/{id}/park", adoption::park, "Add a native key to a stock minion"),
+        Route::post("/v1/minions/{id}/switch", adoption::switch, "Switch an adopted host's minion"),
         Route::post("/v1/minions/{id}/labels", pillar::label, "Set or remove a minion's labels"),
         Route::get(
             "/v1/minions/{id}/pillar",

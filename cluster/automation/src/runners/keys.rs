@@ -169,6 +169,8 @@ mod tests {
             decided: None,
             decided_by: None,
             cloned: None,
+            stock: None,
+            parked: None,
         }
     }
 

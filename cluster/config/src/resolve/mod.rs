@@ -8,7 +8,7 @@ use crate::error::ConfigError;
 use crate::keys::MasterKeys;
 use crate::remote_write::RemoteWrite;
 use crate::values::{Host, HostAndPort, Name, Port};
-use crate::{AuditDestination, BackupPlan, Config};
+use crate::{AuditDestination, BackupPlan, Config, SaltGateway};
 use saltern_wire::io::Address;
 use saltern_wire::profile::{Profile, Timing};
 use saltern_wire::settings::{ConfiguredSettings, Settings};
@@ -21,12 +21,13 @@ const STATISTICS_BYTES_DEFAULT: u64 = 8 * 1024 * 1024 * 1024;
 /// The lowest value of `statistics_bytes_max`. It is a few times the database's write buffer.
 const STATISTICS_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// The four TCP ports that a master listens on.
+/// The TCP ports that a master listens on.
 struct Ports {
     publish: u16,
     ret: u16,
     mesh: u16,
     api: u16,
+    gateway: Option<SaltGateway>,
 }
 
 /// Builds a master's configuration from the raw configuration `keys`, filling in defaults.
@@ -44,7 +45,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         None => Ipv4Addr::UNSPECIFIED.into(),
     };
     let advertise = advertised_host(&keys, interface, hostname)?;
-    let ports = ports(&keys)?;
+    let ports = ports(&keys, interface)?;
     let mesh_advertise = mesh_address(&keys, &advertise, ports.mesh)?;
 
     let timing = timing(&keys)?;
@@ -91,6 +92,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         minions_max: keys.minions_max,
         connections_per_address_max: keys.connections_per_address_max,
         quic: keys.quic.unwrap_or(false),
+        salt_gateway: ports.gateway,
         tcp_congestion: keys.tcp_congestion.unwrap_or_default(),
         backup,
         audit_copies,
@@ -122,7 +124,7 @@ pub(crate) fn contradictions(keys: &MasterKeys, hostname: &str) -> Vec<ConfigErr
         sources::resolve(keys.clone()).err().map(ConfigError::Contradiction),
         id(keys, hostname).err(),
         advertised_host(keys, interface, hostname).err(),
-        ports(keys).err(),
+        ports(keys, interface).err(),
         mesh_address(keys, hostname, 0).err(),
         timing(keys).err(),
         backup_plan(keys).err(),
@@ -195,25 +197,34 @@ fn require_reachable(key: &str, host: &str) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Returns the ports to listen on. Fails if two of them are equal.
-fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
+/// Returns the ports to listen on. Fails if two of them are equal and on the same address.
+fn ports(keys: &MasterKeys, interface: IpAddr) -> Result<Ports, ConfigError> {
     let or_default = |port: Option<Port>, default: u16| port.map_or(default, |port| port.0);
     let ports = Ports {
         publish: or_default(keys.publish_port, 4505),
         ret: or_default(keys.ret_port, 4506),
         mesh: or_default(keys.mesh_port, 4510),
         api: or_default(keys.api_port, 4511),
+        gateway: salt_gateway(keys, interface)?,
     };
 
-    let named = [
-        ("publish_port", ports.publish),
-        ("ret_port", ports.ret),
-        ("mesh_port", ports.mesh),
-        ("api_port", ports.api),
+    let mut named = vec![
+        ("publish_port", interface, ports.publish),
+        ("ret_port", interface, ports.ret),
+        ("mesh_port", interface, ports.mesh),
+        ("api_port", interface, ports.api),
     ];
+    if let Some(gateway) = ports.gateway {
+        named.push(("salt_gateway_publish_port", gateway.interface, gateway.publish_port));
+        named.push(("salt_gateway_ret_port", gateway.interface, gateway.ret_port));
+    }
 
-    for (index, (name, number)) in named.iter().enumerate() {
-        if let Some((other, _)) = named[..index].iter().find(|(_, taken)| taken == number) {
+    for (index, (name, address, number)) in named.iter().enumerate() {
+        let conflict = named[..index].iter().find(|(_, bound, taken)| {
+            taken == number
+                && (bound == address || bound.is_unspecified() || address.is_unspecified())
+        });
+        if let Some((other, ..)) = conflict {
             return contradiction(format!(
                 "`{other}` and `{name}` are both {number}; give each its own port"
             ));
@@ -221,6 +232,26 @@ fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
     }
 
     Ok(ports)
+}
+
+/// Returns the addresses for stock minions, or `None` if the gateway is off. They may stay in the
+/// configuration beside an explicit `salt_gateway: false`.
+fn salt_gateway(keys: &MasterKeys, interface: IpAddr) -> Result<Option<SaltGateway>, ConfigError> {
+    let has_addresses = keys.salt_gateway_interface.is_some()
+        || keys.salt_gateway_ret_port.is_some()
+        || keys.salt_gateway_publish_port.is_some();
+    if has_addresses && keys.salt_gateway.is_none() {
+        return contradiction(
+            "salt_gateway_interface, salt_gateway_ret_port and salt_gateway_publish_port have no \
+             effect without `salt_gateway`; set `salt_gateway: true` or remove them",
+        );
+    }
+
+    Ok((keys.salt_gateway == Some(true)).then(|| SaltGateway {
+        interface: keys.salt_gateway_interface.as_ref().map_or(interface, |address| address.0),
+        ret_port: keys.salt_gateway_ret_port.map_or(4508, |port| port.0),
+        publish_port: keys.salt_gateway_publish_port.map_or(4507, |port| port.0),
+    }))
 }
 
 /// Returns the Raft timing of the configured profile (`lan`, `metro` or `geo`), overridden by

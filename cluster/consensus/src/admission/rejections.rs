@@ -106,11 +106,19 @@ pub enum Reason {
     ApiBusy,
     /// An API client does not read the response to its request.
     ApiSlowReader,
+    /// A request to the gateway is malformed, or has a command that the gateway does not serve.
+    GatewayMalformed,
+    /// A stock minion uses a version of Salt's protocol in which minions can forge returns.
+    GatewayOldProtocol,
+    /// A request to the gateway does not prove that it comes from the minion that it names.
+    GatewayUnauthenticated,
+    /// A request to the gateway has been seen before, or its time is far from the cluster's.
+    GatewayReplay,
 }
 
 impl Reason {
     /// All rejection reasons, in the order of their declaration.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 32] = [
         Self::InboxFull,
         Self::SessionCalls,
         Self::SessionRate,
@@ -139,6 +147,10 @@ impl Reason {
         Self::ApiClient,
         Self::ApiBusy,
         Self::ApiSlowReader,
+        Self::GatewayMalformed,
+        Self::GatewayOldProtocol,
+        Self::GatewayUnauthenticated,
+        Self::GatewayReplay,
     ];
 
     /// Returns the reason's name, as used in metric labels and event tags.
@@ -172,6 +184,10 @@ impl Reason {
             Self::ApiClient => "api_client",
             Self::ApiBusy => "api_busy",
             Self::ApiSlowReader => "api_slow_reader",
+            Self::GatewayMalformed => "gateway_malformed",
+            Self::GatewayOldProtocol => "gateway_old_protocol",
+            Self::GatewayUnauthenticated => "gateway_unauthenticated",
+            Self::GatewayReplay => "gateway_replay",
         }
     }
 }
@@ -317,6 +333,7 @@ impl RejectionLog {
             kind,
             who,
             suppressed,
+            cause = data["cause"].as_str(),
             "refused or limited a client that exceeded a limit or broke a rule; if this repeats, \
              check the client named in `who`"
         );

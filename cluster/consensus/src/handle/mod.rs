@@ -385,7 +385,7 @@ impl Consensus {
 
     /// Returns how long the quorum may be missing before new proposals are refused immediately.
     /// This is long enough for an ordinary election.
-    fn quorum_grace_period(&self) -> Duration {
+    pub fn quorum_grace_period(&self) -> Duration {
         Duration::from_millis(self.0.group.config().election_ms_max * 6)
             .max(Duration::from_millis(1500))
     }

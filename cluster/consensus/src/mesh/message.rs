@@ -183,6 +183,9 @@ pub enum Request {
         /// The master to move to, or `None` to let each minion choose.
         to: Option<MasterId>,
     },
+    /// Passes on a stock minion's answer to a query that the receiver's gateway has published. The
+    /// response is [`Response::Done`].
+    StockAnswer(Box<saltern_wire::stock::QueryAnswer>),
     /// Requests a page of live output from one of the peer's minions. The response is
     /// [`Response::Output`].
     ReadOutput {
@@ -338,6 +341,9 @@ pub enum Response {
         /// The status of remote write, if the master uses it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         remote_write: Option<Box<saltern_wire::statistics::remote_write::RemoteWriteStatus>>,
+        /// The status of the ports for stock minions, if the master has them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        gateway: Option<Box<saltern_wire::api::GatewayPorts>>,
     },
     /// The acknowledgement of a report about which minions are connected to the requester.
     Presence(crate::mesh::presence::PresenceAck),

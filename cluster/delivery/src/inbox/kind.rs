@@ -143,6 +143,7 @@ impl BatchKind for Deliveries {
             | Reply::Sent { .. }
             | Reply::Joined { .. }
             | Reply::Runner(_)
+            | Reply::Claimed(_)
             | Reply::Token { .. } => {
                 return None;
             }

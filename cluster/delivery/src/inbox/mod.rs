@@ -639,7 +639,7 @@ pub fn to_call_result(
 
 /// Logs that a table cannot be read, and returns `Busy`. The fault is this master's, so the minion
 /// should keep its data and retry.
-pub(crate) fn unreadable_table_error(error: &StoreError) -> CallError {
+pub fn unreadable_table_error(error: &StoreError) -> CallError {
     tracing::error!(%error, "cannot read the cluster state to serve a minion, which will retry; \
                              check this master's disk");
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }

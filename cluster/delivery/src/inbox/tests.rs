@@ -61,6 +61,7 @@ impl InboxFixture {
             trace: None,
             nested: Vec::new(),
             by_admin: false,
+            may_run_anything: false,
             revisions: None,
             unmatched: Vec::new(),
             follow: false,
@@ -101,6 +102,7 @@ impl InboxFixture {
                 | Command::Webhook(_)
                 | Command::Freeze(_)
                 | Command::Saved(_)
+                | Command::Gateway(_)
                 | Command::Automation(_)
                 | Command::Audit(_) => None,
             });
@@ -132,7 +134,7 @@ async fn the_start_events_of_ten_thousand_minions_share_a_few_log_entries() {
         let event = MinionEvent::new("start", Value::Null);
         let bytes = event.bytes();
         let events = vec![NumberedEvent { number: 1, age_ms: 0, event }];
-        let call = MinionEvents { minion: Ordinal(number), events, throttled: false };
+        let call = MinionEvents { minion: Ordinal(number), events, throttled: false, copy: None };
         let inbox = fixture.inbox.clone();
         tokio::spawn(async move { inbox.publish(caller(Ordinal(number)), call, bytes).await })
     };

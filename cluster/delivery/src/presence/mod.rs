@@ -31,8 +31,9 @@ use saltern_consensus::replica::Replica;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::io::{Io, draw};
 use saltern_wire::master::MasterState;
+use saltern_wire::stock::StockReport;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,6 +133,30 @@ impl Presence {
         self.inner.table.lock().connected(now)
     }
 
+    /// Returns the number of stock minions among the sessions that `master` last reported,
+    /// counting only those whose status `matches`.
+    pub fn count_stock_sessions(
+        &self,
+        master: MasterId,
+        matches: impl Fn(&StockReport) -> bool,
+    ) -> u64 {
+        self.inner.table.lock().count_stock_sessions(master, matches)
+    }
+
+    /// Returns the number of stock minions that are attached both to `master` and to another
+    /// responsive master.
+    pub fn shared_sessions_of(&self, master: MasterId) -> u64 {
+        let now = self.now();
+        self.inner.table.lock().shared_sessions_of(master, now)
+    }
+
+    /// Returns the responsive masters to which `minion` is attached as a stock minion, with the
+    /// status that each has found.
+    pub fn stock_reports(&self, minion: &MinionId) -> BTreeMap<MasterId, StockReport> {
+        let now = self.now();
+        self.inner.table.lock().stock_reports(minion, now)
+    }
+
     /// Returns the number of masters whose sessions are currently known, and the total number of
     /// masters.
     pub fn coverage(&self) -> Coverage {
@@ -217,6 +242,13 @@ impl Presence {
     pub fn agents_elsewhere(&self, minion: &MinionId) -> Vec<AgentReport> {
         let now = self.now();
         self.inner.table.lock().agents_elsewhere(minion, now)
+    }
+
+    /// Returns whether `minion` is also attached to a responsive master with a lower id. A stock
+    /// minion can be attached to all masters, and the one with the lowest id looks after it.
+    pub fn is_at_lower_master(&self, minion: &MinionId) -> bool {
+        let now = self.now();
+        self.inner.table.lock().is_at_lower_master(minion, now)
     }
 
     /// Tells the other masters which minions are connected here (presence updates), and publishes

@@ -289,6 +289,12 @@ impl PublishTask {
     /// Handles a change of a minion's key. Ends the key's session if the key is no longer allowed,
     /// and otherwise makes the session check its key again.
     fn handle_key(&mut self, record: &KeyRecord, deleted: bool) {
+        // The host may just have switched away from the minion whose key is parked.
+        if let Some(parked) = &record.parked {
+            self.sessions.evict(&parked.public_key, closing_messages(KeyStatus::Pending));
+            self.rekey_due |= parked.stock.is_none();
+        }
+
         let status = match record.state {
             _ if deleted => KeyStatus::Deleted,
             // The first `Rejected` arm is a deliberate bug that tests can switch on.

@@ -83,6 +83,18 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
     1 + u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX - 1)
 }
 
+/// Returns the up-front cost of `call` together with the part that depends on the tables.
+pub(crate) fn total_cost(shared: &SessionsState, call: &Call) -> u32 {
+    let extra = if let Call::Return(parts) = call {
+        cost_of_strays(shared, parts)
+    } else if matches!(call, Call::MineGet { .. } | Call::Peer(_)) {
+        cost_of_target(shared)
+    } else {
+        0
+    };
+    cost_of(call).saturating_add(extra)
+}
+
 /// The size in bytes that is charged for a pillar request, which may require rendering. It limits a
 /// session to 30 such requests a second.
 const PILLAR_COST_BYTES: usize = 64 * UNIT_BYTES;

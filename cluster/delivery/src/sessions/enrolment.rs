@@ -22,6 +22,22 @@ pub(super) async fn redeem(
     proofs: &[EnrolmentProof],
     queue: &SendQueue,
 ) {
+    if !try_redeem(shared, minion, key, proofs).await {
+        let reason = "no majority of the masters has decided on the enrolment of this minion, \
+                      which will retry; if this persists, check `saltern cluster status`"
+            .into();
+        queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
+    }
+}
+
+/// Proposes to accept the minion's key if one of `proofs` is valid. Returns whether the cluster has
+/// decided on the proofs, in either way.
+pub(super) async fn try_redeem(
+    shared: &SessionsState,
+    minion: &MinionId,
+    key: &PublicKey,
+    proofs: &[EnrolmentProof],
+) -> bool {
     let replica = &shared.replica;
     let is_valid = |proof: &&EnrolmentProof| {
         let enrolment = replica.tables().enrolment(proof.id).ok().flatten();
@@ -32,18 +48,11 @@ pub(super) async fn redeem(
     shared.confirm().await;
 
     // Without a valid proof, the rejection is final only if this master's tables are current.
-    let is_decided = match proofs.iter().take(PROOFS_MAX).find(is_valid) {
+    match proofs.iter().take(PROOFS_MAX).find(is_valid) {
         Some(proof) => {
             let command = KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), *proof));
             replica.propose(ProposeRequest::control(Command::Key(command))).await.is_ok()
         }
         None => replica.quorum().fresh,
-    };
-
-    if !is_decided {
-        let reason = "no majority of the masters has decided on the enrolment of this minion, \
-                      which will retry; if this persists, check `saltern cluster status`"
-            .into();
-        queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
     }
 }

@@ -4,16 +4,18 @@
 //! busy until the excess is paid off. Meanwhile the events wait in the minion's outbox. The limits
 //! belong to the minion and not to its session, so reconnecting does not reset them.
 
-use super::SessionsState;
 use super::calls::Caller;
-use crate::inbox::{to_call_error, unreadable_table_error};
+use super::{Sessions, SessionsState};
+use crate::inbox::{InboxCaller, to_call_error, unreadable_table_error};
 use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
-use saltern_store::command::MinionEvents;
-use saltern_wire::minion_event::{CALL_BYTES_MAX, CALL_EVENTS_MAX, NumberedEvent, check_tag_owner};
+use saltern_store::command::{EventCopy, MinionEvents};
+use saltern_wire::minion_event::{
+    CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent, check_tag_owner,
+};
 use saltern_wire::session::{CallError, CallResponse};
-use saltern_wire::{LogIndex, Ordinal, cast, event};
+use saltern_wire::{LogIndex, MinionId, Ordinal, cast, event};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -109,35 +111,8 @@ pub(super) async fn publish(
     caller: &Caller<'_>,
     events: Vec<NumberedEvent>,
 ) -> Result<(CallResponse, LogIndex), CallError> {
-    let bytes = check_events(&events)?;
-
-    let now = shared.io.clock.monotonic();
-    let throttled = match shared.event_rates.admit(caller.ordinal, events.len(), bytes, now) {
-        Admission::Served { throttled } => throttled,
-        Admission::Wait(pause) => {
-            return Err(CallError::Busy { retry_after_ms: cast::millis(pause) + 1 });
-        }
-    };
-    if throttled {
-        shared.rejections.count_and_report(Reason::EventRate, caller.minion.as_str());
-    }
-
-    // The state machine skips these events. It is deterministic, so the report is made here.
+    let applied_at = commit(shared, caller.minion, caller.inbox_caller(), events, None).await?;
     let tables = shared.replica.tables();
-    let patterns = tables.settings().minion_event_tags;
-    for sent in &events {
-        if check_tag_owner(&sent.event.tag, caller.minion, &patterns).is_err() {
-            shared.rejections.count_and_report(Reason::EventTag, caller.minion.as_str());
-        }
-    }
-
-    let applied_at = if events.is_empty() {
-        let within = CONFIRM_TIMEOUT.min(caller.deadline.saturating_sub(now));
-        shared.replica.confirm(within).await.map_err(|error| to_call_error(&error))?
-    } else {
-        let call = MinionEvents { minion: caller.ordinal, events, throttled };
-        shared.inbox.publish(caller.inbox_caller(), call, bytes).await?
-    };
     if tables.revision() < applied_at {
         return Err(CallError::Unknown);
     }
@@ -149,6 +124,64 @@ pub(super) async fn publish(
         return Err(CallError::NotAccepted);
     }
     Ok((CallResponse::EventNumber(last_number), applied_at))
+}
+
+impl Sessions {
+    /// Commits a `copy` of the `events` of a stock minion. Repeating the call is harmless.
+    ///
+    /// Fails in the same cases as a native minion's call.
+    pub async fn publish_stock_events(
+        &self,
+        minion: &MinionId,
+        ordinal: Ordinal,
+        events: Vec<MinionEvent>,
+        copy: EventCopy,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
+        let unnumbered = |event| NumberedEvent { number: 0, age_ms: 0, event };
+        let events = events.into_iter().map(unnumbered).collect();
+        let caller = InboxCaller { ordinal, deadline };
+        commit(&self.shared, minion, caller, events, Some(copy)).await.map(drop)
+    }
+}
+
+/// Checks the `events` of `minion` against the limits, commits them and returns their log index.
+async fn commit(
+    shared: &SessionsState,
+    minion: &MinionId,
+    caller: InboxCaller,
+    events: Vec<NumberedEvent>,
+    copy: Option<EventCopy>,
+) -> Result<LogIndex, CallError> {
+    let bytes = check_events(&events)?;
+
+    let now = shared.io.clock.monotonic();
+    let throttled = match shared.event_rates.admit(caller.ordinal, events.len(), bytes, now) {
+        Admission::Served { throttled } => throttled,
+        Admission::Wait(pause) => {
+            return Err(CallError::Busy { retry_after_ms: cast::millis(pause) + 1 });
+        }
+    };
+    if throttled {
+        shared.rejections.count_and_report(Reason::EventRate, minion.as_str());
+    }
+
+    // The state machine skips these events. It is deterministic, so the report is made here.
+    let tables = shared.replica.tables();
+    let patterns = tables.settings().minion_event_tags;
+    for sent in &events {
+        if check_tag_owner(&sent.event.tag, minion, &patterns).is_err() {
+            shared.rejections.count_and_report(Reason::EventTag, minion.as_str());
+        }
+    }
+
+    if events.is_empty() {
+        let within = CONFIRM_TIMEOUT.min(caller.deadline.saturating_sub(now));
+        shared.replica.confirm(within).await.map_err(|error| to_call_error(&error))
+    } else {
+        let call = MinionEvents { minion: caller.ordinal, events, throttled, copy };
+        shared.inbox.publish(caller, call, bytes).await
+    }
 }
 
 /// Tells the caller whether it may send events with `tag`.

@@ -8,6 +8,11 @@ use saltern_wire::testing::planted::{self, Planted};
 /// Returns the status of `key` according to `records`, which are the key records of the minion id
 /// that it claims. Returns `None` if no record has that key.
 pub fn status_in_records(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
+    if let Some(record) = records.iter().find(|record| record.has_parked(key)) {
+        let is_rejected = record.state == KeyState::Rejected;
+        return Some(if is_rejected { KeyStatus::Rejected } else { KeyStatus::Pending });
+    }
+
     let record = records.iter().find(|record| record.public_key == *key)?;
     Some(match (record.state, record.ordinal) {
         (KeyState::Accepted, _) if record.cloned.is_some() => KeyStatus::Cloned,
@@ -62,6 +67,8 @@ mod tests {
             decided: None,
             decided_by: None,
             cloned: None,
+            stock: None,
+            parked: None,
         }
     }
 

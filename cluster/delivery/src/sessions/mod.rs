@@ -17,6 +17,7 @@
 //!   the minions, and [`moves`] counts those that switch to this master.
 //! - [`dispatch`] moves minions to another master at an operator's request.
 //! - [`output`] reads the live output of jobs from minions.
+//! - [`stock`] lets the gateway act for stock minions.
 //! - [`roster`] holds all sessions, [`key_status`] looks up keys in the tables, [`calls`] handles
 //!   requests, and [`limits`] sets the rate limits.
 //!
@@ -58,6 +59,7 @@ mod slots;
 pub mod standby;
 mod states;
 mod statistics;
+pub mod stock;
 mod values;
 mod writer;
 
@@ -444,6 +446,11 @@ impl Sessions {
             // was already accepted, however, its key must have been deleted.
             let status_if_missing = session.admission.map(|_| KeyStatus::Deleted);
             match key_status.or(status_if_missing) {
+                // The key has been parked since the session was admitted.
+                Some(KeyStatus::Pending) if session.admission.is_some() => {
+                    _ = self
+                        .evict(&session.public_key, session::closing_messages(KeyStatus::Pending));
+                }
                 Some(status) if key_status::disconnect_reason(status).is_some() => {
                     _ = self.evict(&session.public_key, session::closing_messages(status));
                 }

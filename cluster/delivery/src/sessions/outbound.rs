@@ -129,6 +129,7 @@ mod tests {
             trace: None,
             nested: Vec::new(),
             by_admin: false,
+            may_run_anything: false,
             revisions: None,
             unmatched: Vec::new(),
             follow: false,

@@ -84,6 +84,16 @@ impl Sessions {
     pub fn enable_peer_calls(&self, jobs: Arc<Jobs>, runners: Arc<dyn ReadingRunners>) {
         self.shared.peers.services.get_or_init(|| (jobs, runners));
     }
+
+    /// Returns the job that the minion `caller` has just opened with the call `id`.
+    ///
+    /// Fails with `Unknown` if this master has not applied that job yet.
+    pub fn job_of_peer_call(&self, caller: Ordinal, id: PeerCallId) -> Result<JobId, CallError> {
+        match attempt(self.shared.replica.tables(), caller, id)? {
+            Attempt::Opened(jid) => Ok(jid),
+            Attempt::Next(_) => Err(CallError::Unknown),
+        }
+    }
 }
 
 /// Serves one request of a peer call.
@@ -146,13 +156,13 @@ async fn publish(
     let tables = shared.replica.tables();
 
     // A repeated request costs nothing. This master may only learn of its job by catching up.
-    if matches!(attempt(tables, caller, id)?, Attempt::Opened(_)) {
+    if matches!(attempt(tables, caller.ordinal, id)?, Attempt::Opened(_)) {
         return Ok(PeerResponse::Opened);
     }
     if let Some(busy) = admit(shared, caller).await? {
         return Ok(busy);
     }
-    let Attempt::Next(request) = attempt(tables, caller, id)? else {
+    let Attempt::Next(request) = attempt(tables, caller.ordinal, id)? else {
         return Ok(PeerResponse::Opened);
     };
 
@@ -256,13 +266,13 @@ async fn own_job(
     id: PeerCallId,
 ) -> Result<JobId, CallError> {
     let tables = shared.replica.tables();
-    if matches!(attempt(tables, caller, id)?, Attempt::Next(_)) {
+    if matches!(attempt(tables, caller.ordinal, id)?, Attempt::Next(_)) {
         // This master may be behind the one that opened the job.
         catch_up(shared, caller).await?;
     }
 
     // An API client chooses its own request ids, so the id alone does not prove whose job it is.
-    if let Attempt::Opened(jid) = attempt(tables, caller, id)?
+    if let Attempt::Opened(jid) = attempt(tables, caller.ordinal, id)?
         && let Some(job) =
             tables.signed_job(&jid).map_err(|error| unreadable_table_error(&error))?
         && job.decode_unverified().is_ok_and(|job| job.peer.as_ref() == Some(caller.minion))
@@ -279,10 +289,10 @@ async fn own_job(
 ///
 /// Every master derives the same request ids. The state machine repeats a refusal for a known id,
 /// so an attempt takes the next id only after the previous one was refused.
-fn attempt(tables: &Tables, caller: &Caller<'_>, id: PeerCallId) -> Result<Attempt, CallError> {
+fn attempt(tables: &Tables, caller: Ordinal, id: PeerCallId) -> Result<Attempt, CallError> {
     let mut last_refusal = String::new();
     for number in 0..ATTEMPTS_MAX {
-        let ordinal = caller.ordinal.0.to_be_bytes();
+        let ordinal = caller.0.to_be_bytes();
         let hash = blake3::hash(&[b"peer call".as_slice(), &ordinal, &id.0, &[number]].concat());
         let request = RequestId::from_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
 

@@ -324,7 +324,7 @@ impl Roster {
 
         session.admission = Some(admission);
         session.in_presence = true;
-        if session.agent.fanout_error.is_some() {
+        if session.agent.fanout_error.is_some() || session.agent.stock.is_some() {
             table.without_fanout.insert(admission.ordinal.0);
         }
 

@@ -13,7 +13,7 @@ use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, MinionCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::returner;
-use saltern_wire::run_report::{RunReport, RunVerdict};
+use saltern_wire::run_report::{RunReport, RunVerdict, UNNUMBERED};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogIndex, Ordinal, cast};
@@ -60,13 +60,14 @@ pub(super) async fn report(
     }
 
     // A state run must get every push that was acknowledged before it was due.
-    if report.precedes_run() {
+    let precedes_run = report.precedes_run() && number != UNNUMBERED;
+    if precedes_run {
         let confirmed = shared.replica.confirm(caller.deadline.saturating_sub(now)).await;
         confirmed.map_err(|error| to_call_error(&error))?;
     }
 
     let jobs = shared.startups.jobs().ok_or(BUSY)?;
-    let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report);
+    let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report, precedes_run);
     let job = job.map_err(|error| {
         if error.code == ApiErrorCode::Invalid {
             CallError::Invalid(error.message)

@@ -19,9 +19,7 @@
 //! its pings, but no calls are served for it.
 
 use crate::inbox::{deadline_expired, to_call_result, unreadable_table_error};
-use crate::sessions::calls::{
-    Caller, cost_of, cost_of_strays, cost_of_target, execute_call, report_facts, take_cost_of_steps,
-};
+use crate::sessions::calls::{Caller, execute_call, report_facts, take_cost_of_steps, total_cost};
 use crate::sessions::enrolment::redeem;
 use crate::sessions::files::READ_AHEAD_PARTS;
 use crate::sessions::flow_control::ReturnWindow;
@@ -122,8 +120,11 @@ pub(crate) async fn run(
         since: shared.replica.now(),
         admission: None,
         in_presence: false,
-        send_queue: send_queue.clone(),
+        send_queue,
     };
+
+    // Build the state that the reader shares with the calls that it starts.
+    let context = Arc::new(SessionContext::new(&session, peer, attach));
 
     // Register the session. An older session with the same key is ended, but its agent report is
     // needed later to detect a cloned minion.
@@ -132,24 +133,9 @@ pub(crate) async fn run(
         .insert(session, REPLACED_RETRY_AFTER_MS)
         .inspect(|replaced| shared.release(replaced));
     let replaced = replaced.map(|replaced| replaced.agent);
-    let role = attach.role;
+    let role = context.attach.role;
     tracing::debug!(%minion, ?role, "minion connected");
 
-    // Build the state that the reader shares with the calls that it starts.
-    let unbatched_write_permit = Semaphore::new(1);
-    let context = SessionContext {
-        minion,
-        public_key,
-        id,
-        peer,
-        attach,
-        send_queue,
-        in_presence: AtomicBool::new(false),
-        unbatched_write_permit,
-        unpaid_steps: Arc::default(),
-    };
-
-    let context = Arc::new(context);
     let reader = Reader {
         shared: &shared,
         context: &context,
@@ -182,9 +168,13 @@ pub(crate) async fn run(
         shared.rejections.count_and_report(Reason::SessionUnread, context.minion.as_str());
     }
 
-    // Unregister the session and release its resources.
-    shared.output.close(id);
-    match shared.roster.remove(&context.public_key, id) {
+    unregister(&shared, &context);
+}
+
+/// Removes a session that has ended from the roster, and releases its resources.
+pub(super) fn unregister(shared: &SessionsState, context: &SessionContext) {
+    shared.output.close(context.id);
+    match shared.roster.remove(&context.public_key, context.id) {
         Some(session) => shared.release(&session),
         // The session was evicted or replaced during its admission. Its minion may have been
         // recorded as connected (in `presence`) after its removal from the roster, so undo that
@@ -202,14 +192,14 @@ pub(crate) async fn run(
 
 /// The identity of a connected minion, and the session state that the reader shares with the calls
 /// in flight.
-struct SessionContext {
+pub(super) struct SessionContext {
     minion: MinionId,
     public_key: PublicKey,
     id: SessionId,
     /// The minion's network address.
     peer: String,
     attach: Attach,
-    send_queue: SendQueue,
+    pub(super) send_queue: SendQueue,
     /// A single permit for unbatched writes (grains, mine values). It keeps a minion with many such
     /// writes from taking the few permits that all minions share.
     unbatched_write_permit: Semaphore,
@@ -218,6 +208,35 @@ struct SessionContext {
     unpaid_steps: Arc<AtomicU64>,
     /// Whether this session has been added to the cluster's record of connected minions.
     in_presence: AtomicBool,
+}
+
+impl SessionContext {
+    /// Creates the state of `session`, whose minion has sent `attach` from the address `peer`.
+    pub(super) fn new(session: &Session, peer: String, attach: Attach) -> Self {
+        Self {
+            minion: session.minion.clone(),
+            public_key: session.public_key,
+            id: session.id,
+            peer,
+            attach,
+            send_queue: session.send_queue.clone(),
+            in_presence: AtomicBool::new(false),
+            unbatched_write_permit: Semaphore::new(1),
+            unpaid_steps: Arc::default(),
+        }
+    }
+
+    /// Describes the minion for a call that must end before the monotonic time `deadline`.
+    fn caller(&self, ordinal: Ordinal, deadline: Duration) -> Caller<'_> {
+        Caller {
+            minion: &self.minion,
+            ordinal,
+            incarnation: self.attach.incarnation,
+            version: &self.attach.version,
+            deadline,
+            unpaid_steps: &self.unpaid_steps,
+        }
+    }
 }
 
 /// The result of an asynchronous operation that the session's reader started.
@@ -371,13 +390,7 @@ impl Reader<'_> {
             ToMaster::Output(page) => {
                 cast::saturating::<u32>(page.weight() / PAGE_BYTES_MAX).max(1)
             }
-            ToMaster::Call { call: call @ (Call::MineGet { .. } | Call::Peer(_)), .. } => {
-                cost_of(call).saturating_add(cost_of_target(self.shared))
-            }
-            ToMaster::Call { call: call @ Call::Return(parts), .. } => {
-                cost_of(call).saturating_add(cost_of_strays(self.shared, parts))
-            }
-            ToMaster::Call { call, .. } => cost_of(call),
+            ToMaster::Call { call, .. } => total_cost(self.shared, call),
         }
     }
 
@@ -467,29 +480,11 @@ impl Reader<'_> {
     /// Ends the session instead if too many keys are pending, or if the minion's network submits
     /// keys too quickly.
     fn submit_key(&mut self) {
-        let now = self.shared.io.clock.monotonic();
-        let source = source_of(&self.context.peer);
-        let network = network_of(&self.context.peer);
-
-        if let Some(reason) = reason_to_reject_key(
-            self.shared.replica.as_ref(),
-            &self.context.minion,
-            network.as_ref(),
-        ) {
-            self.shared.rejections.count_and_report(Reason::PendingKeys, source);
-            self.end(&reason, FULL_RETRY_AFTER_MS);
-            return;
-        }
-
-        // Apply the rate limit for new keys to the minion's network, or else to its address.
-        if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
-            self.shared.rejections.count_and_report(Reason::UnacceptedRate, source);
-            self.end(
-                "too many new minion keys are being submitted at once; try again later",
-                RETRY_AFTER_MS,
-            );
-            return;
-        }
+        let network = match admit_unknown_key(self.shared, &self.context.minion, &self.context.peer)
+        {
+            Ok(network) => network,
+            Err((reason, retry_after_ms)) => return self.end(&reason, retry_after_ms),
+        };
 
         let shared = Arc::clone(self.shared);
         let context = Arc::clone(self.context);
@@ -798,9 +793,10 @@ impl Reader<'_> {
                 None => (None, now),
             };
 
-            let deadline = started + timeout;
+            let caller = context.caller(ordinal, started + timeout);
+            let write_permit = &context.unbatched_write_permit;
             let (result, revision) =
-                match execute_call_in_order(&shared, &context, ordinal, deadline, call).await {
+                match execute_call_in_order(&shared, &caller, write_permit, call).await {
                     Ok((response, revision)) => (Ok(response), revision),
                     Err(error) => (Err(error), shared.replica.revision()),
                 };
@@ -815,6 +811,31 @@ impl Reader<'_> {
     }
 }
 
+/// Applies the limits on new keys to one that `minion` presents from the address `peer`. Returns
+/// the network under which the key is counted.
+///
+/// Fails with the reason, and with the time in milliseconds after which the minion may retry.
+pub(super) fn admit_unknown_key(
+    shared: &SessionsState,
+    minion: &MinionId,
+    peer: &str,
+) -> Result<Option<String>, (String, u64)> {
+    let source = source_of(peer);
+    let network = network_of(peer);
+    if let Some(reason) = reason_to_reject_key(shared.replica.as_ref(), minion, network.as_ref()) {
+        shared.rejections.count_and_report(Reason::PendingKeys, source);
+        return Err((reason, FULL_RETRY_AFTER_MS));
+    }
+
+    // Apply the rate limit for new keys to the minion's network, or else to its address.
+    if !shared.limits().submit(network.as_deref().unwrap_or(source), shared.io.clock.monotonic()) {
+        shared.rejections.count_and_report(Reason::UnacceptedRate, source);
+        let reason = "too many new minion keys are being submitted at once; try again later";
+        return Err((reason.into(), RETRY_AFTER_MS));
+    }
+    Ok(network)
+}
+
 /// Returns whether the master can delay reading the minion's next message after `message` without
 /// harm. This holds for job acceptances, requests to start a batched job, and returns.
 fn tolerates_read_delay(message: &ToMaster) -> bool {
@@ -824,23 +845,22 @@ fn tolerates_read_delay(message: &ToMaster) -> bool {
     )
 }
 
-/// Executes a minion's call before the monotonic time `deadline`, and returns the reply with its
-/// log index. The unbatched writes of a session (grains, mine values) run one at a time.
+/// Executes a minion's call before the caller's deadline, and returns the reply with its log index.
+/// The minion's unbatched writes (grains, mine values) take `write_permit`, and so run one at a time.
 ///
 /// A call that times out while it is still queued is refused. If it times out later, its outcome is
 /// unknown.
-async fn execute_call_in_order(
+pub(super) async fn execute_call_in_order(
     shared: &SessionsState,
-    context: &SessionContext,
-    ordinal: Ordinal,
-    deadline: Duration,
+    caller: &Caller<'_>,
+    write_permit: &Semaphore,
     call: Call,
 ) -> Result<(CallResponse, LogIndex), CallError> {
-    let time_left = || deadline.saturating_sub(shared.io.clock.monotonic());
+    let time_left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
 
     // Reserve memory for the values in the call until it has finished.
-    let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
-        shared.rejections.count_and_report(Reason::SessionCalls, context.minion.as_str());
+    let _memory = shared.value_memory.reserve(caller.ordinal, &call).inspect_err(|_| {
+        shared.rejections.count_and_report(Reason::SessionCalls, caller.minion.as_str());
     })?;
 
     let _write_permit = match &call {
@@ -848,8 +868,7 @@ async fn execute_call_in_order(
         // A pillar request takes the permit too, so that it waits for grains that were sent before
         // it.
         Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => {
-            match tokio::time::timeout(time_left(), context.unbatched_write_permit.acquire()).await
-            {
+            match tokio::time::timeout(time_left(), write_permit.acquire()).await {
                 Ok(permit) => Some(permit.map_err(|_| CallError::Unknown)?),
                 Err(_) => return Err(deadline_expired(&shared.rejections)),
             }
@@ -870,17 +889,7 @@ async fn execute_call_in_order(
         return Err(deadline_expired(&shared.rejections));
     }
 
-    let incarnation = context.attach.incarnation;
-    let caller = Caller {
-        minion: &context.minion,
-        ordinal,
-        incarnation,
-        version: &context.attach.version,
-        deadline,
-        unpaid_steps: &context.unpaid_steps,
-    };
-
-    execute_call(shared, &caller, call).await
+    execute_call(shared, caller, call).await
 }
 
 /// Ends the session because of `key_status`, and immediately removes it from the roster and
@@ -908,7 +917,7 @@ pub(crate) fn closing_messages(key_status: KeyStatus) -> Vec<ToMinion> {
 ///
 /// Also returns `Ok` if the session ends instead. Fails if the tables cannot be read, or if the id
 /// of the minion's data directory (its incarnation) cannot be recorded.
-async fn admit_minion(
+pub(super) async fn admit_minion(
     shared: &SessionsState,
     context: &SessionContext,
     ordinal: Ordinal,
@@ -954,7 +963,7 @@ async fn admit_minion(
         since: shared.replica.now(),
         version: context.attach.version.clone(),
         round_trip_us: None,
-        agent: AgentReport::default(),
+        agent: context.attach.agent.clone(),
     });
 
     // Send the minion the master list, the start of flow control and the fan-out grant.
@@ -995,16 +1004,7 @@ async fn record_incarnation(
         return Ok(facts.enrolled);
     }
 
-    let incarnation = context.attach.incarnation;
-    let deadline = shared.io.clock.monotonic() + PROPOSE_TIMEOUT;
-    let caller = Caller {
-        minion: &context.minion,
-        ordinal,
-        incarnation,
-        version: &context.attach.version,
-        deadline,
-        unpaid_steps: &context.unpaid_steps,
-    };
+    let caller = context.caller(ordinal, shared.io.clock.monotonic() + PROPOSE_TIMEOUT);
 
     // The minion sends its new grains in a separate call. Until then, keep the old ones.
     report_facts(shared, &caller, stored.map(|facts| facts.facts).unwrap_or_default()).await?;

@@ -291,6 +291,8 @@ impl Jobs {
         returner::check_defined(&submit.returners, kind_of)
             .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
 
+        let may_run_anything = caller.grant.allows_any_command();
+
         // Determine the targeted minions. A job that applies a plan (an earlier, reviewed dry run)
         // also takes its arguments from the plan.
         let (mut targets, unmatched) = match chosen {
@@ -345,7 +347,7 @@ impl Jobs {
         let mut revisions =
             revisions.or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions()));
         if let Some(revisions) = &mut revisions {
-            match name_binary(tables, &call, revisions) {
+            match name_binary(tables, &call, &targets, revisions) {
                 // As with plans, the state machine refuses and audits a caller without permission.
                 Err(_) if plan::is_forbidden(tables, actor.as_ref(), &call, &targets) => {}
                 named => named?,
@@ -372,6 +374,7 @@ impl Jobs {
             unmatched,
             user: user.to_owned(),
             by_admin,
+            may_run_anything,
             opened: LogicalTime::ZERO,
             // A batch job may last as long as its minions take turns. The timeout for each minion
             // is in the batch policy.
@@ -453,6 +456,7 @@ impl Jobs {
                 | Reply::Sent { .. }
                 | Reply::Joined { .. }
                 | Reply::Runner(_)
+                | Reply::Claimed(_)
                 | Reply::Token { .. },
             )
             | Err(_) => None,
@@ -519,6 +523,7 @@ impl Jobs {
                 | Reply::Sent { .. }
                 | Reply::Joined { .. }
                 | Reply::Runner(_)
+                | Reply::Claimed(_)
                 | Reply::Token { .. },
             ) => {
                 let message = format!(
@@ -535,15 +540,28 @@ impl Jobs {
 
 /// Adds the revision of the minion binary to `revisions` if `call` is an upgrade.
 ///
-/// Fails with `Invalid` if the call names no SHA-256, and with `NotFound` if no binary has it.
+/// Fails with `Invalid` if the call names no SHA-256 or if `targets` include a stock minion, and
+/// with `NotFound` if no binary has that SHA-256.
 fn name_binary(
     tables: &Tables,
     call: &Invocation,
+    targets: &RoaringBitmap,
     revisions: &mut Revisions,
 ) -> Result<(), ApiError> {
     let needed = BinaryId::needed_by(call)
         .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let Some(id) = needed else { return Ok(()) };
+
+    // An upgrade ends at its first failure, so a stock minion would stop it halfway.
+    let stock = tables.stock_minions_among(targets);
+    if !stock.is_empty() {
+        let message = format!(
+            "stock minions cannot be upgraded to a minion binary: {}; target only native minions \
+             with -G 'saltern_version:*', or replace Salt with `saltern minion adopt`",
+            saltern_wire::freeze::name_some(&stock)
+        );
+        return Err(ApiError::new(ApiErrorCode::Invalid, message));
+    }
 
     let Some(binary) = tables.binary(&id) else {
         return Err(ApiError::new(ApiErrorCode::NotFound, BinaryError::NotFound(id).to_string()));

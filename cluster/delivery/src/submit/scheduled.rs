@@ -21,8 +21,9 @@ impl Jobs {
         minion: &MinionId,
         ordinal: Ordinal,
         report: RunReport,
+        precedes_run: bool,
     ) -> Result<Signed<Job>, ApiError> {
-        let revisions = report.precedes_run().then(|| self.replica.tables().revisions());
+        let revisions = precedes_run.then(|| self.replica.tables().revisions());
         let RunReport { call, scheduled, returners, .. } = report;
         let mut job = Job {
             cluster: self.cluster,
@@ -40,6 +41,7 @@ impl Jobs {
             unmatched: Vec::new(),
             user: USER.into(),
             by_admin: false,
+            may_run_anything: false,
             opened: LogicalTime::ZERO,
             ttl_ms: self.replica.tables().settings().job_ttl_ms,
             batched: false,

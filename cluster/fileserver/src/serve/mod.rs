@@ -379,7 +379,7 @@ mod tests {
     fn push_of(path: &str, content: &str) -> FileRequest {
         let id = ObjectId::of(ObjectKind::Blob, content.as_bytes()).unwrap();
         let part = ObjectPart { size: content.len() as u64, body: content.into() };
-        FileRequest::Push(FileUploadPart { path: path.into(), id, offset: 0, part })
+        FileRequest::Push(FileUploadPart { path: path.into(), id: Some(id), offset: 0, part })
     }
 
     async fn allow_pushes(cluster: &TestCluster) {

@@ -69,7 +69,10 @@ pub(super) fn store(
 
     let incoming = minion_dir.join("incoming");
     let dest = minion_dir.join("files").join(names.join("/"));
-    let partial = incoming.join(id.to_string());
+
+    // An upload without an id is told from others by its size and its path.
+    let by_path = || ObjectId::of(ObjectKind::Blob, format!("{size} {path}").as_bytes());
+    let partial = incoming.join(id.map_or_else(by_path, Ok).map_err(io::Error::other)?.to_string());
     DirBuilder::new().recursive(true).mode(0o700).create(&incoming)?;
     remove_abandoned(&incoming, now)?;
 
@@ -136,9 +139,9 @@ fn remove_abandoned(incoming: &Path, now: SystemTime) -> io::Result<()> {
     Ok(())
 }
 
-/// Verifies that the complete file `partial` has the git blob id `id`, then durably moves it to
-/// `dest` below `minion_dir`.
-fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::Result<()> {
+/// Verifies that the complete file `partial` has the git blob id `id`, if one is given. Then
+/// durably moves it to `dest` below `minion_dir`.
+fn finish(partial: &Path, id: Option<ObjectId>, dest: &Path, minion_dir: &Path) -> io::Result<()> {
     let mut file = BufReader::new(File::open(partial)?);
     let mut hasher = ObjectHasher::new(ObjectKind::Blob, partial.metadata()?.len());
     while !file.fill_buf()?.is_empty() {
@@ -146,7 +149,7 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::R
         file.consume(file.buffer().len());
     }
 
-    if hasher.finish() != Ok(id) {
+    if id.is_some_and(|id| hasher.finish() != Ok(id)) {
         return Err(io::Error::other(
             "the file changed while it was being uploaded; make a copy and upload that",
         ));
@@ -209,7 +212,7 @@ mod tests {
             store(
                 dir.path(),
                 &minion,
-                &FileUploadPart { path: path.into(), id, offset, part },
+                &FileUploadPart { path: path.into(), id: Some(id), offset, part },
                 limits,
             )
         };
@@ -239,7 +242,7 @@ mod tests {
         let id = ObjectId::of(ObjectKind::Blob, b"abcd").unwrap();
         let push = FileUploadPart {
             path: "motd".into(),
-            id,
+            id: Some(id),
             offset,
             part: ObjectPart { size: 4, body: body.into() },
         };

@@ -179,6 +179,11 @@ impl Drill {
         result
     }
 
+    /// Returns whether a fault cuts this master off from its minions at the moment.
+    pub fn cuts_minions(&self) -> bool {
+        self.has_network_faults() && self.0.effects.borrow().cuts_minions
+    }
+
     fn has_network_faults(&self) -> bool {
         self.0.has_network_faults.load(Ordering::Relaxed)
     }

@@ -163,16 +163,10 @@ struct DrillFanout {
     buffer: Mutex<FanoutBuffer>,
 }
 
-impl DrillFanout {
-    fn is_cut(&self) -> bool {
-        self.drill.has_network_faults() && self.drill.0.effects.borrow().cuts_minions
-    }
-}
-
 impl Fanout for DrillFanout {
     fn publish(&self, frame: Bytes) {
         let mut buffer = self.buffer.lock();
-        if self.is_cut() {
+        if self.drill.cuts_minions() {
             if buffer.frames.len() >= FRAMES_HELD_MAX {
                 buffer.frames.clear();
                 for capability in std::mem::take(&mut buffer.admitted) {

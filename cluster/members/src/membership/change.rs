@@ -250,6 +250,20 @@ impl MemberAdmin<'_> {
         let planned = situation.plan(request.change, &request.master);
         let mut plan =
             planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
+
+        let without_failover = self.presence.count_stock_sessions(plan.view.master, |report| {
+            report.config.is_none_or(|config| !config.failover)
+        });
+        let stranded =
+            without_failover.saturating_sub(self.presence.shared_sessions_of(plan.view.master));
+        if stranded > 0 && matches!(request.change, MemberChange::Drain | MemberChange::Remove) {
+            plan.view.warnings.push(format!(
+                "{} has stock minions that use no other master ({stranded} in total); \
+                 they will be offline unless a load balancer leads them to another one",
+                plan.view.name
+            ));
+        }
+
         if request.change == MemberChange::Remove {
             protect_last_copies(&mut plan, &survey);
 

@@ -14,6 +14,8 @@
 //! A minion that stays or comes back after a request evidently cannot reach another master, so it
 //! is left alone for a while. No minion is asked to move while no other master is reachable. A
 //! small fleet moves in less than the full time.
+//!
+//! Stock minions cannot be asked to move. The gateway closes all their connections instead.
 
 use super::reconcile::{MembershipView, best_successor};
 use saltern_consensus::handle::Consensus;

@@ -404,6 +404,7 @@ impl Master {
             raft_runtime: None,
             sessions_runtime: None,
             connections_max: u64::MAX,
+            gateway: None,
         };
 
         let node_config = NodeConfig {

@@ -185,6 +185,12 @@ impl Thief {
                 },
             },
             Request::Dispatch { minions: vec![Ordinal(1)], to: Some(*master) },
+            Request::StockAnswer(Box::new(saltern_wire::stock::QueryAnswer {
+                jid: saltern_wire::JobId::mint(LogicalTime::ZERO, 0),
+                minion: "minion-1".parse()?,
+                identity: saltern_wire::crypto::PublicKey([0; 32]),
+                finding: saltern_wire::stock::Finding::Found,
+            })),
             Request::HandOver { to: Some(leader) },
         ];
 
@@ -245,6 +251,7 @@ fn kind(request: &Request) -> &'static str {
         Request::Files(_) => "Files",
         Request::PillarSettings => "PillarSettings",
         Request::Dispatch { .. } => "Dispatch",
+        Request::StockAnswer(_) => "StockAnswer",
         Request::ReadOutput { .. } => "ReadOutput",
         Request::Statistics(_) => "Statistics",
     }

@@ -92,6 +92,8 @@ impl Machine {
             .arg(format!("-w{}:/machine/requests", requests.path().display()))
             .args(options)
             .args(["serve", "/machine/requests"])
+            // The machine lives as long as the test runner lets a long test run.
+            .env("MACHINE_TIMEOUT_S", "1800")
             .stdin(Stdio::null())
             .spawn()?;
 

@@ -8,7 +8,7 @@ mod call;
 mod install;
 mod log;
 
-pub(super) use install::unattended;
+pub(super) use install::{adopt, unattended};
 
 use super::{MinionCliError, run_once};
 use rustix::fs::Mode;

@@ -213,7 +213,7 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
         file.read_exact_at(&mut body, offset)?;
         let request = FileRequest::Push(FileUploadPart {
             path: path.into(),
-            id,
+            id: Some(id),
             offset,
             part: ObjectPart { size, body },
         });

@@ -10,8 +10,7 @@ use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, Funct
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
 use saltern_wire::function::Invocation;
-use saltern_wire::limits::EVENT_BYTES_MAX;
-use saltern_wire::minion_event::{MinionEvent, shorten_tag};
+use saltern_wire::minion_event::{MinionEvent, omit_details, shorten_tag};
 use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
 use std::rc::Weak;
@@ -210,26 +209,4 @@ pub(super) fn problem_with_fire_event(state: &State) -> Option<String> {
     (!is_valid).then(|| {
         format!("the global argument 'fire_event' is {value}; use True, False or the end of a tag")
     })
-}
-
-/// Replaces the parts of a state's result that can be large with a note. The event still says
-/// whether the state succeeded and whether it made changes.
-fn omit_details(data: &mut Value) {
-    let note = format!("The result exceeds the limit of {EVENT_BYTES_MAX} bytes for an event");
-    let result = &data["ret"];
-    let changes = if result["changes"] == json!({}) { json!({}) } else { json!({"omitted": note}) };
-    let short = |key: &str| result[key].as_str().map(shorten_tag);
-
-    let reduced = json!({
-        "name": short("name"),
-        "changes": changes,
-        "result": result["result"],
-        "comment": note,
-        "__sls__": short("__sls__"),
-        "__run_num__": result["__run_num__"],
-        "start_time": result["start_time"],
-        "duration": result["duration"],
-        "__id__": short("__id__"),
-    });
-    data["ret"] = reduced;
 }

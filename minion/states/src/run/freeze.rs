@@ -16,8 +16,8 @@ use saltern_modules::FunctionOutput;
 use saltern_wire::freeze::Freeze;
 use saltern_wire::hold::Hold;
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::state_run::REFUSED_PREFIX;
-use saltern_wire::{LEFT_OUT, LogicalTime, Value};
+use saltern_wire::state_run::freeze_refusal;
+use saltern_wire::{LogicalTime, Value};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -174,24 +174,11 @@ impl RunContext {
     /// Returns the note that a hold leaves out this call's run, or `None` if it does not.
     fn hold_note(&self, restrictions: &Restrictions) -> Option<String> {
         let (hold, now) = restrictions.hold.as_ref()?;
-        hold.stops(self.location.source, *now).then(|| {
-            format!(
-                "{LEFT_OUT}no state was applied, because this minion is {hold}; automatic runs \
-                 apply states again once that rollout has succeeded or is dismissed"
-            )
-        })
+        hold.note(self.location.source, *now)
     }
 
     /// Returns the message that explains `consequence` with `freezes`, or `None` if there are none.
     fn refusal(&self, consequence: &str, freezes: &[Freeze]) -> Option<String> {
-        let freezes: Vec<String> = freezes.iter().map(ToString::to_string).collect();
-        (!freezes.is_empty()).then(|| {
-            format!(
-                "{REFUSED_PREFIX}{consequence}, because this minion is {}; when that work is \
-                 done, run `saltern unfreeze {}` and apply the states again",
-                freezes.join(" and "),
-                self.templates.context.id
-            )
-        })
+        freeze_refusal(&self.templates.context.id, consequence, freezes)
     }
 }

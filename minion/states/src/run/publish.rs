@@ -8,10 +8,12 @@ use super::engine::{HOST, RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{Args, ArgumentError, FunctionError, FunctionResult, Host};
 use saltern_pubsub::clock::SystemEntropy;
-use saltern_wire::automation::runner::RunnerCall;
-use saltern_wire::function::{ArgumentParseError, Invocation};
+use saltern_wire::function::Invocation;
 use saltern_wire::io::draw;
-use saltern_wire::peer::{PeerCallId, PeerRequest, PeerResponse, PeerReturn, TIMEOUT_MS_MAX};
+use saltern_wire::peer::{
+    PeerCallId, PeerRequest, PeerResponse, PeerReturn, RETURNS_BYTES_MAX, TIMEOUT_MS_MAX,
+    parse_call,
+};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Value, cast, catalog, value};
@@ -29,13 +31,6 @@ const POLL_FIRST: Duration = Duration::from_millis(10);
 /// The longest pause between two such questions, and the pause after a master has said that this
 /// minion is at a limit.
 const POLL_MAX: Duration = Duration::from_millis(500);
-
-/// The maximum total size of the returns of one call, in bytes of JSON. It bounds the memory that
-/// other minions can make this one use.
-const RETURNS_BYTES_MAX: usize = 8 << 20;
-
-/// The key with which Salt marks a map of keyword arguments in a list of arguments.
-const KEYWORDS_MARKER: &str = "__kwarg__";
 
 /// The connection through which one call reaches the masters.
 struct PeerClient<'a> {
@@ -223,10 +218,8 @@ fn target(args: &Args) -> Result<Target, ArgumentError> {
 
 /// Builds the call that the arguments `fun` and `arg` describe.
 ///
-/// As in Salt, `arg` is one argument or a list of them. A string is read like a word of a command
-/// line, so `name=value` is a keyword argument. Any other value is passed as it is.
+/// As in Salt, `arg` is one argument or a list of them.
 fn remote_call(args: &Args, is_runner: bool) -> Result<Invocation, ArgumentError> {
-    let invalid = |error: ArgumentParseError| ArgumentError(error.to_string());
     let function = args.required_text("fun")?;
 
     let items = match args.get("arg") {
@@ -239,38 +232,5 @@ fn remote_call(args: &Args, is_runner: bool) -> Result<Invocation, ArgumentError
         Some(other) => vec![other.clone()],
     };
 
-    // Words alone are parsed with the function's parameters, exactly as an operator's words are.
-    let words = items.iter().map(|item| item.as_str().map(str::to_owned));
-    if let Some(words) = words.collect::<Option<Vec<String>>>() {
-        if !is_runner {
-            return Invocation::from_words(&function, &words).map_err(invalid);
-        }
-        let RunnerCall { arguments, keywords, .. } =
-            RunnerCall::from_words(&function, &words).map_err(invalid)?;
-        return Ok(Invocation { function, arguments, keywords });
-    }
-
-    let mut call = Invocation { function, ..Invocation::default() };
-    for item in items {
-        match item {
-            Value::String(word) => {
-                let parsed = Invocation::from_words_with_parameters("", catalog::ANYTHING, &[word]);
-                let parsed = parsed.map_err(invalid)?;
-                call.arguments.extend(parsed.arguments);
-                call.keywords.extend(parsed.keywords);
-            }
-            Value::Object(mut keywords) if keywords.contains_key(KEYWORDS_MARKER) => {
-                keywords.shift_remove(KEYWORDS_MARKER);
-                call.keywords.extend(keywords);
-            }
-            Value::Null
-            | Value::Bool(_)
-            | Value::Number(_)
-            | Value::Array(_)
-            | Value::Object(_) => {
-                call.arguments.push(item);
-            }
-        }
-    }
-    Ok(call)
+    parse_call(function, items, is_runner).map_err(|error| ArgumentError(error.to_string()))
 }

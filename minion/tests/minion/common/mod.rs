@@ -281,6 +281,7 @@ impl FakeCluster {
             trace: None,
             nested: Vec::new(),
             by_admin: false,
+            may_run_anything: false,
             revisions: None,
             unmatched: Vec::new(),
             follow: false,

@@ -1,10 +1,11 @@
 //! `saltern import`: converts the configuration of a Salt master, a minion and salt-cloud.
 //!
 //! A master's configuration is converted here. A minion's is converted by `saltern-minion import`,
-//! because only that program knows which keys it accepts.
+//! because only that program knows which keys it accepts. The RSA keys of a Salt master go into
+//! a running cluster instead of files, which is the work of [`import_keys`].
 
-use super::CliError;
 use super::migration::{minion_program, run_and_parse};
+use super::{CliError, GlobalOptions, import_keys};
 use crate::output::style::sanitize;
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
@@ -14,8 +15,10 @@ use saltern_salt_config::{
     DIR_DEFAULT, Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT, Role,
 };
 use saltern_wire::Value;
+use saltern_wire::io::Entropy;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use tokio::process::Command;
 
 /// The arguments of `saltern import`.
@@ -27,25 +30,31 @@ for `saltern automation push`.
 The providers, profiles and maps of salt-cloud go into the directory cloud.
 On a host that has only the minion's package, run `saltern-minion import` instead.
 
+With --role keys, the command writes no files. It stores the Salt master's private key and its
+minions' accepted, pending and rejected keys in a running cluster, which can then serve those
+minions. This needs the admin role, and can be repeated.
+
 Examples:
   saltern import --dry-run
   saltern import /etc/salt --role master --output-dir ./saltern
+  saltern import /etc/salt --role keys
 
 Exit codes:
   0   no key is unsupported
-  1   the files were written, but the effect of some keys is lost
+  1   the files were written, but the effect of some keys is lost; or a minion's key was left out
   78  nothing was imported, because a file cannot be read, written or replaced")]
 pub struct ImportArguments {
     /// Salt's configuration directory
     #[arg(value_name = "DIR", default_value = DIR_DEFAULT)]
     dir: PathBuf,
-    /// The directory for the new files
-    #[arg(long, value_name = "DIR", default_value = OUTPUT_DIR_DEFAULT)]
-    output_dir: PathBuf,
-    /// Import only the configuration of this program [default: each that exists]
-    #[arg(long, value_parser = ["master", "minion", "cloud"])]
+    /// The directory for the new files [default: /etc/saltern]
+    #[arg(long, value_name = "DIR")]
+    output_dir: Option<PathBuf>,
+    /// Import only the configuration of this program, or the master's RSA keys [default: each
+    /// configuration that exists]
+    #[arg(long, value_parser = ["master", "minion", "cloud", "keys"])]
     role: Option<String>,
-    /// Replace existing files
+    /// Replace existing files, or with --role keys, another key of the gateway
     #[arg(long)]
     force: bool,
     /// Only list the keys; do not write anything
@@ -60,9 +69,24 @@ struct Reports(Vec<ImportReport>);
 /// `saltern-minion` exits with an error, returns that exit code.
 ///
 /// Fails if the master's configuration cannot be imported, or `saltern-minion` cannot be run.
-pub async fn run(arguments: ImportArguments, screen: &mut Screen) -> Result<u8, CliError> {
+pub async fn run(
+    arguments: ImportArguments,
+    global: &GlobalOptions,
+    entropy: Arc<dyn Entropy>,
+    screen: &mut Screen,
+) -> Result<u8, CliError> {
     let ImportArguments { dir, output_dir, role, force, dry_run } = arguments;
+    let imports_keys = role.as_deref() == Some("keys");
+    if imports_keys && output_dir.is_some() {
+        let message = "--role keys writes to the cluster and not to files; remove --output-dir";
+        return Err(CliError::Usage(message.into()));
+    }
+
+    let output_dir = output_dir.unwrap_or_else(|| OUTPUT_DIR_DEFAULT.into());
     let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run };
+    if imports_keys {
+        return import_keys::run(&options, &mut global.client(entropy)?, screen).await;
+    }
 
     let is_wanted = |candidate: Role| match &role {
         Some(name) => name == candidate.name(),

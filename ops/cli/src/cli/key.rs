@@ -23,6 +23,8 @@ pub enum KeyCommand {
         state: Option<KeyStateFilter>,
     },
     /// Show keys with their fingerprints, to compare with `saltern-minion fingerprint`
+    ///
+    /// On a stock minion, compare with `salt-call --local key.finger`.
     #[command(after_help = "Example:\n  saltern key show 'web-*'")]
     Show(Selection),
     /// Accept keys, so that their minions can run jobs
@@ -350,7 +352,8 @@ impl Printable for KeyList {
             }
             out += &format!("{}\n", style::paint(color, heading));
             for key in self.keys.iter().filter(|key| state.matches(key.state)) {
-                out += &format!("{}\n", style::paint(color, key.minion.as_str()));
+                let kind = if key.kind.is_native() { "" } else { " (stock)" };
+                out += &format!("{}{kind}\n", style::paint(color, key.minion.as_str()));
             }
         }
         out
@@ -362,7 +365,7 @@ impl Printable for KeyList {
         for key in &self.keys {
             table.row([
                 key.minion.to_string(),
-                state_word(key.state).into(),
+                describe_state(key),
                 short_fingerprint(key.fingerprint),
                 key.submitted.to_string(),
                 key.decided.map(|time| time.to_string()).unwrap_or_default(),
@@ -376,6 +379,12 @@ impl Printable for KeyList {
 /// Returns the first 16 digits of `fingerprint`, which are enough to select a key.
 fn short_fingerprint(fingerprint: Fingerprint) -> String {
     fingerprint.to_string().chars().take(16).collect()
+}
+
+/// Returns the state of `key`, followed by the kind of its minion unless that is a native one.
+fn describe_state(key: &KeyView) -> String {
+    let state = state_word(key.state);
+    if key.kind.is_native() { state.into() } else { format!("{state}, {}", key.kind) }
 }
 
 fn state_word(state: KeyState) -> &'static str {
@@ -404,6 +413,7 @@ impl Printable for KeyDetails {
             let mut details = document(key);
             if let Value::Object(map) = &mut details {
                 map.shift_remove("minion");
+                map.insert("fingerprint".into(), key.fingerprint_text().into());
                 // The JSON form has times in microseconds. Show readable dates instead.
                 map.insert("submitted".into(), key.submitted.to_string().into());
                 if let Some(decided) = key.decided {
@@ -418,11 +428,7 @@ impl Printable for KeyDetails {
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "STATE", "FINGERPRINT"]);
         for key in &self.0 {
-            table.row([
-                key.minion.to_string(),
-                state_word(key.state).into(),
-                key.fingerprint.to_string(),
-            ]);
+            table.row([key.minion.to_string(), describe_state(key), key.fingerprint_text()]);
         }
         table
     }
@@ -457,7 +463,7 @@ impl Printable for KeyChangesPage {
             table.row([
                 key.minion.to_string(),
                 self.decision.past_participle().into(),
-                key.fingerprint.to_string(),
+                key.fingerprint_text(),
             ]);
         }
         table
@@ -480,6 +486,8 @@ mod tests {
             source: None,
             decided: None,
             decided_by: None,
+            kind: Default::default(),
+            parked: None,
         }
     }
 

@@ -6,7 +6,7 @@
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
-//!     returner · peer · orchestration · rollout · window · holds · stats · ssh · machine
+//!     returner · peer · orchestration · rollout · window · holds · stats · ssh · machine · gateway
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -32,9 +32,11 @@ mod event_history;
 pub(crate) mod files;
 pub(crate) mod follow;
 mod freeze;
+mod gateway;
 mod global;
 mod history;
 mod import;
+mod import_keys;
 mod installation;
 mod job;
 mod key;
@@ -159,7 +161,7 @@ enum Command {
     Ssh(ssh::SshCommand),
     /// Check the cluster and this machine for problems, and suggest fixes
     Doctor(doctor::DoctorArguments),
-    /// Convert the configuration of a Salt master or minion
+    /// Convert the configuration of a Salt master or minion, or take over a Salt master's keys
     Import(import::ImportArguments),
     /// Report how well a Salt state tree would work in Saltern, without applying it
     Assess(migration::AssessArguments),
@@ -205,6 +207,9 @@ enum ApiCommand {
     /// Accept the keys of new minions automatically
     #[command(subcommand)]
     Enrolment(enrolment::EnrolmentCommand),
+    /// Manage the gateway, which serves Salt's own minions
+    #[command(subcommand)]
+    Gateway(gateway::GatewayCommand),
     /// Run a function on minions and print what they return
     Run(run::RunArguments),
     /// Save jobs under a name, and run them again
@@ -476,6 +481,7 @@ impl Command {
                     | ApiCommand::Rollout(rollout::RolloutCommand::Follow(_))
                     | ApiCommand::Event(event::EventCommand::Watch { .. })
                     | ApiCommand::Pillar(_)
+                    | ApiCommand::Gateway(gateway::GatewayCommand::MinionConfig { .. })
                     | ApiCommand::Orchestration(orchestration::OrchestrationCommand::Follow(_))
                     | ApiCommand::Secret(secret::SecretCommand::List)
             );
@@ -500,7 +506,7 @@ impl Command {
                 crate::demo::run(arguments, global.output).await.map_err(CliError::Demo)
             }
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
-            Self::Import(arguments) => import::run(arguments, screen).await,
+            Self::Import(arguments) => import::run(arguments, global, entropy, screen).await,
             Self::Assess(arguments) => migration::assess(arguments, screen).await,
             Self::State(command) => migration::state(command, screen).await,
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,
@@ -529,6 +535,7 @@ impl ApiCommand {
             Self::Holds => automation::holds::run(session).await,
             Self::Window(command) => automation::window::run(command, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,
+            Self::Gateway(command) => gateway::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
             Self::Files(command) => files::run(command, session).await,
             Self::Mine(command) => mine::run(command, session).await,

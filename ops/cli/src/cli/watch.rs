@@ -66,6 +66,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
             | ApiCommand::Webhook(super::webhook::WebhookCommand::List)
             | ApiCommand::Saved(super::saved_command::SavedCommandAction::List)
             | ApiCommand::Audit(_)
+            | ApiCommand::Gateway(super::gateway::GatewayCommand::Status)
             | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes)
             | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)
             | ApiCommand::Key(KeyCommand::List { .. } | KeyCommand::Show(_))

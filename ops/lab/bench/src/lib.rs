@@ -22,6 +22,7 @@ pub mod gaps;
 pub mod idle;
 pub mod links;
 pub mod peer;
+mod processes;
 pub mod raft;
 pub mod runs;
 pub mod ssh;

@@ -65,6 +65,8 @@ pub struct FleetPlan {
     pub distances: Option<Distances>,
     /// The directory for all files of the cluster. The caller must create it, and it must be empty.
     pub dir: PathBuf,
+    /// Whether the masters serve stock minions.
+    pub salt_gateway: bool,
     /// Extra lines for every master's configuration file.
     pub master_extra: String,
     /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
@@ -275,6 +277,16 @@ impl Fleet {
             ""
         };
 
+        let gateway = if self.plan.salt_gateway {
+            format!(
+                "salt_gateway: true\nsalt_gateway_publish_port: {}\nsalt_gateway_ret_port: {}\n",
+                self.ports.gateway_publish(),
+                self.ports.gateway_request()
+            )
+        } else {
+            String::new()
+        };
+
         for master in &self.masters {
             make_dir(&master.dir)?;
             let text = format!(
@@ -289,7 +301,7 @@ impl Fleet {
                  region: {}\n\
                  zone: {}\n\
                  mesh_advertise: {}\n\
-                 {profile}{}",
+                 {profile}{gateway}{}",
                 master.name,
                 master.address,
                 self.ports.publish,
@@ -470,10 +482,10 @@ impl Drop for Fleet {
     }
 }
 
-fn make_dir(path: &Path) -> Result<(), FleetError> {
+pub(crate) fn make_dir(path: &Path) -> Result<(), FleetError> {
     std::fs::create_dir_all(path).map_err(|source| FleetError::File { path: path.into(), source })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), FleetError> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), FleetError> {
     std::fs::write(path, text).map_err(|source| FleetError::File { path: path.into(), source })
 }

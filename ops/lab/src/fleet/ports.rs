@@ -4,7 +4,7 @@ use crate::fleet::FleetError;
 use saltern_wire::cast;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
-/// The four ports on which each master of a local cluster listens. The masters share the port
+/// The ports on which each master of a local cluster listens. The masters share the port
 /// numbers, because each has its own address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
@@ -32,17 +32,28 @@ impl Ports {
         Self::from_base(BASES[0])
     }
 
+    /// Returns the port on which the gateway publishes jobs to stock minions.
+    pub fn gateway_publish(self) -> u16 {
+        self.publish + 2
+    }
+
+    /// Returns the port on which the gateway takes the requests of stock minions.
+    pub fn gateway_request(self) -> u16 {
+        self.session + 2
+    }
+
     /// Returns the first set of ports that is free on the addresses of all `masters` masters in
     /// `network`, the two middle octets of their loopback addresses.
     ///
     /// Fails with [`FleetError::Ports`] if no set is free.
     pub fn pick(network: [u8; 2], masters: usize) -> Result<Self, FleetError> {
         let free = |ports: &Self| {
-            let all = [ports.publish, ports.session, ports.mesh, ports.api];
+            let native = [ports.publish, ports.session, ports.mesh, ports.api];
+            let gateway = [ports.gateway_publish(), ports.gateway_request()];
             let quic = [ports.publish, ports.session];
             (1..=masters).all(|number| {
                 let host = host_of(network, number);
-                all.iter().all(|port| TcpListener::bind((host, *port)).is_ok())
+                native.iter().chain(&gateway).all(|port| TcpListener::bind((host, *port)).is_ok())
                     && quic.iter().all(|port| UdpSocket::bind((host, *port)).is_ok())
             })
         };

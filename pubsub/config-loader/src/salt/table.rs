@@ -102,7 +102,7 @@ pub static ROWS: &[Row] = &[
         MASTER,
         NotNeeded,
         "transport",
-        "a master always serves ZeroMQ, and `quic: true` adds QUIC",
+        "a master always serves ZeroMQ, and `quic: true` adds QUIC; stock minions must use ZeroMQ",
     ),
     row(
         BOTH,
@@ -173,18 +173,27 @@ pub static ROWS: &[Row] = &[
         BOTH,
         NotNeeded,
         "pki_dir permissive_pki_access keysize keys.cache_driver",
-        "Saltern generates its own keys in `data_dir`, and does not use Salt's",
+        "Saltern keeps its own keys in `data_dir`; `saltern import --role keys` reads a Salt \
+         master's key files for its stock minions",
     ),
     row(
         BOTH,
         NotNeeded,
         "master_sign_key_name master_sign_pubkey master_pubkey_signature \
-         master_use_pubkey_signature sign_pub_messages minion_sign_messages \
+         master_use_pubkey_signature signing_key_pass",
+        "all masters present the same unsigned key to stock minions, which must not set \
+         `verify_master_pubkey_sign`",
+    ),
+    row(
+        BOTH,
+        NotNeeded,
+        "sign_pub_messages minion_sign_messages \
          require_minion_sign_messages drop_messages_signature_fail signing_algorithm \
-         publish_signing_algorithm encryption_algorithm signing_key_pass key_pass key_cache \
+         publish_signing_algorithm encryption_algorithm key_pass key_cache \
          auth_mode minimum_auth_version publish_session rotate_aes_key ping_on_rotate \
          request_server_aes_session request_server_ttl ssl disable_aes_with_tls",
-        "all connections are encrypted and authenticated, and all jobs are signed",
+        "all connections are encrypted and authenticated; stock minions need version 3 of Salt's \
+         protocol",
     ),
     row(BOTH, Unsupported, "fips_mode", "Saltern's cryptography has no FIPS mode"),
     // Processes, directories and logs

@@ -499,6 +499,12 @@ impl Grant {
             .collect()
     }
 
+    /// Returns whether this grant allows `cmd.run` with any arguments on its minions.
+    pub fn allows_any_command(&self) -> bool {
+        self.role == Role::Admin
+            || self.may_call("", &Invocation::any_command(), &mut Budget::full()).is_ok()
+    }
+
     /// Checks that this grant allows the function and arguments of `call`.
     ///
     /// If the grant has argument patterns for the function, one of them must match, even if a

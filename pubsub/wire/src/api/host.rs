@@ -2,6 +2,7 @@
 
 use super::{Coverage, Presence};
 use crate::pillar::Labels;
+use crate::stock::MinionKind;
 use crate::text::plural;
 use crate::{JobId, LogicalTime, Map, MinionId, Ordinal, Value};
 use schemars::JsonSchema;
@@ -87,6 +88,9 @@ pub struct HostView {
     pub ordinal: Ordinal,
     /// The host's conditions, with the most serious first. The list is never empty.
     pub conditions: Vec<Condition>,
+    /// The program that the minion runs. Absent for a native minion.
+    #[serde(default, skip_serializing_if = "MinionKind::is_native")]
+    pub kind: MinionKind,
     /// Whether the minion is connected to a master.
     pub presence: Presence,
     /// The time at which the minion connected, or disconnected if it is offline.

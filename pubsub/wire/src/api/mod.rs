@@ -22,6 +22,8 @@ pub mod drill_reports;
 mod error;
 pub mod event;
 pub mod files;
+pub mod gateway;
+mod gateway_ports;
 pub mod grouping;
 mod history;
 pub mod host;
@@ -41,6 +43,7 @@ pub use crate::submission::SubmitJobRequest;
 pub use audit::AuditPage;
 pub use backup::BackupStatus;
 pub use error::{ApiError, ApiErrorBody, ApiErrorCode};
+pub use gateway_ports::{GatewayPorts, GatewayState};
 pub use history::{HistoryStep, HistoryStepKind, JobHistory};
 pub use join::{
     JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
@@ -56,6 +59,7 @@ use crate::io::TransportStatus;
 use crate::job::Progress;
 use crate::key::KeyState;
 use crate::master::{Endpoints, MasterState};
+use crate::stock::{MinionKind, StockReport};
 use crate::target::Target;
 use crate::time::LogicalTime;
 use crate::{Map, Value};
@@ -108,8 +112,16 @@ pub struct KeyView {
     pub minion: MinionId,
     /// The acceptance status of the key.
     pub state: KeyState,
-    /// The SHA-256 hash of the public key.
+    /// The SHA-256 hash of the public key. For a stock minion, these are the digits that Salt's
+    /// `key.finger` shows.
     pub fingerprint: Fingerprint,
+    /// The program that the minion runs. Absent for a native minion.
+    #[serde(default, skip_serializing_if = "MinionKind::is_native")]
+    pub kind: MinionKind,
+    /// The fingerprint of the key of the host's other minion, which gets no jobs. Present only if
+    /// `saltern minion adopt` has installed a second minion on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parked: Option<Fingerprint>,
     /// The minion's sequential number in the cluster. Absent until the key is first accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordinal: Option<Ordinal>,
@@ -124,6 +136,16 @@ pub struct KeyView {
     /// The operator who made the latest decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decided_by: Option<String>,
+}
+
+impl KeyView {
+    /// Returns the fingerprint as the minion's own program prints it.
+    pub fn fingerprint_text(&self) -> String {
+        match self.kind {
+            MinionKind::Native => self.fingerprint.to_string(),
+            MinionKind::Stock => self.fingerprint.with_colons(),
+        }
+    }
 }
 
 /// The minion keys to accept, reject or delete.
@@ -485,6 +507,16 @@ pub struct MinionView {
     pub id: MinionId,
     /// The minion's sequential number in the cluster.
     pub ordinal: Ordinal,
+    /// The program that the minion runs. Absent for a native minion.
+    #[serde(default, skip_serializing_if = "MinionKind::is_native")]
+    pub kind: MinionKind,
+    /// The configuration that a stock minion reported when it connected. Absent for a native
+    /// minion, and for one that is disconnected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stock: Option<StockReport>,
+    /// The names of all masters that a stock minion is connected to. `master` is one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub masters: Vec<String>,
     /// Whether the minion is connected to a master.
     pub presence: Presence,
     /// The conditions of the minion's host, with the most serious first.
@@ -545,6 +577,13 @@ pub struct MinionView {
     /// `/v1/minions/{id}`, because the list of minions includes it once for all minions.
     #[serde(flatten)]
     pub coverage: Option<Coverage>,
+}
+
+impl MinionView {
+    /// Returns the name of the minion's master, or the names of all masters of a stock minion.
+    pub fn masters_text(&self) -> Option<String> {
+        if self.masters.is_empty() { self.master.clone() } else { Some(self.masters.join(", ")) }
+    }
 }
 
 /// The status of the cluster, as seen by the responding master.
@@ -657,6 +696,10 @@ pub struct MemberStatus {
     /// unreachable.
     #[serde(default)]
     pub level: Option<u32>,
+    /// The status of this master's ports for stock minions. Absent if the master is unreachable, or
+    /// does not have `salt_gateway: true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayPorts>,
     /// The reason why this master's kernel rejects the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,

@@ -25,6 +25,10 @@ pub const MOVES_MAX: usize = 500;
 /// allows for waiting in the new master's queue.
 pub const MOVE_WITHIN_MS: u64 = 10_000;
 
+/// The reason why a stock minion is not moved.
+pub const STOCK_CANNOT_MOVE: &str =
+    "a stock minion cannot be told to move; change `master` in its configuration";
+
 /// A request to move minions to another master, or to check on their progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -24,6 +24,9 @@ pub const USER_DATA_BYTES_MAX: usize = 16 << 10;
 /// The path on a master's session port under which each binary is found by its SHA-256.
 pub const DOWNLOAD_PATH: &str = "/minion";
 
+/// The beginning of every script, which defines its functions.
+const SCRIPT_HEAD: &str = include_str!("bootstrap.sh");
+
 /// The file in which cloud-init saves the script.
 const SCRIPT_PATH: &str = "/var/lib/cloud/saltern-bootstrap.sh";
 
@@ -135,6 +138,29 @@ impl Bootstrap {
         }
         Self { masters, ca_fingerprint, binaries }
     }
+
+    /// Returns a POSIX shell script that downloads the minion, and runs its subcommand `command`
+    /// with `input` on standard input. The script fails if there is no binary for its host.
+    pub fn script(&self, command: &str, input: &Value) -> String {
+        format!(
+            "{SCRIPT_HEAD}\n{}{}",
+            self.download_lines(&self.masters),
+            call_lines(command, input)
+        )
+    }
+
+    /// Returns the lines of a script that download the minion from one of `masters`.
+    fn download_lines(&self, masters: &[Address]) -> String {
+        let mut script = "case $(uname -m) in\n".to_owned();
+        for (architecture, sha256) in &self.binaries {
+            script += &format!("  {architecture}) sha256={sha256} ;;\n");
+        }
+        script += "  *) sha256= ;;\nesac\ndownload";
+        for master in masters {
+            script += &format!(" 'http://{master}{DOWNLOAD_PATH}'");
+        }
+        script + "\n"
+    }
 }
 
 impl MachineBootstrap {
@@ -199,7 +225,7 @@ impl MachineBootstrap {
     /// Returns the script, which first runs the script `custom` if there is one.
     fn script_with(&self, custom: Option<&str>) -> Result<String, BootstrapError> {
         let masters = self.masters()?;
-        let mut script = include_str!("bootstrap.sh").to_owned() + "\n";
+        let mut script = format!("{SCRIPT_HEAD}\n");
         if let Some(custom) = custom {
             script += &format!("run_script '{}'\n", custom.replace('\'', r"'\''"));
         }
@@ -209,18 +235,9 @@ impl MachineBootstrap {
                 return Err(BootstrapError::NoBinary);
             }
 
-            script += "case $(uname -m) in\n";
-            for (architecture, sha256) in &self.bootstrap.binaries {
-                script += &format!("  {architecture}) sha256={sha256} ;;\n");
-            }
-            script += "  *) sha256= ;;\nesac\ndownload";
-            for master in &masters {
-                script += &format!(" 'http://{master}{DOWNLOAD_PATH}'");
-            }
-            script += "\n";
+            script += &self.bootstrap.download_lines(&masters);
         }
 
-        // The JSON is one line, so it cannot end the here-document.
         let input = json!(InstallInput {
             id: self.id.clone(),
             masters,
@@ -229,7 +246,7 @@ impl MachineBootstrap {
             minion: self.minion.clone(),
             grains: self.grains.clone(),
         });
-        Ok(script + &format!("\"$program\" install <<'END'\n{}\nEND\n", ascii_json(&input)))
+        Ok(script + &call_lines("install", &input))
     }
 
     /// Returns the addresses at which this machine reaches the masters.
@@ -248,6 +265,12 @@ impl MachineBootstrap {
         let parse = |value: &Value| Address::parse(value.as_str()?, Some(port)).ok();
         chosen.iter().map(|value| parse(value).ok_or_else(|| invalid(value))).collect()
     }
+}
+
+/// Returns the lines of a script that run the minion's subcommand `command` with `input`.
+fn call_lines(command: &str, input: &Value) -> String {
+    // The JSON is one line, so it cannot end the here-document.
+    format!("\"$program\" {command} <<'END'\n{}\nEND\n", ascii_json(input))
 }
 
 /// Returns whether cloud-init handles `custom` as a part of an archive. Archives do not nest.

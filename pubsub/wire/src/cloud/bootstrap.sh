@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs and starts the Saltern minion. Keep this script private: it has an enrolment token.
+# Installs and starts the Saltern minion. Keep this script private if it has an enrolment token.
 set -eu
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 program=saltern-minion

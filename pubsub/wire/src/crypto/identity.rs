@@ -125,7 +125,8 @@ macro_rules! hex_bytes {
             type Err = HexError;
             fn from_str(text: &str) -> Result<Self, HexError> {
                 let mut bytes = [0; $len];
-                hex::decode_to_slice(text, &mut bytes).map_err(|_| HexError {
+                // Salt separates the bytes of a fingerprint with colons.
+                hex::decode_to_slice(text.replace(':', ""), &mut bytes).map_err(|_| HexError {
                     text: text.chars().take(80).collect(),
                     digits: $len * 2,
                 })?;

@@ -54,6 +54,13 @@ pub fn of(settings: &Settings) -> Map {
     options
 }
 
+/// Returns the value of every option that a minion takes from its master, including the defaults.
+/// `cluster` has the cluster's options, as [`of`] returns them.
+pub fn for_minions(cluster: &Map) -> Map {
+    let value = |name: &str| cluster.get(name).unwrap_or(&DEFAULTS[name]).clone();
+    REPLACED.into_iter().chain(COMBINED).map(|name| (name.to_owned(), value(name))).collect()
+}
+
 /// Returns the path of the top file in an environment, given the value of the option `state_top`.
 pub fn top_file_path(state_top: Option<&str>) -> &str {
     let path = state_top.unwrap_or("top.sls");

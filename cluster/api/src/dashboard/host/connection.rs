@@ -55,7 +55,7 @@ pub(in crate::dashboard) fn body(host: &Host, history: &[ConnectionChange]) -> M
     let content = html! {
         dl class="facts small" {
             (fact("Status", presence_name(minion.presence)))
-            (fact("Master", minion.master.as_deref().unwrap_or(NO_VALUE)))
+            (fact("Master", minion.masters_text().as_deref().unwrap_or(NO_VALUE)))
             @if let Some(since) = minion.since {
                 (fact("Since", timestamp_with_age(since, host.now)))
             }
@@ -64,6 +64,7 @@ pub(in crate::dashboard) fn body(host: &Host, history: &[ConnectionChange]) -> M
             }
             (fact("Round trip", round_trip.as_deref().unwrap_or(NO_VALUE)))
             (fact("Version", minion.version.as_deref().unwrap_or(NO_VALUE)))
+            @if let Some(report) = minion.stock { (fact("Configuration", report.config_text())) }
             @if let Some(jid) = minion.last_job { (fact("Last job", job_link(jid))) }
         }
         (history_section(history))

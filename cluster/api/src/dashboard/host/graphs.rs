@@ -59,8 +59,8 @@ pub(in crate::dashboard) fn body(
                         (age(summary.sampled, host.now)) "."
                     },
                     None => {
-                        "This host has not reported any statistics. It does so unless its "
-                        "configuration has " (code("statistics: false")) "."
+                        "This host has not reported any statistics. It does so unless it is a "
+                        "stock minion or its configuration has " (code("statistics: false")) "."
                     },
                 }
             }

@@ -234,6 +234,7 @@ fn facts(host: &Host) -> Markup {
             (fact("Condition", condition_badges(health)))
             (fact("Last state run", last_run(health, host.now)))
             (fact("Connection", connection_status(host)))
+            @if !health.kind.is_native() { (fact("Minion", health.kind.to_string())) }
             (fact("OS", health.os.as_deref().unwrap_or(NO_VALUE)))
             (fact("Address", health.address.as_deref().unwrap_or(NO_VALUE)))
             @if !health.labels.is_empty() { (fact("Labels", label_list(&health.labels))) }
@@ -256,7 +257,7 @@ fn connection_status(host: &Host) -> Markup {
         } @else {
             (badge(tone, presence_name(minion.presence)))
         }
-        @if let Some(master) = &minion.master { (preposition) (master) }
+        @if let Some(master) = minion.masters_text() { (preposition) (master) }
         @if let Some(since) = minion.since { " " span class="soft" { (age(since, host.now)) } }
         " " (coverage_warning(minion.coverage).unwrap_or_default())
     }

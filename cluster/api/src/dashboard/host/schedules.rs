@@ -110,6 +110,11 @@ async fn last_answer(
 /// Renders the schedules with their runs, and the beacons with their events.
 pub(in crate::dashboard) fn body(viewer: &Viewer, host: &Host, activity: &Activity) -> Markup {
     let ask = |function: &str, definitions: Option<&Definitions>| {
+        if !host.minion.kind.is_native() {
+            let list = if function == SCHEDULE_STATUS { "schedule.list" } else { "beacons.list" };
+            return html! { p class="hint" { "On a stock minion, run " (code(list)) "." } };
+        }
+
         let path = Path::new("/ui/run").query("target", host.id()).query("function", function);
         html! {
             p class="hint" {

@@ -14,6 +14,7 @@ mod drift;
 mod events;
 mod files;
 mod freezes;
+mod gateway;
 mod health;
 mod machines;
 mod moves;
@@ -137,6 +138,7 @@ impl Metrics {
         regions::register(&mut registry, api);
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
+        gateway::register(&mut registry, api);
         remote_write::register(&mut registry, api);
         files::register(&mut registry, api);
         events::register(&mut registry, api);

@@ -23,12 +23,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     // The fan-out is the socket that publishes a job to all minions at once.
     let help = "The number of minions that cannot reach this master's broadcast (fan-out) socket \
                 and therefore receive every job over their own session";
-    register_gauge(
-        registry,
-        "sessions_without_fanout",
-        help,
-        api.sessions.roster().without_fanout().len(),
-    );
+    let without_fanout = api.sessions.roster().without_fanout();
+
+    // Stock minions never use the fan-out, so they lack nothing.
+    let is_native = |number: &u32| !api.consensus.tables().is_stock(saltern_wire::Ordinal(*number));
+    let native = without_fanout.iter().filter(is_native).count();
+    register_gauge(registry, "sessions_without_fanout", help, native as u64);
 
     let moves = api.sessions.moves();
     let arrivals: Family<MoveReasonLabel, Counter> = Family::default();

@@ -15,6 +15,7 @@ use saltern_wire::agent::{AgentReport, MinionProblems};
 use saltern_wire::api::Presence as Presentness;
 use saltern_wire::cast;
 use saltern_wire::io::TransportStatus;
+use saltern_wire::stock::StockReport;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -131,6 +132,23 @@ impl PresenceChange {
     /// Returns the minions that changed masters, as `(minion, old master, new master)`.
     pub fn moved(&self) -> impl Iterator<Item = (&MinionId, MasterId, MasterId)> {
         self.steps().filter_map(|(minion, step)| Some((minion, step.from?, step.to?)))
+    }
+
+    /// Records the transition that the start or the end of `session` has caused. A stock minion
+    /// moves only in failover mode. Otherwise it has just gained or lost one of its masters.
+    fn note_session(
+        &mut self,
+        session: &AttachedMinion,
+        from: Option<MasterId>,
+        to: Option<MasterId>,
+    ) {
+        let uses_several = session
+            .agent
+            .stock
+            .is_some_and(|stock| stock.config.is_none_or(|config| !config.failover));
+        if !uses_several || from.is_none() || to.is_none() {
+            self.note(session.minion.clone(), from, to);
+        }
     }
 
     pub(super) fn steps(&self) -> impl Iterator<Item = (&MinionId, &PresenceTransition)> {
@@ -256,11 +274,12 @@ impl PresenceTable {
     pub fn attach(&mut self, session: AttachedMinion) -> PresenceChange {
         let minion = session.minion.clone();
         let from = self.master_of(&minion);
+        let mut change = PresenceChange::default();
+        change.note_session(&session, from, Some(self.own));
+
         self.departures.remove(&minion);
         self.sessions.insert(minion.clone(), session);
         self.mark_changed(&minion);
-        let mut change = PresenceChange::default();
-        change.note(minion, from, Some(self.own));
         change
     }
 
@@ -306,6 +325,12 @@ impl PresenceTable {
     pub fn agents_elsewhere(&self, minion: &MinionId, now: Duration) -> Vec<AgentReport> {
         let responsive = self.peers.values().filter(|peer| has_recent_update(peer, now));
         responsive.filter_map(|peer| Some(peer.sessions.get(minion)?.agent.clone())).collect()
+    }
+
+    /// Returns whether `minion` is also attached to a responsive master with a lower id.
+    pub fn is_at_lower_master(&self, minion: &MinionId, now: Duration) -> bool {
+        let mut lower = self.peers.range(..self.own).map(|(_, peer)| peer);
+        lower.any(|peer| has_recent_update(peer, now) && peer.sessions.contains_key(minion))
     }
 
     /// Applies a presence update from the master `from`. Returns the response for the sender and
@@ -362,11 +387,11 @@ impl PresenceTable {
             let before = self.master_of(&minion);
             self.departures.remove(&minion);
             if let Some(peer) = self.peers.get_mut(&from) {
-                peer.sessions.insert(minion.clone(), session);
+                peer.sessions.insert(minion.clone(), session.clone());
             }
 
             let after = self.master_of(&minion);
-            change.note(minion, before, after);
+            change.note_session(&session, before, after);
         }
 
         for Departure { minion, at, reboot } in departures {
@@ -559,6 +584,41 @@ impl PresenceTable {
         u64::try_from(seats.len()).ok()
     }
 
+    /// Returns the number of stock minions among the sessions that `master` last reported,
+    /// counting only those whose status `matches`.
+    pub fn count_stock_sessions(
+        &self,
+        master: MasterId,
+        matches: impl Fn(&StockReport) -> bool,
+    ) -> u64 {
+        let sessions = self.attached_to(master);
+        sessions.filter_map(|session| session.agent.stock).filter(matches).count() as u64
+    }
+
+    /// Returns the number of stock minions that are attached both to `master` and to another
+    /// responsive master.
+    pub fn shared_sessions_of(&self, master: MasterId, now: Duration) -> u64 {
+        let is_shared = |session: &&AttachedMinion| {
+            self.stock_reports(&session.minion, now).keys().any(|other| *other != master)
+        };
+        self.attached_to(master).filter(is_shared).count() as u64
+    }
+
+    /// Returns the responsive masters to which `minion` is attached as a stock minion, with the
+    /// status that each has found.
+    pub fn stock_reports(
+        &self,
+        minion: &MinionId,
+        now: Duration,
+    ) -> BTreeMap<MasterId, StockReport> {
+        let peers = self.peers.iter().filter(|(_, peer)| has_recent_update(peer, now));
+        let masters = peers.map(|(id, peer)| (*id, &peer.sessions));
+        masters
+            .chain([(self.own, &self.sessions)])
+            .filter_map(|(id, sessions)| Some((id, sessions.get(minion)?.agent.stock?)))
+            .collect()
+    }
+
     /// Returns the number of masters whose sessions are currently known, and the total number of
     /// masters. Both include this master.
     pub fn coverage(&self, now: Duration) -> Coverage {
@@ -576,6 +636,13 @@ impl PresenceTable {
             .filter(|peer| has_recent_update(peer, now))
             .flat_map(|peer| peer.sessions.keys());
         self.sessions.keys().chain(peers).cloned().collect()
+    }
+
+    /// Returns the sessions that `master` last reported.
+    fn attached_to(&self, master: MasterId) -> impl Iterator<Item = &AttachedMinion> {
+        let of_peer = self.peers.get(&master).map(|peer| &peer.sessions);
+        let sessions = if master == self.own { Some(&self.sessions) } else { of_peer };
+        sessions.into_iter().flat_map(BTreeMap::values)
     }
 
     /// Returns the master that `minion` is attached to. This master takes precedence, and otherwise
@@ -607,7 +674,7 @@ impl PresenceTable {
         if after.is_none() {
             self.departures.insert(minion.clone(), (master, at, session.agent.reboot));
         }
-        change.note(minion.clone(), before, after);
+        change.note_session(session, before, after);
     }
 
     /// Marks the session of `minion` as changed, so that the next update to every peer includes it.

@@ -319,3 +319,21 @@ fn a_reboot_that_is_announced_just_before_the_departure_reaches_the_other_master
 
     assert_eq!(two.where_is(&minion("a"), SECOND).reboot, reboot);
 }
+
+#[test]
+fn a_stock_minion_on_all_masters_arrives_once_and_never_moves() {
+    let [mut first, mut second] = tables();
+    let web = minion("web");
+    let mut session = session_of("web", 1);
+    session.agent.stock = Some(StockReport::default());
+
+    first.attach(session.clone());
+    assert_eq!(arrived(&sync(&mut first, &mut second, SECOND)), [web.clone()].into());
+    assert!(second.attach(session).is_empty());
+    assert_eq!(second.stock_reports(&web, SECOND).len(), 2);
+    assert_eq!(second.connected(SECOND).len(), 1);
+
+    assert!(second.detach(&web, at(2)).is_empty());
+    first.detach(&web, at(3));
+    assert_eq!(lost(&sync(&mut first, &mut second, SECOND)), [web].into());
+}

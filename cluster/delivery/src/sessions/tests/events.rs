@@ -42,7 +42,8 @@ async fn a_lagging_master_names_the_current_number_without_a_log_entry() {
     let lagging = &cluster.masters[1].consensus;
     let ordinal = lagging.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
     let event = NumberedEvent { number: 2, age_ms: 0, event: MinionEvent::new("a", json!(2)) };
-    let calls = vec![MinionEvents { minion: ordinal, events: vec![event], throttled: false }];
+    let calls =
+        vec![MinionEvents { minion: ordinal, events: vec![event], throttled: false, copy: None }];
     lagging.start_lagging();
     cluster.masters[0].consensus.apply(Command::Minion(MinionCommand::Events { calls }), None);
     let proposed = lagging.proposed_commands().len();

@@ -175,7 +175,7 @@ fn by_files(thief: &SocketMasters) -> Result<()> {
 
     let push = FileUploadPart {
         path: "../../minion-1/files/x".into(),
-        id: files,
+        id: Some(files),
         offset: 0,
         part: ObjectPart { size: 2, body: vec![1] },
     };

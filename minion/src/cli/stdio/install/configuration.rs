@@ -104,6 +104,12 @@ impl Configuration {
         text.lines().any(|line| line == format!("id: {}", json!(id.as_str())))
     }
 
+    /// Returns whether another file than `own_file` has the key `shadow`, on the host whose root
+    /// directory is `root`.
+    pub(super) fn sets_shadow_outside(root: &Path, own_file: &Path) -> bool {
+        Configured::from_dir_without(&root.join(DIR), &[own_file.into()]).keys.shadow.is_some()
+    }
+
     /// Deletes the token and the settings on the host whose root directory is `root`.
     pub(super) fn remove(root: &Path) -> Result<(), InstallError> {
         files::remove(&root.join(DIR).join(TOKEN_FILE))?;

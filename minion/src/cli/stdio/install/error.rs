@@ -2,6 +2,7 @@
 
 use crate::dir::DataDirError;
 use saltern_wire::MinionId;
+use saltern_wire::stock::MinionKind;
 use std::io;
 use std::path::PathBuf;
 
@@ -69,6 +70,21 @@ pub(super) enum InstallError {
 
     #[error("cannot stop the agent: {0}")]
     Stop(String),
+
+    #[error(
+        "the stock minion does not run as salt-minion.service, so it could not be stopped; start \
+         it as that service"
+    )]
+    NoStockService,
+
+    #[error("a file in /etc/saltern sets `shadow`, which an adoption controls; remove that key")]
+    OwnShadow,
+
+    #[error("jobs of the {0} minion are still running on this host; wait for them, or kill them")]
+    JobsRunning(MinionKind),
+
+    #[error(transparent)]
+    SaltConfig(#[from] saltern_salt_config::ReadError),
 
     #[error(transparent)]
     DataDir(#[from] DataDirError),

@@ -6,6 +6,7 @@
 //! **Invariant.** An installation replaces only files that an installation has written. It uses a
 //! program, a unit or a setting that a package or an operator has provided, or it refuses.
 
+pub(in crate::cli) mod adopt;
 mod configuration;
 mod error;
 mod exclusion;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-const UNIT_NAME: &str = "saltern-minion.service";
+pub(super) const UNIT_NAME: &str = "saltern-minion.service";
 
 /// The log of an agent that runs as a background process.
 const BACKGROUND_LOG: &str = "/var/log/saltern-minion.log";
@@ -146,7 +146,7 @@ impl Service {
     }
 }
 
-async fn systemctl(arguments: &[&str]) -> Result<Vec<u8>, InstallError> {
+pub(super) async fn systemctl(arguments: &[&str]) -> Result<Vec<u8>, InstallError> {
     run("systemctl", arguments).await
 }
 

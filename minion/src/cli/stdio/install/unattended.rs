@@ -16,20 +16,16 @@ use saltern_pubsub::stdio::print_error;
 use saltern_tunnel::install::InstallStart;
 use saltern_wire::MinionId;
 use saltern_wire::cloud::bootstrap::InstallInput;
+use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::process::ExitCode;
 
 /// The directory whose lock makes these commands run one after the other.
-const LOCK_DIR: &str = "/run/saltern-install";
+pub(super) const LOCK_DIR: &str = "/run/saltern-install";
 
 /// Installs this program as the JSON on standard input describes, and starts the agent.
 pub(in crate::cli) fn install() -> Result<ExitCode, MinionCliError> {
-    let input: InstallInput = serde_json::from_reader(std::io::stdin()).map_err(|error| {
-        MinionCliError::other(format!(
-            "cannot read the description of the installation: {error}; use a minion of the \
-             masters' version"
-        ))
-    })?;
+    let input: InstallInput = read_input()?;
     enter().map_err(MinionCliError::other)?;
 
     let start = InstallStart {
@@ -60,8 +56,18 @@ pub(in crate::cli) fn uninstall(id: &MinionId) -> Result<ExitCode, MinionCliErro
     Ok(ExitCode::SUCCESS)
 }
 
+/// Reads the JSON document on standard input.
+pub(super) fn read_input<T: DeserializeOwned>() -> Result<T, MinionCliError> {
+    serde_json::from_reader(std::io::stdin()).map_err(|error| {
+        MinionCliError::other(format!(
+            "cannot read the description of the installation: {error}; use a minion of the \
+             masters' version"
+        ))
+    })
+}
+
 /// Checks that root is calling, adopts the environment of the service, and creates [`LOCK_DIR`].
-fn enter() -> Result<(), InstallError> {
+pub(super) fn enter() -> Result<(), InstallError> {
     require_root()?;
     super::super::run_as_service().map_err(files::write_error(Path::new("/")))?;
     files::create_dir(Path::new(LOCK_DIR), 0o700)

@@ -275,6 +275,9 @@ fn member_fields(member: &MemberStatus) -> Value {
         "api": member.endpoints.api,
     });
 
+    if let Some(ports) = &member.gateway {
+        fields["gateway"] = ports.to_string().into();
+    }
     if let Some(files) = &member.files {
         fields["files"] = files.to_string().into();
         if !files.problems.is_empty() {
@@ -322,6 +325,7 @@ mod tests {
             version: reachable.then(|| "0.1.0".into()),
             level: reachable.then_some(2),
             congestion_refusal: None,
+            gateway: None,
         }
     }
 

@@ -39,6 +39,9 @@ const DESCRIPTORS_BASE: u64 = 2_048;
 /// and one for its subscription to broadcasts.
 const DESCRIPTORS_PER_MINION: u64 = 2;
 
+/// The same on a master with a gateway, which sets four more aside for its ports.
+const DESCRIPTORS_WITH_GATEWAY: u64 = 6;
+
 /// The difference between a master's clock and this machine's, in seconds, above which a warning is
 /// given. It is small because operators compare the timestamps in lists.
 const CLOCK_WARNING_S: u64 = 2;
@@ -673,7 +676,9 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
     }
 
     // After a failover, a single master may have to hold the connections of all minions.
-    let needed = DESCRIPTORS_BASE + DESCRIPTORS_PER_MINION * status.minions_accepted;
+    let has_gateway = status.members.iter().any(|member| member.gateway.is_some());
+    let per_minion = if has_gateway { DESCRIPTORS_WITH_GATEWAY } else { DESCRIPTORS_PER_MINION };
+    let needed = DESCRIPTORS_BASE + per_minion * status.minions_accepted;
     for (process, files_max) in &local.files_max {
         let text = format!(
             "saltern-master (process {process}) has a limit of {files_max} open files; it needs \

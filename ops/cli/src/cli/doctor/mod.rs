@@ -12,6 +12,7 @@
 mod ca_shares;
 mod congestion;
 mod disks;
+mod gateway;
 mod holds;
 mod hosts;
 mod judge;
@@ -186,6 +187,7 @@ pub(super) async fn examine(
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(minion_events::judge(&minions));
     findings.extend(transport::judge(&minions));
+    findings.extend(gateway::judge(&status.members, &minions));
     findings.extend(congestion::judge(&status.members, &minions));
 
     // The cluster works without statistics, so their failure must not end the examination.

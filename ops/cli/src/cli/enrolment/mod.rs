@@ -338,6 +338,8 @@ mod tests {
             source: None,
             decided: None,
             decided_by: None,
+            kind: Default::default(),
+            parked: None,
         };
         let check = |keys: &[KeyView]| needs_token(&id, Some(own), keys);
 

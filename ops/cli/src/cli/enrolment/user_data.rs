@@ -2,14 +2,12 @@
 //! another tool creates.
 
 use super::parse_master;
-use crate::cli::minion::install::advertised_masters;
+use crate::cli::minion::install::fetch_bootstrap;
 use crate::cli::{CliError, Session};
 use crate::output::Printable;
 use crate::output::table::Table;
 use saltern_wire::Value;
-use saltern_wire::api::ClusterStatus;
-use saltern_wire::binary::BinaryView;
-use saltern_wire::cloud::bootstrap::{Bootstrap, MachineBootstrap};
+use saltern_wire::cloud::bootstrap::MachineBootstrap;
 use saltern_wire::enrolment::{EnrolmentSecret, secret_id_of};
 use saltern_wire::io::Address;
 use serde_json::json;
@@ -59,15 +57,7 @@ impl UserDataArgs {
             return Ok(None);
         }
 
-        // A master that lags could name an older binary than the one that was just uploaded.
-        let mut client = session.client.clone();
-        client.set_consistent(true);
-        let binaries: Vec<BinaryView> = client.get("/v1/binaries", "").await?.value;
-        let status: ClusterStatus = client.get("/v1/cluster/status", "").await?.value;
-        let binaries = binaries.into_iter().map(|view| view.binary);
-        let bootstrap =
-            Bootstrap::new(advertised_masters(&status), status.ca_fingerprint, binaries);
-
+        let bootstrap = fetch_bootstrap(session).await?;
         let mut machine = MachineBootstrap::new(bootstrap, None, token.clone());
         machine.is_preinstalled = self.preinstalled;
         machine.grains = self.grain.into_iter().map(|(name, value)| (name, value.into())).collect();

@@ -91,17 +91,30 @@ pub(super) async fn inventory(args: InventoryArgs, session: &mut Session) -> Res
         return crate::cli::lookup::print_download(&path, session).await;
     }
 
-    let mut output = InventoryOutput { hosts: Vec::new(), counts: HostCounts::default() };
+    let (hosts, counts) = fetch_hosts(&filters, session).await?;
+    let output = InventoryOutput { hosts, counts };
+    Ok(session.screen.show_list(&output, "No hosts match.")?)
+}
+
+/// Returns all hosts that the query string `filters` selects, and their counts.
+///
+/// Fails if a request fails.
+pub(super) async fn fetch_hosts(
+    filters: &str,
+    session: &mut Session,
+) -> Result<(Vec<HostView>, HostCounts), CliError> {
+    let mut hosts = Vec::new();
+    let mut counts = HostCounts::default();
     let mut next = Some(0);
     while let Some(offset) = next {
         let parameters = format!("{filters}&limit={PAGE_MAX}&offset={offset}");
         let response = session.client.get("/v1/hosts", &parameters).await?;
         let page: HostPage = session.unwrap_response(response)?;
-        output.hosts.extend(page.hosts);
-        output.counts = page.counts;
+        hosts.extend(page.hosts);
+        counts = page.counts;
         next = page.next;
     }
-    Ok(session.screen.show_list(&output, "No hosts match.")?)
+    Ok((hosts, counts))
 }
 
 /// Prints the recent state runs of the minion `id`.

@@ -1,5 +1,6 @@
 //! `saltern minion`: inspects and manages the accepted minions.
 
+pub(super) mod adopt;
 mod binaries;
 mod health;
 pub(super) mod install;
@@ -85,6 +86,13 @@ pub enum MinionCommand {
     #[command(after_help = "Examples:\n  saltern minion install 'web-*' --roster-file roster\n  \
                             saltern minion install deploy@db-1.example.org --sudo")]
     Install(Box<install::InstallArgs>),
+    /// Replace stock salt-minions with Saltern's minion, or go back
+    ///
+    /// A job installs the new minion with the same id, grains and configuration. The command
+    /// compares both minions, and switches only the hosts on which they agree. It stops and
+    /// disables salt-minion there, but does not remove it. If the command is interrupted, run it
+    /// again. It needs the admin role.
+    Adopt(adopt::AdoptArgs),
     /// Upgrade minions to another binary, a few at a time
     ///
     /// The masters distribute the binary, which only an admin can upload. A host whose new agent
@@ -180,6 +188,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
         MinionCommand::GrainChanges { id } => health::grain_changes(&id, session).await?,
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
         MinionCommand::Install(args) => return install::run(*args, session).await,
+        MinionCommand::Adopt(args) => return adopt::run(args, session).await,
         MinionCommand::Upgrade(arguments) => return upgrade::run(arguments, session).await,
         MinionCommand::Binaries { action } => binaries::run(action, session).await?,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
@@ -215,12 +224,20 @@ fn format_thousands(number: usize) -> String {
 /// its version and its last job.
 fn describe_minion(minion: &MinionView) -> String {
     let connected = minion.presence == Presence::Connected;
-    let master = minion.master.as_ref().map(|master| {
-        if connected { master.clone() } else { format!("last connected to {master}") }
-    });
+    let master = minion
+        .masters_text()
+        .map(|master| if connected { master } else { format!("last connected to {master}") });
     let transport = minion.transport.as_ref().filter(|transport| !transport.is_default());
 
+    let misconfigured = minion
+        .stock
+        .filter(|report| report.config.is_some_and(|config| !config.lacking().is_empty()));
+
     let parts = [
+        (!minion.kind.is_native()).then(|| match misconfigured {
+            Some(report) => format!("stock ({})", style::paint(WARN, &report.config_text())),
+            None => "stock".into(),
+        }),
         minion.cloned.map(|_| CLONED.to_owned()),
         minion.storage_error.as_deref().map(|trouble| style::paint(BAD, &style::sanitize(trouble))),
         minion
@@ -313,11 +330,12 @@ impl Printable for MinionListOutput {
             let frozen = if minion.freezes.is_empty() { "" } else { ", frozen" };
             let held = if minion.hold.is_none() { "" } else { ", held" };
             let mut status = vec![format!("{presence}{frozen}{held}")];
+            status.extend((!minion.kind.is_native()).then(|| minion.kind.to_string()));
             status.extend(troubles(minion).map(str::to_owned));
             table.row([
                 minion.id.to_string(),
                 status.join(", "),
-                minion.master.clone().unwrap_or_default(),
+                minion.masters_text().unwrap_or_default(),
                 minion.transport.as_ref().map_or("", |transport| transport.kind.name()).to_owned(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(round_trip).unwrap_or_default(),
@@ -342,6 +360,11 @@ impl MinionOutput {
         map.shift_remove("id");
         map.shift_remove("masters_heard");
         map.shift_remove("masters_all");
+        if let Some(report) = self.0.stock {
+            map.shift_remove("stock");
+            map.shift_remove("master");
+            map.shift_insert(2, "configuration".into(), report.config_text().into());
+        }
         if let Some(since) = self.0.since {
             map.insert("since".into(), since.to_string().into());
         }
@@ -420,6 +443,9 @@ mod tests {
             problems: saltern_wire::agent::MinionProblems::default(),
             events_throttled: None,
             congestion_refusal: None,
+            kind: Default::default(),
+            stock: None,
+            masters: Vec::new(),
         }
     }
 

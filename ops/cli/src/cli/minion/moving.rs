@@ -266,6 +266,9 @@ mod tests {
             problems: saltern_wire::agent::MinionProblems::default(),
             events_throttled: None,
             congestion_refusal: None,
+            kind: Default::default(),
+            stock: None,
+            masters: Vec::new(),
         }
     }
 

@@ -6,6 +6,7 @@
 
 use crate::cli::CliError;
 use saltern_config_loader::salt::is_true;
+use saltern_salt_config::pki::{PKI_DIR_DEFAULT, below_root};
 use saltern_salt_config::{
     DIR_DEFAULT, ImportError, ReadError, Role, SaltConfig, TREES, expand_glob, read_yaml,
 };
@@ -226,12 +227,10 @@ impl SaltSettings {
 
     /// Returns the directory of Salt's keys. Fails if `pki_dir` or `root_dir` is not text.
     pub(super) fn pki_dir(&self) -> Result<PathBuf, CliError> {
-        let dir = self.path("pki_dir")?.unwrap_or_else(|| "/etc/salt/pki/master".into());
+        let dir = self.path("pki_dir")?.unwrap_or_else(|| PKI_DIR_DEFAULT.into());
         Ok(match self.path("root_dir")? {
-            Some(root) if !dir.starts_with(&root) => {
-                root.join(dir.strip_prefix("/").unwrap_or(&dir))
-            }
-            Some(_) | None => dir,
+            Some(root) => below_root(&root, &dir),
+            None => dir,
         })
     }
 

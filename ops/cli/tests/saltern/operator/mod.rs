@@ -142,6 +142,11 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let salt_config = tempfile::tempdir()?;
     std::fs::write(salt_config.path().join("minion"), "master: salt")?;
     let salt_dir = salt_config.path().display().to_string();
+    let pki_dir = salt_config.path().join("pki/master");
+    std::fs::create_dir_all(&pki_dir)?;
+    let master_key = Command::new("openssl").arg("genrsa").output()?.stdout;
+    std::fs::write(pki_dir.join("master.pem"), master_key)?;
+
     let closed_port = ["root@127.0.0.1", "--ssh-option", "Port=1", "--config-dir", &salt_dir];
     let freeze = ["freeze", "minion-1", "--reason", "repair"];
 
@@ -166,6 +171,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("files-diff", vec!["files", "diff", "--pillar"]),
         ("files-log", vec!["files", "log", "--pillar"]),
         ("import", vec!["import", &salt_dir, "--dry-run"]),
+        ("import-keys", vec!["import", &salt_dir, "--role", "keys", "--dry-run"]),
         ("freezes", freeze.to_vec()),
         ("freezes", vec!["freezes"]),
         ("unfreeze", vec!["unfreeze", "minion-1"]),
@@ -181,6 +187,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("job-why", vec!["job", "why", &jid]),
         ("job-why-minion", vec!["job", "why", &jid, "minion-1"]),
         ("mine-get", vec!["mine", "get", "*", "test.ping"]),
+        ("minion-adopt", vec!["minion", "adopt", "minion-1"]),
         ("minion-binaries", vec!["minion", "binaries", "upload", "/bin/sh"]),
         ("minion-binaries", vec!["minion", "binaries"]),
         ("minion-grain-changes", vec!["minion", "grain-changes", "minion-1"]),
@@ -243,6 +250,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("drill-run", vec!["drill", "report", "latest", "--reports", &reports]),
         ("doctor", vec!["doctor", "--no-local"]),
         ("debug-bundle", vec!["debug", "bundle", &bundle, "--data-dir", &data]),
+        ("gateway-init", vec!["gateway", "init"]),
+        ("gateway-status", vec!["gateway", "status"]),
     ];
 
     // Some commands print a valid document but exit with another code than 0. The plan is for a

@@ -23,7 +23,7 @@ const FULL_FLEET: usize = 6_000;
 /// machine.
 const SMALL_FLEET: usize = 25;
 
-const LIMITS: [Limit; 25] = [
+const LIMITS: [Limit; 26] = [
     Limit("kib_per_minion", LimitKind::AtMost, 64.0, FULL_FLEET),
     Limit("ping_fleet_s_p99", LimitKind::AtMost, 2.0, FULL_FLEET),
     Limit("ping_elections", LimitKind::AtMost, 0.0, FULL_FLEET),
@@ -49,11 +49,16 @@ const LIMITS: [Limit; 25] = [
     Limit("minion_rss_mib", LimitKind::AtMost, 12.0, SMALL_FLEET),
     Limit("minion_start_s", LimitKind::AtMost, 0.3, SMALL_FLEET),
     Limit("returns_acked_per_s", LimitKind::AtLeast, 1_000.0, SMALL_FLEET),
+    Limit("stock_frozen_answered_s", LimitKind::AtMost, 10.0, 1),
 ];
 
 /// The factor by which Saltern should outperform stock Salt, by the name of the measurement.
-const RATIOS: [(&str, f64); 3] =
-    [("cli_ping_25_ms", 20.0), ("returns_acked_per_s", 100.0), ("minion_rss_mib", 6.0)];
+const RATIOS: [(&str, f64); 4] = [
+    ("cli_ping_25_ms", 20.0),
+    ("returns_acked_per_s", 100.0),
+    ("minion_rss_mib", 6.0),
+    ("stock_apply_cpu_ms", 10.0),
+];
 
 /// Returns `figure` with its performance goal attached, if a goal applies to its number of minions.
 /// A measurement of another product is judged by its ratio to Saltern.

@@ -8,6 +8,7 @@
 //!   black_hole ── cuts a master off without closing its connections
 //!   small      ── a few real minion processes, driven through the command line
 //!   salt       ── the same small workload on stock Salt, with --peers
+//!   stock      ── stock minions on our masters and, with --peers, on Salt's
 //!   statistics ── the cost of host statistics, and the speed of the web UI
 //!   goals      ── the performance goals that are printed next to the measurements
 //! ```
@@ -26,6 +27,7 @@ mod goals;
 mod salt;
 mod small;
 mod statistics;
+mod stock;
 pub(crate) mod testbed;
 mod work;
 
@@ -60,12 +62,14 @@ pub enum Part {
     Restart,
     /// A few real minion processes: start-up time, memory and command-line latency
     Small,
+    /// A few stock minions: the masters' processor time per state.apply, and a frozen master
+    Stock,
     /// The cost of statistics on masters and hosts, and the time that pages take
     Statistics,
 }
 
 /// All measurements of the fleet benchmark, in the order in which they are taken.
-const ALL_PARTS: [Part; 12] = [
+const ALL_PARTS: [Part; 13] = [
     Part::Memory,
     Part::Attach,
     Part::Ping,
@@ -77,6 +81,7 @@ const ALL_PARTS: [Part; 12] = [
     Part::Drain,
     Part::Restart,
     Part::Small,
+    Part::Stock,
     Part::Statistics,
 ];
 
@@ -101,7 +106,7 @@ pub struct Arguments {
     /// Number of rounds of each fault [default: 3, with --quick 1]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=50))]
     pub rounds: Option<u32>,
-    /// Also run the small workload on stock Salt, installed from PyPI into its own directory
+    /// Also run the parts small and stock on stock Salt, installed from PyPI into its own directory
     #[arg(long)]
     pub peers: bool,
     /// Parent of the masters' and minions' data directories, which selects the disk to measure
@@ -117,7 +122,9 @@ pub struct Arguments {
 
 impl Arguments {
     fn wants(&self, part: Part) -> bool {
-        if self.only.is_empty() { ALL_PARTS.contains(&part) } else { self.only.contains(&part) }
+        // Salt is installed only on request.
+        let by_default = part != Part::Stock || self.peers;
+        if self.only.is_empty() { by_default } else { self.only.contains(&part) }
     }
 
     fn minions(&self) -> usize {
@@ -157,7 +164,8 @@ impl Arguments {
 /// time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
-    let has_own_cluster = |part: &Part| matches!(part, Part::Small | Part::Statistics);
+    let has_own_cluster =
+        |part: &Part| matches!(part, Part::Small | Part::Stock | Part::Statistics);
     if ALL_PARTS.iter().any(|part| !has_own_cluster(part) && arguments.wants(*part)) {
         let mut testbed = Testbed::lay(arguments, &dir.path().join("fleet")).await?;
         measure_with_swarm(arguments, &mut testbed).await?;
@@ -169,6 +177,10 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         if arguments.peers {
             salt::compare(arguments, &dir.path().join("salt"), &ours)?;
         }
+    }
+
+    if arguments.wants(Part::Stock) {
+        stock::measure(arguments, &dir.path().join("stock")).await?;
     }
 
     if arguments.wants(Part::Statistics) {

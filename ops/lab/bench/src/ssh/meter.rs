@@ -4,7 +4,8 @@
 //! its parent when the parent reaps it. This process adopts all orphans, so that no time is lost,
 //! such as that of an SSH connection that stays open in the background.
 
-use procfs::process::{Process, Stat, all_processes};
+use crate::processes::{reaped_ticks, ticks, tree};
+use procfs::process::Process;
 use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, waitpid};
 use std::time::Duration;
 
@@ -49,28 +50,10 @@ fn descendant_ticks() -> anyhow::Result<u64> {
     let own_id = getpid().as_raw_pid();
 
     // The times of each zombie would be rounded down separately, so the zombies are reaped first.
-    for zombie in processes()?.iter().filter(|stat| stat.ppid == own_id && stat.state == 'Z') {
+    for zombie in tree(own_id)?.iter().filter(|stat| stat.ppid == own_id && stat.state == 'Z') {
         waitpid(Pid::from_raw(zombie.pid), WaitOptions::NOHANG)?;
     }
 
-    let processes = processes()?;
-    let mut ticks = reaped_ticks(&Process::myself()?.stat()?);
-    let mut parents = vec![own_id];
-    while let Some(parent) = parents.pop() {
-        for child in processes.iter().filter(|stat| stat.ppid == parent) {
-            ticks += child.utime + child.stime + reaped_ticks(child);
-            parents.push(child.pid);
-        }
-    }
-    Ok(ticks)
-}
-
-/// Returns the ticks of the children that `process` has reaped.
-fn reaped_ticks(process: &Stat) -> u64 {
-    (process.cutime + process.cstime).unsigned_abs()
-}
-
-/// Returns the status of every process on this machine.
-fn processes() -> anyhow::Result<Vec<Stat>> {
-    Ok(all_processes()?.flatten().filter_map(|process| process.stat().ok()).collect())
+    let descendants: u64 = tree(own_id)?.iter().skip(1).map(ticks).sum();
+    Ok(descendants + reaped_ticks(&Process::myself()?.stat()?))
 }

@@ -8,6 +8,7 @@ mod ping;
 mod report;
 
 pub(in crate::cli) use report::HostReport;
+pub(super) use report::{clean, summarize};
 
 use super::{CliError, Session};
 use crate::cli::enrolment::parse_master;
@@ -20,9 +21,12 @@ use report::{InstallReport, Stage};
 use saltern_ssh::login::Programs;
 use saltern_ssh::roster::Host;
 use saltern_wire::api::ClusterStatus;
+use saltern_wire::binary::BinaryView;
+use saltern_wire::cloud::bootstrap::Bootstrap;
 use saltern_wire::duration;
 use saltern_wire::io::Address;
 use saltern_wire::master::MasterState;
+use saltern_wire::text::plural;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -107,8 +111,28 @@ async fn install_all(
         })
         .buffer_unordered(parallel_max)
         .collect::<Vec<HostReport>>();
-    let mut work = std::pin::pin!(work);
 
+    let title = format!("Installing the minion on {}", plural(hosts.len(), "host"));
+    let rows = || {
+        let stages = stages.borrow();
+        hosts.iter().zip(stages.iter()).map(|(host, stage)| stage.row(&host.id)).collect()
+    };
+    let (reports, signal_code) = follow_hosts(work, &title, rows, &installer.stop, session).await?;
+    Ok((InstallReport::new(reports), signal_code))
+}
+
+/// Waits for `work`, and meanwhile shows the `rows` of its hosts under `title`. A signal cancels
+/// `stop`, and its exit code is returned too.
+///
+/// Fails if the output cannot be written.
+pub(super) async fn follow_hosts<T>(
+    work: impl Future<Output = T>,
+    title: &str,
+    rows: impl Fn() -> Vec<Row>,
+    stop: &CancellationToken,
+    session: &mut Session,
+) -> Result<(T, Option<u8>), CliError> {
+    let mut work = std::pin::pin!(work);
     let mut display = ProgressDisplay::default();
     let mut frames = tokio::time::interval(FRAME_INTERVAL);
     let mut signal = termination_signal();
@@ -117,35 +141,43 @@ async fn install_all(
         tokio::select! {
             reports = &mut work => {
                 // In a log, every host should have its last line.
-                display.show(&frame(hosts, &stages.borrow()), &mut session.screen)?;
-                return Ok((InstallReport::new(reports), signal_code));
+                display.show(&frame(title, rows()), &mut session.screen)?;
+                return Ok((reports, signal_code));
             }
-            // The hosts still have to revoke their tokens, so the loop goes on.
+            // The hosts still have to clean up, so the loop goes on.
             code = &mut signal, if signal_code.is_none() => {
                 signal_code = Some(code);
-                installer.stop.cancel();
+                stop.cancel();
             }
             _ = frames.tick() => {
-                let frame = frame(hosts, &stages.borrow());
+                let frame = frame(title, rows());
                 display.show(&frame, &mut session.screen)?;
             }
         }
     }
 }
 
-/// Returns the progress display for `hosts`, each of which is at the stage in the same position.
-fn frame(hosts: &[Host], stages: &[Stage]) -> Frame {
-    let plural = if hosts.len() == 1 { "" } else { "s" };
-    let title = format!("Installing the minion on {} host{plural}", hosts.len());
-    let rows: Vec<Row> =
-        hosts.iter().zip(stages).map(|(host, stage)| stage.row(&host.id)).collect();
-
+/// Returns the progress display, in which each host has one of the `rows`.
+fn frame(title: &str, rows: Vec<Row>) -> Frame {
     // A terminal may have room for only some of the rows, so count those that have ended.
     let count = |mark: Mark| rows.iter().filter(|row| row.mark == mark).count();
     let failed = count(Mark::Failed);
     let ended = count(Mark::Succeeded) + failed;
     let note = (ended > 0).then(|| format!("{ended} of {} done, {failed} failed", rows.len()));
-    Frame { title, rows, notes: Vec::from_iter(note) }
+    Frame { title: title.into(), rows, notes: Vec::from_iter(note) }
+}
+
+/// Returns the information with which a host finds the masters and downloads its minion.
+///
+/// Fails if a request fails.
+pub(in crate::cli) async fn fetch_bootstrap(session: &Session) -> Result<Bootstrap, CliError> {
+    // A master that lags could name an older binary than the one that was just uploaded.
+    let mut client = session.client.clone();
+    client.set_consistent(true);
+    let binaries: Vec<BinaryView> = client.get("/v1/binaries", "").await?.value;
+    let status: ClusterStatus = client.get("/v1/cluster/status", "").await?.value;
+    let binaries = binaries.into_iter().map(|view| view.binary);
+    Ok(Bootstrap::new(advertised_masters(&status), status.ca_fingerprint, binaries))
 }
 
 /// Returns the addresses for sessions of the masters that have finished joining.
@@ -154,7 +186,8 @@ pub(in crate::cli) fn advertised_masters(status: &ClusterStatus) -> Vec<Address>
     members.map(|member| member.endpoints.session.clone()).collect()
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+/// Parses the value of `--connect-timeout`.
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = duration::parse(text).map_err(|error| error.to_string())?;
     if (Duration::from_secs(1)..=CONNECT_TIMEOUT_MAX).contains(&timeout) {
         Ok(timeout)

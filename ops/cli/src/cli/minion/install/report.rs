@@ -143,15 +143,8 @@ impl InstallReport {
         self.0.iter().any(|host| host.result == InstallResult::Failed).into()
     }
 
-    /// Returns a line such as `Hosts: 2 installed, 1 failed.`
     fn summary(&self) -> String {
-        let mut counts: BTreeMap<InstallResult, usize> = BTreeMap::new();
-        for host in &self.0 {
-            *counts.entry(host.result).or_default() += 1;
-        }
-
-        let parts = counts.iter().map(|(result, count)| format!("{count} {}", result.as_str()));
-        format!("Hosts: {}.", parts.collect::<Vec<_>>().join(", "))
+        summarize(self.0.iter().map(|host| host.result), InstallResult::as_str)
     }
 }
 
@@ -197,8 +190,22 @@ impl Printable for InstallReport {
     }
 }
 
+/// Counts the hosts' `results` in a line such as `Hosts: 2 installed, 1 failed.`
+pub(in crate::cli) fn summarize<T: Ord>(
+    results: impl Iterator<Item = T>,
+    name: fn(T) -> &'static str,
+) -> String {
+    let mut counts: BTreeMap<T, usize> = BTreeMap::new();
+    for result in results {
+        *counts.entry(result).or_default() += 1;
+    }
+
+    let parts = counts.into_iter().map(|(result, count)| format!("{count} {}", name(result)));
+    format!("Hosts: {}.", parts.collect::<Vec<_>>().join(", "))
+}
+
 /// Returns `text` as one line of bounded length that is safe to print.
-fn clean(text: &str) -> String {
+pub(in crate::cli) fn clean(text: &str) -> String {
     let line = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     style::sanitize(&line.chars().take(LINE_CHARS_MAX).collect::<String>())
 }

@@ -1,0 +1,228 @@
+//! Records the returns of stock minions: those of jobs, and those of runs that the minion has
+//! started itself, which get a job first.
+//!
+//! **Invariants.** An outcome depends only on the return's value, `retcode` and `success`. A return
+//! that is repeated, or recovered through another master, is therefore a duplicate and no conflict.
+
+use super::{Sender, hash, invalid, is_trimmed, unexpected_response};
+use crate::context::{Context, Minion};
+use saltern_delivery::inbox::unreadable_table_error;
+use saltern_wire::function::Invocation;
+use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
+use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, UNNUMBERED};
+use saltern_wire::session::{Call, CallError, CallResponse};
+use saltern_wire::stock::RECOMMENDED_MAX_EVENT_SIZE;
+use saltern_wire::{JobId, Value, catalog};
+use serde::Deserialize;
+use serde_json::json;
+
+/// The jid with which a minion asks the master to choose one.
+const JID_REQUESTED: &str = "req";
+
+/// The jid of the runs of a schedule with `return_job: nocache`, which must not be stored.
+const JID_NOT_CACHED: &str = "nocache";
+
+/// The schedule name under which the run of a minion's `startup_states` is recorded.
+const STARTUP_STATES: &str = "startup_states";
+
+/// The number of parts of a return in one call. They are as large as a native minion's message.
+const PARTS_PER_CALL: usize = 4;
+
+/// The fields of the request `_return`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Return {
+    jid: String,
+    fun: String,
+    fun_args: Value,
+    #[serde(rename = "return")]
+    value: Value,
+    /// The exit code. A module can put any value here.
+    retcode: Value,
+    /// `salt-call` omits this field, and a schedule sets it whatever the exit code is.
+    success: Option<bool>,
+    /// The user that the job's publication has named.
+    user: Option<String>,
+    schedule: Option<String>,
+    metadata: Value,
+    /// The process of a scheduled run.
+    pid: Value,
+    /// The time at which the run has ended, by the minion's clock. `salt-call` omits it.
+    #[serde(rename = "_stamp")]
+    stamp: Option<String>,
+    nonce: Value,
+}
+
+/// Masks and commits a return.
+pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(), CallError> {
+    if sent.jid == JID_NOT_CACHED {
+        return Ok(());
+    }
+
+    sender.mask(&mut sent.value).await?;
+    let jid = match &sent.schedule {
+        Some(name) => open_run(sender, name, &sent).await?,
+        None if sent.jid == JID_REQUESTED => open_run(sender, SALT_CALL, &sent).await?,
+        None => job_of(sender, &sent).await?,
+    };
+    let outcome = crate::translate::check_outcome(sender.context, jid, sent.into_outcome())?;
+    record(sender.context, sender.minion, jid, &outcome).await
+}
+
+/// Commits `outcome` as the return of `minion` for the job `jid`. An outcome that is too large is
+/// reduced, as on a native minion.
+///
+/// Fails with `Invalid` if the job does not target the minion, and with another `CallError` if the
+/// cluster cannot write now.
+pub(crate) async fn record(
+    context: &Context,
+    minion: &Minion,
+    jid: JobId,
+    outcome: &Outcome,
+) -> Result<(), CallError> {
+    let parts = ReturnPart::split(jid, outcome)
+        .or_else(|error| ReturnPart::split(jid, &outcome.reduced(error.len)))
+        .map_err(invalid)?;
+
+    for parts in parts.chunks(PARTS_PER_CALL) {
+        let response = context.call(minion, Call::Return(parts.to_vec())).await?;
+        let CallResponse::Recorded(verdicts) = response else { return Err(unexpected_response()) };
+        if verdicts.contains(&ReturnVerdict::Untargeted) {
+            return Err(invalid(format!(
+                "the minion has sent a return for job {jid}, which does not target it; check that \
+                 the host is not compromised"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the job of a return that has a jid of its own.
+async fn job_of(sender: &Sender<'_>, sent: &Return) -> Result<JobId, CallError> {
+    let jid: JobId = sent.jid.parse().map_err(invalid)?;
+
+    // For its `startup_states`, a minion makes up a job. Unlike a published one, it has no user.
+    if sent.user.is_none() && catalog::is_in_state_module(&sent.fun) {
+        let opened = sender.context.tables().job_opened_at(&jid);
+        if opened.map_err(|error| unreadable_table_error(&error))?.is_none() {
+            return open_run(sender, STARTUP_STATES, sent).await;
+        }
+    }
+    Ok(jid)
+}
+
+/// Returns the job for a run of the schedule `name`. Opens it unless another master has done so.
+async fn open_run(sender: &Sender<'_>, name: &str, sent: &Return) -> Result<JobId, CallError> {
+    let mut shown = json!([sent.fun_args, sent.metadata]);
+    sender.mask(&mut shown).await?;
+
+    // Salt sends the keyword arguments of a schedule as a last mapping, without its usual marker.
+    let mut arguments = shown[0].as_array().cloned().unwrap_or_default();
+    let keywords = arguments.pop_if(|last| last.is_object()).unwrap_or_default();
+    let to_map = |value: &Value| value.as_object().cloned().unwrap_or_default();
+
+    let due_ms = sender.context.io.clock.wall_unix_micros() / 1000;
+    let mut report = RunReport {
+        run: sent.local_jid()?,
+        call: Invocation { function: sent.fun.clone(), arguments, keywords: to_map(&keywords) },
+        scheduled: ScheduledRun { name: name.to_owned(), due_ms, metadata: to_map(&shown[1]) },
+        // A stock minion calls its returners itself.
+        returners: Vec::new(),
+    };
+    report.shorten();
+
+    let call = Call::ScheduledRun { number: UNNUMBERED, report: Box::new(report) };
+    let response = sender.context.call(sender.minion, call).await?;
+    let CallResponse::Run(RunVerdict::Opened(jid)) = response else {
+        return Err(unexpected_response());
+    };
+    Ok(jid)
+}
+
+impl Return {
+    /// Returns a local jid that is the same in the copies of this return at all masters.
+    fn local_jid(&self) -> Result<JobId, CallError> {
+        let identity = match &self.stamp {
+            Some(stamp) => json!([self.schedule, self.pid, stamp]),
+            None => self.nonce.clone(),
+        };
+        format!("9{:019}", u64::from_be_bytes(hash(&identity)) >> 1).parse().map_err(invalid)
+    }
+
+    /// Converts the return into an outcome that has succeeded exactly if its exit code is 0.
+    fn into_outcome(self) -> Outcome {
+        let reported = if self.retcode.is_null() { Some(0) } else { self.retcode.as_i64() };
+        let reported = reported.and_then(|code| i32::try_from(code).ok()).unwrap_or(1);
+
+        // A state run without some details still says what has changed and failed.
+        let mut value = self.value;
+        let is_state =
+            |(tag, entry): (&String, &Value)| tag.contains("_|-") && !is_trimmed(&entry["result"]);
+        let is_state_run = value.as_object().is_some_and(|entries| entries.iter().all(is_state));
+        let is_lost = is_trimmed(&value) && !is_state_run;
+        if is_lost {
+            value = Value::String(format!(
+                "the function finished with retcode {reported}, but the minion has discarded its \
+                 result (VALUE_TRIMMED); set max_event_size to {RECOMMENDED_MAX_EVENT_SIZE} in \
+                 the minion's configuration"
+            ));
+        }
+
+        let has_failed = is_lost || self.success == Some(false);
+        let retcode = if reported == 0 && has_failed { 1 } else { reported };
+
+        // Salt does not report how long a function has run.
+        Outcome {
+            kind: OutcomeKind::Finished,
+            success: retcode == 0,
+            retcode,
+            value,
+            duration_ms: 0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(fields: Value) -> Return {
+        serde_json::from_value(fields).unwrap()
+    }
+
+    fn check(fields: Value, retcode: i32) {
+        let outcome = sent(fields.clone()).into_outcome();
+        assert_eq!((outcome.retcode, outcome.success), (retcode, retcode == 0), "{fields}");
+    }
+
+    #[test]
+    fn a_return_fails_if_either_of_its_fields_says_so() {
+        check(json!({"return": false, "retcode": 0, "success": true}), 0);
+        check(json!({"retcode": 0}), 0);
+        check(json!({"retcode": 2, "success": true}), 2);
+        check(json!({"retcode": -9, "success": false}), -9);
+        check(json!({"success": false}), 1);
+        check(json!({"retcode": 1_u64 << 32}), 1);
+        check(json!({"retcode": "bad"}), 1);
+    }
+
+    #[test]
+    fn a_trimmed_return_fails_unless_it_is_a_state_run_with_its_results() {
+        check(json!({"return": "VALUE_TRIMMED"}), 1);
+        check(json!({"return": {"stdout": "VALUE_TRIMMED"}, "retcode": 0}), 1);
+        check(json!({"return": {"a_|-b": {"result": true, "comment": "VALUE_TRIMMED"}}}), 0);
+        check(json!({"return": {"a_|-b": {"result": "VALUE_TRIMMED"}}}), 1);
+    }
+
+    #[test]
+    fn the_copies_of_a_run_have_one_local_jid() {
+        let jid = |stamp: Option<&str>, nonce: &str| {
+            sent(json!({"_stamp": stamp, "nonce": nonce})).local_jid().unwrap()
+        };
+
+        assert!(jid(None, "a").is_local());
+        assert_eq!(jid(Some("1"), "a"), jid(Some("1"), "b"));
+        assert_ne!(jid(Some("1"), "a"), jid(Some("2"), "a"));
+        assert_ne!(jid(None, "a"), jid(None, "b"));
+    }
+}

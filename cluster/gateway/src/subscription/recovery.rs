@@ -1,0 +1,201 @@
+//! Finds out what has become of the jobs that were claimed for a minion and have no return.
+//!
+//! A stock minion confirms no job, and gives up on a return after half a minute. So one master asks
+//! it about each silent job:
+//!
+//! ```text
+//!   running? ── yes ─▶ ask again later
+//!      └─ no ─▶ cached? ── yes ─▶ the answer is recorded as the job's return
+//!                  └─ no ─▶ would the minion ignore a second copy? ── yes ─▶ publish it again
+//!                              └─ no, and it stays missing ─▶ interrupted
+//! ```
+//!
+//! A minion ignores a jid that is among the last hundred that its process has seen. Queries count
+//! too, so the constants below keep a job well within that memory when it is published again.
+
+use super::{Message, Subscription};
+use crate::queries::Query;
+use crate::reports;
+use crate::translate::{Translation, translate};
+use saltern_delivery::inbox::unreadable_table_error;
+use saltern_wire::JobId;
+use saltern_wire::job::{Outcome, OutcomeKind, Progress};
+use saltern_wire::session::CallError;
+use saltern_wire::stock::Finding;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The least time between two inquiries to one minion, each of which takes up to two queries.
+const INQUIRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The longest time between two inquiries about a job that is running.
+const RUNNING_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// The time after its claim within which a job may be published again. Even three masters that all
+/// inquire publish only 72 queries in this time, besides at most 15 later jobs.
+const REPUBLISH_WITHIN: Duration = Duration::from_secs(60);
+
+/// The number of jids that a minion must remember for a job to be published again.
+const REMEMBERED_JIDS_MIN: u64 = 100;
+
+/// The time for which a job must be missing before it counts as interrupted. A job is neither
+/// running nor cached for a moment at its start, and again at its end.
+const MISSING_MIN: Duration = Duration::from_secs(10);
+
+/// The same for a minion without `cache_jobs`, which may still be trying to deliver the return.
+const MISSING_WITHOUT_CACHE_MIN: Duration = Duration::from_secs(45);
+
+/// The same if the minion's answer about its cache does not arrive. The cache may hold a return that
+/// is delayed, or one that is too large ever to arrive.
+const MISSING_UNANSWERED_MIN: Duration = Duration::from_secs(300);
+
+/// The number of unanswered inquiries in a row after which the connection is closed. libzmq still
+/// answers pings when Salt hangs, so such a minion would count as connected and lose every job.
+const UNANSWERED_MAX: u32 = 3;
+
+/// The inquiries about one job so far. Times are monotonic.
+#[derive(Default)]
+struct Inquiries {
+    /// The time before which the minion is not asked again.
+    due: Duration,
+    /// The time since which the minion has neither run the job nor had its return.
+    missing_since: Option<Duration>,
+    /// Whether the job was seen running or was published again, after which it is never published.
+    was_delivered: bool,
+}
+
+impl Subscription<'_> {
+    /// Inquires about the minion's silent jobs, one at a time. Returns once the minion has stopped
+    /// answering.
+    pub(super) async fn recover_jobs(&self) {
+        let context = &self.services.context;
+        let mut jobs: BTreeMap<JobId, Inquiries> = BTreeMap::new();
+        let mut unanswered = 0;
+        while unanswered < UNANSWERED_MAX {
+            // A job is first asked about one interval after this loop has found it.
+            let now = context.io.clock.monotonic();
+            let mut known = std::mem::take(&mut jobs);
+            for open in context.tables().open_jobs_for(self.minion.ordinal) {
+                if open.accepted {
+                    let new = Inquiries { due: now + INQUIRY_INTERVAL, ..Inquiries::default() };
+                    jobs.insert(open.jid, known.remove(&open.jid).unwrap_or(new));
+                }
+            }
+
+            let is_in_charge = || {
+                context.consensus.quorum().fresh
+                    && !context.presence.is_at_lower_master(&self.minion.id)
+            };
+            let next = jobs.iter_mut().min_by_key(|(_, inquiries)| inquiries.due);
+            if let Some((jid, inquiries)) =
+                next.filter(|(_, next)| next.due <= now && is_in_charge())
+            {
+                inquiries.due = now;
+                let running = self.ask(Query::FindJob(*jid)).await;
+                unanswered = if running.is_some() { 0 } else { unanswered + 1 };
+                if let Err(error) = Box::pin(self.follow_up(*jid, running, inquiries)).await {
+                    tracing::debug!(minion = %self.minion.id, %jid, %error, "cannot recover a job yet");
+                }
+            }
+            tokio::time::sleep(INQUIRY_INTERVAL).await;
+        }
+    }
+
+    /// Acts on the minion's answer to whether job `jid` is `running`.
+    async fn follow_up(
+        &self,
+        jid: JobId,
+        running: Option<Finding>,
+        inquiries: &mut Inquiries,
+    ) -> Result<(), CallError> {
+        let context = &self.services.context;
+        let Some(age) = self.time_since_claim(jid)? else { return Ok(()) };
+        if running != Some(Finding::NotFound) {
+            inquiries.was_delivered |= running == Some(Finding::Found);
+            inquiries.missing_since = None;
+            inquiries.due += (age / 2).min(RUNNING_INTERVAL_MAX);
+            return Ok(());
+        }
+
+        // The master that receives a cached return records it, before it passes on the answer.
+        let cached = self.ask(Query::FindCachedJob(jid)).await;
+        let is_killed = context.tables().is_killed(&jid);
+        if cached == Some(Finding::NotFound)
+            && !is_killed
+            && !inquiries.was_delivered
+            && self.publish_again(jid).await?
+        {
+            inquiries.was_delivered = true;
+            inquiries.missing_since = None;
+            return Ok(());
+        }
+
+        let now = context.io.clock.monotonic();
+        let has_cache = self.config.is_some_and(|config| config.cache_jobs);
+        let missing_for = now - *inquiries.missing_since.get_or_insert(now);
+        let limit = match cached {
+            None => MISSING_UNANSWERED_MIN,
+            Some(_) if has_cache || is_killed => MISSING_MIN,
+            Some(_) => MISSING_WITHOUT_CACHE_MIN,
+        };
+        if missing_for >= limit && self.time_since_claim(jid)?.is_some() {
+            reports::record(context, self.minion, jid, &interrupted(is_killed, has_cache)).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes job `jid` a second time, if the minion would ignore it in case it got the first
+    /// copy. Returns whether it was published.
+    async fn publish_again(&self, jid: JobId) -> Result<bool, CallError> {
+        let context = &self.services.context;
+        let unreadable = |error| unreadable_table_error(&error);
+
+        // The job comes from the replicated state, so a master has verified its signature.
+        let signed = context.tables().signed_job(&jid).map_err(unreadable)?;
+        let Some(job) = signed.and_then(|job| job.decode_unverified().ok()) else {
+            return Ok(false);
+        };
+        let Translation::Publish { function, arguments, keywords } =
+            translate(context, self.minion, &job).await?
+        else {
+            return Ok(false);
+        };
+
+        // Other masters may have claimed many jobs that this one has not applied yet.
+        context.consensus.confirm(INQUIRY_INTERVAL).await.map_err(|_| CallError::NoQuorum)?;
+        let claim = context.tables().recent_claim(jid, self.minion.ordinal).map_err(unreadable)?;
+        let is_safe = self.process.is_some()
+            && claim.is_some_and(|claim| claim.process == self.process)
+            && self.config.is_some_and(|config| config.minion_jid_queue_hwm >= REMEMBERED_JIDS_MIN)
+            && self.time_since_claim(jid)?.is_some_and(|age| age < REPUBLISH_WITHIN)
+            && !context.tables().is_killed(&jid);
+        if is_safe {
+            self.send(Message::of_job(&job, function, arguments, keywords)).await?;
+        }
+        Ok(is_safe)
+    }
+
+    /// Returns the time since job `jid` was claimed, or `None` if it no longer waits for a return.
+    fn time_since_claim(&self, jid: JobId) -> Result<Option<Duration>, CallError> {
+        let context = &self.services.context;
+        let progress = context.tables().progress_of(&jid, self.minion.ordinal);
+        let progress = progress.map_err(|error| unreadable_table_error(&error))?;
+        let claimed = progress.filter(|(progress, _)| *progress == Progress::Accepted);
+        Ok(claimed.map(|(_, since)| context.consensus.now().since(since)))
+    }
+}
+
+/// Returns the outcome of a job that the minion neither runs nor has a return for.
+fn interrupted(is_killed: bool, has_cache: bool) -> Outcome {
+    let reason = if is_killed {
+        "the job was killed, and salt-minion returns nothing for a killed job"
+    } else if has_cache {
+        "salt-minion is not running the job and cannot deliver a return for it; the job may have \
+         run in part or in full, so check the host before you run it again"
+    } else {
+        "salt-minion is not running the job, and no return has arrived; the job may have run, so \
+         check the host, and set `cache_jobs: True` there so that lost returns can be recovered"
+    };
+    let kind = OutcomeKind::Interrupted;
+    Outcome { kind, success: false, retcode: 1, value: reason.into(), duration_ms: 0 }
+}

@@ -1,0 +1,167 @@
+//! Turns a job into the call that a stock minion gets, or into the answer that takes its place.
+//!
+//! A native minion enforces some of the cluster's rules itself. Salt knows none of them, so the
+//! gateway applies them just before it claims the job:
+//!
+//! - `unsupported` refuses the functions and arguments that Salt lacks or would ignore.
+//! - `restricted` keeps a caller with limited permissions from gaining more through Salt.
+//! - `arguments` makes Salt bind the arguments in the way in which they were authorized.
+//! - This module keeps state runs off a minion that is frozen, or that a rollout holds.
+//!
+//! A blackout, the test mode and `cmd_blacklist_glob` are Salt's own features, and are left to it.
+
+mod arguments;
+mod restricted;
+#[cfg(test)]
+mod tests;
+mod unsupported;
+
+use crate::context::{Context, Minion};
+use saltern_delivery::inbox::unreadable_table_error;
+use saltern_wire::api::changes::StateStatus;
+use saltern_wire::catalog::{self, Flag};
+use saltern_wire::function::Invocation;
+use saltern_wire::hold::RunSource;
+use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::plan::DEPLOY;
+use saltern_wire::session::{Call, CallError, CallResponse};
+use saltern_wire::state_run::{REFUSED_PREFIX, StateOutline, freeze_refusal, outline};
+use saltern_wire::{JobId, Map, MinionId, Value};
+
+/// The functions without a row in the catalog with which Salt applies states.
+const OTHER_STATE_RUNS: [&str; 3] = ["state.low", "state.orchestrate", "state.pkg"];
+
+/// The way in which a job is carried out for one stock minion.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Translation {
+    /// The minion gets this call.
+    Publish { function: String, arguments: Vec<Value>, keywords: Map },
+    /// The minion gets nothing, and this outcome is recorded as its return.
+    Answer(Outcome),
+}
+
+/// Decides what `minion` gets for `job`.
+///
+/// Fails if this master cannot tell whether the minion is frozen.
+pub(crate) async fn translate(
+    context: &Context,
+    minion: &Minion,
+    job: &Job,
+) -> Result<Translation, CallError> {
+    let call = match call_for_salt(job.invocation(), job.may_run_anything) {
+        Ok(call) => call,
+        Err(reason) => {
+            let value = format!("{REFUSED_PREFIX}{reason}").into();
+            return Ok(Translation::Answer(outcome(value, false)));
+        }
+    };
+
+    if applies_states(&call) {
+        let restrictions = context.call(minion, Call::Freeze { at_start: true }).await?;
+        if let Some(outcome) = stopped_run(&minion.id, RunSource::of(job), restrictions) {
+            return Ok(Translation::Answer(outcome));
+        }
+    }
+
+    let Invocation { function, arguments, keywords } = with_job_variable(call, job.jid);
+    Ok(Translation::Publish { function, arguments, keywords })
+}
+
+/// Sets the environment variable `SALTERN_JOB` for a plain shell command that reads it. A native
+/// minion sets it for every job, and drills count the executions of their jobs with it.
+fn with_job_variable(mut call: Invocation, jid: JobId) -> Invocation {
+    if let ("cmd.run" | "cmd.shell", [Value::String(command)]) =
+        (call.function.as_str(), call.arguments.as_slice())
+        && command.contains("SALTERN_JOB")
+    {
+        call.keywords.entry("env").or_insert(serde_json::json!({"SALTERN_JOB": jid.to_string()}));
+    }
+    call
+}
+
+/// Returns the outcome to record for job `jid`. That is `returned`, unless the minion's test mode
+/// has turned a deployment into a dry run, which must not count as a success.
+///
+/// Fails if the tables cannot be read.
+pub(crate) fn check_outcome(
+    context: &Context,
+    jid: JobId,
+    returned: Outcome,
+) -> Result<Outcome, CallError> {
+    let states = outline(&returned.value).unwrap_or_default();
+    if !returned.success || states.iter().all(StateOutline::is_in_order) {
+        return Ok(returned);
+    }
+
+    // The job comes from the replicated state, so a master has verified its signature.
+    let signed =
+        context.tables().signed_job(&jid).map_err(|error| unreadable_table_error(&error))?;
+    let job = signed.and_then(|signed| signed.decode_unverified().ok());
+    let has_changed = states.iter().any(|state| state.status == StateStatus::Changed);
+    if has_changed || job.is_none_or(|job| job.function != DEPLOY) {
+        return Ok(returned);
+    }
+
+    let refusal = format!(
+        "{REFUSED_PREFIX}no state was applied, because the minion did only a dry run; remove \
+         `test: true` from its configuration, grains, pillar or states, and deploy again"
+    );
+    Ok(outcome(vec![refusal].into(), false))
+}
+
+/// Returns the call with which Salt does what `call` asks for. `may_run_anything` is whether the
+/// caller may run any command on the minion.
+///
+/// Fails with the reason for the operator if there is no such call, or the caller may not make it.
+fn call_for_salt(mut call: Invocation, may_run_anything: bool) -> Result<Invocation, String> {
+    unsupported::check_function(&call)?;
+
+    // A job that implies an arbitrary command was opened only if the caller may run one.
+    if !may_run_anything && !call.nested().contains(&Invocation::any_command()) {
+        restricted::check(&call)?;
+    }
+
+    arguments::make_unambiguous(&mut call)?;
+    unsupported::check_arguments(&call)?;
+    Ok(arguments::adapt(call))
+}
+
+/// Returns whether Salt may apply states for `call`, which is a result of [`call_for_salt`].
+fn applies_states(call: &Invocation) -> bool {
+    let runs_states = |function: &str| {
+        let has_states =
+            catalog::has(function, Flag::ReturnsStates) || OTHER_STATE_RUNS.contains(&function);
+        has_states && !matches!(function, "state.test" | "state.request")
+    };
+    if let Some(inner) = call.mine_send_inner_call() {
+        return runs_states(&inner.function);
+    }
+
+    // Salt ignores a keyword that the function does not know.
+    let is_set = |name: &str| {
+        catalog::find(&call.function).is_some_and(|entry| entry.has_parameter(name))
+            && call.keywords.get(name) == Some(&Value::Bool(true))
+    };
+    runs_states(&call.function) && !is_set("test") && !is_set("mock")
+}
+
+/// Returns what a native minion answers if `restrictions`, the response to [`Call::Freeze`], stop a
+/// state run from `source`. Returns `None` if the run may start.
+fn stopped_run(
+    minion: &MinionId,
+    source: RunSource,
+    restrictions: CallResponse,
+) -> Option<Outcome> {
+    if let CallResponse::Held(hold, now) = restrictions {
+        return Some(outcome(hold.note(source, now)?.into(), true));
+    }
+
+    let CallResponse::Freezes(freezes) = restrictions else { return None };
+    let refusal = freeze_refusal(minion, "no state was applied", &freezes)?;
+    Some(outcome(vec![refusal].into(), false))
+}
+
+fn outcome(value: Value, success: bool) -> Outcome {
+    let retcode = i32::from(!success);
+    Outcome { kind: OutcomeKind::Finished, success, retcode, value, duration_ms: 0 }
+}

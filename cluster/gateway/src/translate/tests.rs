@@ -1,0 +1,179 @@
+//! Tests of the decisions about a job for a stock minion.
+
+use super::*;
+use saltern_wire::LogicalTime;
+use saltern_wire::freeze::Freeze;
+use saltern_wire::hold::Hold;
+use saltern_wire::state_run::was_not_attempted;
+use serde_json::json;
+
+/// Parses a function and its arguments, which are separated by spaces.
+fn typed(line: &str) -> Invocation {
+    let words: Vec<String> = line.split(' ').map(Into::into).collect();
+    Invocation::from_words(&words[0], &words[1..]).expect("valid words")
+}
+
+fn positional(function: &str, arguments: &Value) -> Invocation {
+    let arguments = arguments.as_array().expect("a list").clone();
+    Invocation { function: function.into(), arguments, keywords: Map::new() }
+}
+
+#[track_caller]
+fn published(call: Invocation) -> Value {
+    let call = call_for_salt(call, true).expect("a call");
+    json!([call.function, call.arguments, call.keywords])
+}
+
+#[test]
+fn calls_are_rewritten_into_salts_form() {
+    let queue = arguments::QUEUE_LENGTH;
+    for (line, expected) in [
+        ("cmd.run ls /tmp", json!(["cmd.run", ["ls"], {"cwd": "/tmp"}])),
+        ("pkg.version a b", json!(["pkg.version", ["a", "b"], {}])),
+        ("lvm.lvdisplay a quiet=True", json!(["lvm.lvdisplay", ["a"], {"quiet": true}])),
+        ("state.show_top dev", json!(["state.show_top", [], {"saltenv": "dev"}])),
+        ("state.sls web 0", json!(["state.sls", ["web"], {"test": false}])),
+        ("state.sls web Test=True", json!(["state.sls", ["web"], {"test": true}])),
+        ("state.sls web queue=True", json!(["state.sls", ["web"], {"queue": queue}])),
+        ("state.deploy web", json!(["state.apply", [], {"mods": "web", "queue": queue}])),
+        (
+            "cp.recv_chunked /a name=a sha256=00",
+            json!(["cp.recv_chunked", ["/a"], {"chunk": null, "compressed": false}]),
+        ),
+    ] {
+        assert_eq!(published(typed(line)), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_positional_argument_never_becomes_a_keyword() {
+    for hostile in [json!("runas=root"), json!("é.1=\n"), json!({"__kwarg__": true, "a": 1})] {
+        let named = published(positional("cmd.run", &json!([hostile])));
+        assert_eq!(named, json!(["cmd.run", [], {"cmd": hostile}]));
+
+        // These arguments have no names.
+        for function in ["test.arg", "custom.function"] {
+            let refused = call_for_salt(positional(function, &json!([hostile])), true);
+            assert!(refused.expect_err(function).contains("as a keyword"));
+        }
+    }
+
+    let harmless = json!(["a==b", "a b=c", "1=2", "a=b\nc=d", "=", {"a": "b=c"}, ["a=b"]]);
+    assert_eq!(published(positional("test.arg", &harmless))[1], harmless);
+}
+
+#[test]
+fn text_cannot_hide_from_the_checks_as_binary_data() {
+    let hidden = json!({"__bytes__": hex::encode("runas=root")});
+    for arguments in [json!([hidden]), json!([{"a": [hidden]}])] {
+        let refused = call_for_salt(positional("test.arg", &arguments), true);
+        assert!(refused.expect_err("a refusal").contains("__bytes__"));
+    }
+}
+
+#[test]
+fn mine_send_does_not_fall_back_to_a_function_that_was_not_authorized() {
+    for unset in [json!(null), json!(false), json!("")] {
+        let mut call = typed("mine.send cmd.run id");
+        call.keywords.insert("mine_function".into(), unset);
+        assert!(call_for_salt(call, false).is_err());
+    }
+}
+
+#[test]
+fn what_salt_lacks_or_would_ignore_is_refused_by_name() {
+    for (line, part) in [
+        ("state.plan web", "plans"),
+        ("state.apply web __healthy_for__=5", "rollouts"),
+        ("schedule.job_status", "schedule.list"),
+        ("state.deploy web time_limit=5", "time_limit"),
+        ("state.apply failhard=True", "failhard"),
+        ("state.template_str a True", "argument test"),
+        ("state.run_request TEST=True", "argument test"),
+        ("state.apply test=maybe", "true or false"),
+        ("state.sls web True test=False", "twice"),
+        ("x509.sign_remote_certificate __pub_id=web", "__pub_id"),
+    ] {
+        let reason = call_for_salt(typed(line), true).expect_err(line);
+        assert!(reason.contains(part), "{line}: {reason}");
+    }
+}
+
+#[test]
+fn only_a_caller_who_may_run_anything_gets_more_than_on_a_native_minion() {
+    for line in [
+        "state.apply localconfig=/tmp/minion",
+        "state.low {}",
+        "saltutil.cmd * cmd.run",
+        "saltutil.sync_all base True more",
+        "mine.update mine_functions={}",
+        "mine.send state.apply localconfig=/tmp/minion",
+        "mine.send service.start {}",
+        "schedule.add a function=test.ping returner=smtp",
+        "archive.tar xIf /tmp/program",
+        "pkg.install vim,-oDPkg::Pre-Invoke::=id",
+        "pkg.install pkgs=[/tmp/own.deb]",
+        "service.status a;id",
+    ] {
+        let reason = call_for_salt(typed(line), false).expect_err(line);
+        assert!(reason.contains("needs the permission for cmd.run"), "{line}: {reason}");
+        call_for_salt(typed(line), true).expect(line);
+    }
+}
+
+#[test]
+fn a_limited_caller_keeps_ordinary_calls() {
+    for line in [
+        "test.ping",
+        "cmd.run uptime|wc",
+        "state.deploy web,db saltenv=dev",
+        "service.restart getty@tty1.service",
+        "pkg.install g++ version=4:12.2.0-3",
+        "mine.send network.ip_addrs cidr=10.0.0.0/8",
+        "saltutil.kill_job 20270101000000000001",
+        "x509.sign_remote_certificate policy {}",
+        // The state machine has already demanded the permission for any command.
+        "state.apply pillar={} pillar_enc=gpg",
+    ] {
+        call_for_salt(typed(line), false).expect(line);
+    }
+}
+
+#[test]
+fn only_what_salt_takes_for_a_dry_run_passes_a_freeze() {
+    for (line, expected) in [
+        ("state.apply", true),
+        ("state.deploy web", true),
+        ("state.apply Test=True test=False", true),
+        ("state.apply Mock=True", true),
+        ("state.single test.nop a mock=True", true),
+        ("state.low {} test=True", true),
+        ("mine.send state.apply", true),
+        ("state.apply web True", false),
+        ("state.apply mock=True", false),
+        ("state.test", false),
+        ("state.show_sls web", false),
+        ("cmd.run ls", false),
+    ] {
+        let call = call_for_salt(typed(line), true).expect(line);
+        assert_eq!(applies_states(&call), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_freeze_fails_every_run_and_a_hold_leaves_out_automatic_ones() {
+    let minion = MinionId::new("web").expect("an id");
+    let since = LogicalTime::ZERO;
+    let freeze = Freeze { id: 1, by: "root".into(), reason: "disk".into(), since, until: None };
+    let hold = Hold { rollout: JobId::mint(since, 1), by: "root".into(), since };
+    let success = |source, restrictions| {
+        let outcome = stopped_run(&minion, source, restrictions)?;
+        assert!(was_not_attempted(&outcome), "{outcome:?}");
+        Some(outcome.success)
+    };
+
+    assert_eq!(success(RunSource::Automatic, CallResponse::Freezes(Vec::new())), None);
+    assert_eq!(success(RunSource::Operator, CallResponse::Freezes(vec![freeze])), Some(false));
+    assert_eq!(success(RunSource::Operator, CallResponse::Held(hold.clone(), since)), None);
+    assert_eq!(success(RunSource::Automatic, CallResponse::Held(hold, since)), Some(true));
+}

@@ -1,0 +1,80 @@
+//! Compares the two minions of a host: their configuration, their grains and their dry runs.
+
+use saltern_wire::Value;
+use saltern_wire::adoption::AdoptOutput;
+use saltern_wire::shadow::Comparison;
+
+/// The grains that describe the minion's program or process, and not its host.
+const PROCESS_GRAINS: [&str; 6] =
+    ["cwd", "path", "saltversion", "saltversioninfo", "shell", "systempath"];
+
+/// One minion's view of its host.
+pub(super) struct Observation {
+    /// The return of `state.test`.
+    pub(super) dry_run: Value,
+    /// The return of `grains.items`.
+    pub(super) grains: Value,
+}
+
+/// Returns everything that would change if the `native` minion replaced the `stock` one. A dry run
+/// that fails proves nothing, so it counts as a difference.
+pub(super) fn compare(
+    installed: &AdoptOutput,
+    stock: &Observation,
+    native: &Observation,
+) -> Comparison {
+    let mut differences: Vec<String> =
+        installed.unsupported.iter().map(|key| format!("unsupported key {key}")).collect();
+
+    for (name, value) in stock.grains.as_object().into_iter().flatten() {
+        // Before 3008, Salt has grains for ZFS even on a host without it.
+        let is_expected = PROCESS_GRAINS.contains(&name.as_str())
+            || installed.differing_grains.contains(name)
+            || (name.starts_with("zfs_") && *value == false);
+        let ours = native.grains.get(name);
+        if !is_expected && ours != Some(value) {
+            let ours = ours.map_or_else(|| "none".into(), Value::to_string);
+            differences.push(format!("grain `{name}`: Salt has {value}, Saltern has {ours}"));
+        }
+    }
+
+    if let (Value::Object(salt), Value::Object(ours)) = (&stock.dry_run, &native.dry_run) {
+        let states = Comparison::of(salt, ours);
+        differences.extend(states.differences);
+        return Comparison { same: states.same, differences };
+    }
+
+    for (name, side) in [("Salt", stock), ("Saltern", native)] {
+        if !side.dry_run.is_object() {
+            differences.push(format!("the dry run fails in {name}: {}", side.dry_run));
+        }
+    }
+    Comparison { same: 0, differences }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::crypto::PublicKey;
+    use serde_json::json;
+
+    #[test]
+    fn lost_keys_lost_grains_and_failed_dry_runs_are_differences() {
+        let installed = AdoptOutput {
+            public_key: PublicKey([0; 32]),
+            unsupported: vec!["`engines`".into()],
+            differing_grains: vec!["pid".into()],
+        };
+        let grains = json!({"cwd": "/", "os": "Debian", "pid": 1, "rack": 7, "zfs_support": false});
+        let stock = Observation { dry_run: json!({}), grains };
+        let native =
+            Observation { dry_run: json!(["no"]), grains: json!({"os": "Debian", "x": 1}) };
+
+        let expected = [
+            "unsupported key `engines`",
+            "grain `rack`: Salt has 7, Saltern has none",
+            r#"the dry run fails in Saltern: ["no"]"#,
+        ];
+        assert_eq!(compare(&installed, &stock, &native).differences, expected);
+    }
+}

@@ -1,0 +1,179 @@
+//! The keys and the status of stock minions, which are hosts that run Salt's own `salt-minion`.
+//! The masters serve them through the gateway (ADR 95).
+
+use crate::crypto::{Fingerprint, PublicKey};
+use crate::id::{JobId, MinionId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::fmt;
+
+/// The incarnation of every stock minion. A native minion draws a new one when it loses its
+/// journal, but a stock minion has no journal.
+pub const INCARNATION: u64 = 1;
+
+/// The recommended `max_event_size` of a stock minion, in bytes. Salt replaces a longer return
+/// with the text `VALUE_TRIMMED`.
+pub const RECOMMENDED_MAX_EVENT_SIZE: u64 = 100 * 1024 * 1024;
+
+/// The recommended `master_alive_interval` of a stock minion in failover mode, in seconds.
+pub const RECOMMENDED_ALIVE_INTERVAL: u64 = 5;
+
+/// The program that a minion runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MinionKind {
+    /// The minion runs `saltern-minion`.
+    #[default]
+    Native,
+    /// The minion runs Salt's `salt-minion`.
+    Stock,
+}
+
+impl MinionKind {
+    /// Returns whether the minion runs `saltern-minion`.
+    pub fn is_native(&self) -> bool {
+        *self == Self::Native
+    }
+}
+
+impl fmt::Display for MinionKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Native => "native",
+            Self::Stock => "stock",
+        })
+    }
+}
+
+/// An RSA public key as PEM text, in the form that OpenSSL writes. The gateway has validated it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StockKey(pub String);
+
+impl StockKey {
+    /// Returns the value that stands for this key of `minion` wherever a native minion has its
+    /// ed25519 key. It is a hash, so no native minion can sign for it.
+    pub fn identity(&self, minion: &MinionId) -> PublicKey {
+        let text = format!("{minion}\0{}", self.0.trim());
+        PublicKey(blake3::derive_key("saltern 2026 stock minion", text.as_bytes()))
+    }
+
+    /// Returns the fingerprint that Salt's `key.finger` shows: the SHA-256 of the lines between the
+    /// first and the last, with their line breaks.
+    pub fn fingerprint(&self) -> Fingerprint {
+        let mut hash = Sha256::new();
+        for line in self.0.lines().filter(|line| !line.is_empty() && !line.starts_with("-----")) {
+            hash.update(line);
+            hash.update("\n");
+        }
+        Fingerprint(hash.finalize().into())
+    }
+
+    /// Returns the fingerprint with a colon between its bytes, as `master_finger` requires.
+    pub fn salt_fingerprint(&self) -> String {
+        self.fingerprint().0.map(|byte| format!("{byte:02x}")).join(":")
+    }
+}
+
+/// The key of the minion that an adopted host does not use at the moment. Its minion gets no jobs,
+/// and is told that the key is pending.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParkedKey {
+    /// The ed25519 key, or the [`StockKey::identity`] of `stock`.
+    pub public_key: PublicKey,
+    /// The RSA key, if the parked minion is the stock one.
+    pub stock: Option<StockKey>,
+}
+
+/// The status of a stock minion, as the gateway found it when the minion subscribed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StockReport {
+    /// The minion's configuration, or `None` if the minion has refused to tell it. A blackout and
+    /// `disable_modules` have that effect.
+    pub config: Option<StockConfig>,
+}
+
+impl StockReport {
+    /// Compares the minion's configuration with the recommended one, in a few words.
+    pub fn config_text(&self) -> String {
+        match self.config.map(|config| config.lacking()) {
+            None => "unknown, because the minion did not report it".into(),
+            Some(keys) if keys.is_empty() => "as recommended".into(),
+            Some(keys) => format!("lacks the recommended {}", keys.join(", ")),
+        }
+    }
+}
+
+/// The part of a stock minion's configuration that decides how it survives the loss of a master.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StockConfig {
+    /// Whether `master_type` is `failover`.
+    pub failover: bool,
+    /// The value of `master_alive_interval`, in seconds. 0 means that the minion does not check.
+    pub master_alive_interval: u64,
+    /// The value of `master_tries`. With -1, the minion keeps running while a master is down.
+    pub master_tries: i64,
+    /// The value of `cache_jobs`.
+    pub cache_jobs: bool,
+    /// The value of `zmq_monitor`.
+    pub zmq_monitor: bool,
+    /// The value of `rejected_retry`.
+    pub rejected_retry: bool,
+    /// The value of `max_event_size`, in bytes.
+    pub max_event_size: u64,
+    /// The value of `sign_pub_messages`.
+    pub sign_pub_messages: bool,
+    /// The value of `minion_jid_queue_hwm`: the number of jids that the minion remembers.
+    pub minion_jid_queue_hwm: u64,
+}
+
+impl StockConfig {
+    /// Returns the names of the keys that lack their recommended values. `master` is not among
+    /// them, because a single address may belong to a load balancer.
+    pub fn lacking(&self) -> Vec<&'static str> {
+        let checks_master = (1..=RECOMMENDED_ALIVE_INTERVAL).contains(&self.master_alive_interval);
+        let keys = [
+            ("cache_jobs", self.cache_jobs),
+            ("master_alive_interval", checks_master || !self.failover),
+            ("master_tries", self.master_tries < 0),
+            ("max_event_size", self.max_event_size >= RECOMMENDED_MAX_EVENT_SIZE),
+            ("rejected_retry", self.rejected_retry),
+            ("zmq_monitor", self.zmq_monitor == self.failover),
+        ];
+        keys.into_iter().filter(|(_, is_set)| !is_set).map(|(name, _)| name).collect()
+    }
+}
+
+/// A stock minion's answer to a job that a gateway has published for its own purposes. A load
+/// balancer may deliver it to another master, which passes it on.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct QueryAnswer {
+    /// The jid of the query.
+    pub jid: JobId,
+    /// The minion that has answered.
+    pub minion: MinionId,
+    /// The [`StockKey::identity`] of the key with which the minion has authenticated.
+    pub identity: PublicKey,
+    /// The result of the query.
+    pub finding: Finding,
+}
+
+/// The result of a gateway's query to a stock minion.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Finding {
+    /// The minion has described itself.
+    Minion {
+        /// The version of Salt.
+        version: String,
+        /// A number that differs for each process of the minion, if the host could tell them apart.
+        process: Option<u64>,
+        /// The minion's configuration.
+        config: StockConfig,
+    },
+    /// The minion has the job or the data that the query asked for.
+    Found,
+    /// The minion does not have it.
+    NotFound,
+    /// The function has failed, so the answer proves only who the minion is.
+    Failed,
+}

@@ -1,0 +1,275 @@
+//! The rules for stock minions: the gateway's key, imported and parked keys, and claims (ADR 95).
+//!
+//! **Invariants.** At most one claim wins for a job and a minion. A stock key takes the place of a
+//! native one only if an adoption has parked it.
+
+use super::{ApplyError, Transaction, job, key};
+use crate::command::{CommandError, Effect, Reply};
+use crate::error::StoreError;
+use crate::gateway::{Claim, GatewayCommand, GatewayKey, RECENT_CLAIMS_MAX};
+use crate::index::Index;
+use crate::pillar::{SealedSecret, SealedValue};
+use crate::table::{gateway, meta};
+use saltern_wire::access::Actor;
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::pillar::{SecretReaders, SecretRecord};
+use saltern_wire::stock::{MinionKind, ParkedKey, StockKey};
+use saltern_wire::text::plural;
+use saltern_wire::{MinionId, Ordinal};
+
+/// Applies a command that concerns the gateway. [`GatewayCommand`] says when each one is refused.
+pub(super) fn apply(
+    tx: &mut Transaction<'_>,
+    command: &GatewayCommand,
+    actor: Option<&Actor>,
+) -> Result<Reply, ApplyError> {
+    let by = actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
+    match command {
+        GatewayCommand::SetKey { public, private, replace } => {
+            set_key(tx, public, private, *replace, by)?;
+        }
+        GatewayCommand::Rotate => {
+            let Some(key) = gateway::key(&tx.overlay)? else {
+                let message = "the gateway has no key; create one with `saltern gateway init`";
+                return Err(CommandError::NotFound(message.into()).into());
+            };
+            let now = tx.time.unix_micros();
+            gateway::put_key(
+                &mut tx.overlay,
+                &GatewayKey { epoch: now, session_epoch: now, ..key },
+            );
+        }
+        GatewayCommand::Submit { minion, key, source } => {
+            let record = KeyRecord { source: source.clone(), ..new_record(tx, minion, key) };
+            return Ok(Reply::Keys(Vec::from_iter(key::submit(tx, record)?)));
+        }
+        GatewayCommand::ImportKeys(keys) => {
+            let mut changed = Vec::new();
+            for (minion, key, state) in keys {
+                changed.extend(import(tx, new_record(tx, minion, key), *state, &by)?);
+            }
+            return Ok(Reply::Keys(changed));
+        }
+        GatewayCommand::Park { minion, public_key } => park(tx, minion, *public_key)?,
+        GatewayCommand::Switch { minion, to, force } => switch(tx, minion, *to, *force)?,
+        GatewayCommand::Claim(claims) => {
+            let verdicts: Result<_, _> = claims.iter().map(|each| claim(tx, *each)).collect();
+            return Ok(Reply::Claimed(verdicts?));
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Returns the action and the target of `command` for the audit log.
+pub(super) fn describe(command: &GatewayCommand) -> (&'static str, String) {
+    match command {
+        GatewayCommand::SetKey { public, .. } => ("gateway.key", public.fingerprint().to_string()),
+        GatewayCommand::Rotate => ("gateway.rotate", String::new()),
+        GatewayCommand::Submit { minion, .. } => ("key.submit", minion.to_string()),
+        GatewayCommand::ImportKeys(keys) => {
+            let ids: Vec<&str> = keys.iter().map(|(minion, ..)| minion.as_str()).collect();
+            ("key.import", format!("{}: {}", plural(ids.len() as u64, "key"), ids.join(", ")))
+        }
+        GatewayCommand::Park { minion, public_key } => {
+            ("minion.adopt", format!("{minion} {}", public_key.fingerprint()))
+        }
+        GatewayCommand::Switch { minion, to, .. } => ("minion.switch", format!("{minion} to {to}")),
+        GatewayCommand::Claim(_) => ("job.record", String::new()),
+    }
+}
+
+/// Renews the key for publications if the key in `record`, which is being revoked, has given its
+/// host access to it. Fails only on a storage error.
+pub(super) fn handle_revocation(
+    tx: &mut Transaction<'_>,
+    record: &KeyRecord,
+) -> Result<(), StoreError> {
+    let has_stock_key = record.stock.is_some() || record.parked.is_some();
+    let Some(ordinal) = record.ordinal.filter(|_| has_stock_key) else { return Ok(()) };
+    gateway::delete_claims(&mut tx.overlay, ordinal);
+    if let Some(key) = gateway::key(&tx.overlay)? {
+        gateway::put_key(&mut tx.overlay, &GatewayKey { epoch: tx.time.unix_micros(), ..key });
+    }
+    Ok(())
+}
+
+fn set_key(
+    tx: &mut Transaction<'_>,
+    public: &StockKey,
+    private: &SealedValue,
+    replace: bool,
+    by: String,
+) -> Result<(), ApplyError> {
+    // A removed master may know an earlier state secret.
+    if private.epoch != meta::secrets(&tx.overlay)?.epoch {
+        let message = "the gateway's key was not stored, because the cluster encryption key was \
+                       rotated at the same time; run the command again";
+        return Err(CommandError::Conflict(message.into()).into());
+    }
+
+    let (epoch, session_epoch) = match gateway::key(&tx.overlay)? {
+        Some(stored) if stored.public == *public => (stored.epoch, stored.session_epoch),
+        Some(stored) if !replace => {
+            return Err(CommandError::Conflict(format!(
+                "the gateway already has the key {}, which stock minions may have pinned; see \
+                 `saltern gateway init --help` for how to replace it",
+                stored.public.fingerprint()
+            ))
+            .into());
+        }
+        Some(_) | None => (tx.time.unix_micros(), tx.time.unix_micros()),
+    };
+
+    let readers = SecretReaders::default();
+    let record = SecretRecord { name: "gateway key".into(), readers, set: tx.time, by };
+    let private = SealedSecret { record, value: private.clone() };
+    gateway::put_key(
+        &mut tx.overlay,
+        &GatewayKey { public: public.clone(), private, epoch, session_epoch },
+    );
+    Ok(())
+}
+
+fn new_record(tx: &Transaction<'_>, minion: &MinionId, key: &StockKey) -> KeyRecord {
+    let record = KeyRecord::pending(minion.clone(), key.identity(minion), tx.time);
+    KeyRecord { stock: Some(key.clone()), ..record }
+}
+
+/// Stores the `new` key in the `state` that it had at a Salt master. Returns the stored record, or
+/// `None` if the key is skipped.
+fn import(
+    tx: &mut Transaction<'_>,
+    new: KeyRecord,
+    state: KeyState,
+    by: &str,
+) -> Result<Option<KeyRecord>, StoreError> {
+    let existing = tx.index.keys.get(&new.minion).cloned();
+    let is_undecided = (existing.as_ref())
+        .is_none_or(|old| old.public_key == new.public_key && old.state == KeyState::Pending);
+    let is_possible = match state {
+        KeyState::Accepted => key::check_spellings(tx.index, [&new.minion]).is_ok(),
+        KeyState::Rejected => true,
+        KeyState::Pending => existing.is_none() && key::check_pending(tx.index, None).is_ok(),
+        KeyState::Denied => false,
+    };
+    if !is_undecided || !is_possible {
+        return Ok(None);
+    }
+
+    // An import sends no events, because a rule for new keys would treat the whole fleet as new.
+    let effects = tx.effects.len();
+    let mut record = existing.unwrap_or(new);
+    key::take_denied(tx, &record.minion, &record.fingerprint())?;
+    if state == KeyState::Pending {
+        key::put(tx, &record);
+    } else {
+        key::set_key_state(tx, &mut record, state, by)?;
+    }
+    tx.effects.truncate(effects);
+    Ok(Some(record))
+}
+
+/// Returns the accepted key of `minion` and its ordinal. Fails with `NotFound` if there is none.
+fn accepted_key(
+    tx: &Transaction<'_>,
+    minion: &MinionId,
+) -> Result<(KeyRecord, Ordinal), CommandError> {
+    let record = tx.index.keys.get(minion).filter(|record| record.state == KeyState::Accepted);
+    record.and_then(|record| Some((record.clone(), record.ordinal?))).ok_or_else(|| {
+        CommandError::NotFound(format!("{minion} has no accepted key; accept it first"))
+    })
+}
+
+fn park(
+    tx: &mut Transaction<'_>,
+    minion: &MinionId,
+    public_key: PublicKey,
+) -> Result<(), ApplyError> {
+    let (mut record, _) = accepted_key(tx, minion)?;
+    if record.kind() != MinionKind::Stock {
+        let message = format!("{minion} already runs saltern-minion, so there is nothing to adopt");
+        return Err(CommandError::Conflict(message).into());
+    }
+
+    // The host reports this key without proving it. Sessions are indexed by key, so a copy of
+    // another minion's key would let a decision about this host end that minion's session.
+    let has_key = |other: &&KeyRecord| {
+        other.public_key == public_key || (other.minion != *minion && other.has_parked(&public_key))
+    };
+    if let Some(other) = tx.index.keys.values().find(has_key) {
+        return Err(CommandError::Conflict(format!(
+            "the new minion on {minion} has the key of {}; remove its data directory, and adopt \
+             the host again",
+            other.minion
+        ))
+        .into());
+    }
+
+    key::take_denied(tx, minion, &public_key.fingerprint())?;
+    record.parked = Some(Box::new(ParkedKey { public_key, stock: None }));
+    key::put(tx, &record);
+    Ok(())
+}
+
+fn switch(
+    tx: &mut Transaction<'_>,
+    minion: &MinionId,
+    to: MinionKind,
+    force: bool,
+) -> Result<(), ApplyError> {
+    let (mut record, ordinal) = accepted_key(tx, minion)?;
+    if record.kind() == to {
+        return Ok(());
+    }
+    let Some(parked) = &mut record.parked else {
+        return Err(CommandError::NotFound(format!(
+            "{minion} has no {to} minion to switch to, because `saltern minion adopt` has not \
+             adopted it"
+        ))
+        .into());
+    };
+
+    let running = tx.index.open.iter().find(|(_, open)| open.accepted.contains(ordinal.0));
+    if let Some((jid, _)) = running.filter(|_| !force) {
+        let message = format!("{minion} is running job {jid}; wait for that job, or kill it");
+        return Err(CommandError::Conflict(message).into());
+    }
+
+    std::mem::swap(&mut record.public_key, &mut parked.public_key);
+    std::mem::swap(&mut record.stock, &mut parked.stock);
+    record.cloned = None;
+    key::put(tx, &record);
+    tx.effects.push(Effect::Key { record: Box::new(record), deleted: false });
+    super::mine::reset_stamps(tx, ordinal)?;
+    super::minion::expect_new_incarnation(tx, ordinal)?;
+
+    // A native minion starts a job before the masters learn of it, so the other minion must not get
+    // the jobs that are waiting either.
+    Ok(job::mark_unreachable(tx, ordinal)?)
+}
+
+/// Returns whether the minion `ordinal` is a stock minion.
+pub(crate) fn is_stock(index: &Index, ordinal: Ordinal) -> bool {
+    let record = index.names.get(&ordinal).and_then(|name| index.keys.get(name));
+    record.is_some_and(|record| record.kind() == MinionKind::Stock)
+}
+
+/// Returns whether `claim` has won, now or in an earlier copy of its proposal.
+fn claim(tx: &mut Transaction<'_>, claim: Claim) -> Result<bool, StoreError> {
+    let Claim { jid, minion, .. } = claim;
+    let Some(open) = tx.index.open.get(&jid) else { return Ok(false) };
+    if open.is_killed() || !is_stock(tx.index, minion) {
+        return Ok(false);
+    }
+
+    let mut claims = gateway::claims(&tx.overlay, minion)?;
+    if !open.waiting.contains(minion.0) || tx.time >= open.expires {
+        return Ok(open.accepted.contains(minion.0) && claims.contains(&claim));
+    }
+
+    claims.push(claim);
+    claims.drain(..claims.len().saturating_sub(RECENT_CLAIMS_MAX));
+    gateway::put_claims(&mut tx.overlay, minion, claims);
+    Ok(job::accept(tx, &[(jid, minion)]).is_ok())
+}

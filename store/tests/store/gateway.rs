@@ -1,0 +1,162 @@
+//! Tests the rules for stock minions: claims, imported keys, and the switch of an adopted host.
+
+use crate::world::{
+    TestReplica, TestStorage, bootstrap, minion_id, outcome, public_key, record_return,
+    report_grains, return_parts, submit_key,
+};
+use saltern_store::command::{Command, CommandError, JobCommand, KeyCommand, Reply};
+use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
+use saltern_store::pillar::SealedValue;
+use saltern_wire::job::Progress;
+use saltern_wire::key::KeyState::{self, Accepted, Pending, Rejected};
+use saltern_wire::stock::{MinionKind, StockKey};
+use saltern_wire::{JobId, LogicalTime, Ordinal};
+
+fn import(keys: &[(&str, KeyState)]) -> Command {
+    let keys = keys.iter().map(|(id, state)| (minion_id(id), StockKey((*id).into()), *state));
+    Command::Gateway(GatewayCommand::ImportKeys(keys.collect()))
+}
+
+fn set_key(public: &str, replace: bool) -> Command {
+    let private = SealedValue { epoch: 0, key: public_key("data", 0), bytes: vec![1, 2] };
+    Command::Gateway(GatewayCommand::SetKey { public: StockKey(public.into()), private, replace })
+}
+
+fn submit(id: &str) -> Command {
+    let key = StockKey(id.into());
+    Command::Gateway(GatewayCommand::Submit { minion: minion_id(id), key, source: None })
+}
+
+fn claim(jid: JobId, nonce: u64) -> Command {
+    let claim = Claim { jid, minion: Ordinal(1), process: Some(7), nonce };
+    Command::Gateway(GatewayCommand::Claim(vec![claim]))
+}
+
+/// Parks the native key of the minion `owner` beside the key of `web`.
+fn park(owner: &str) -> Command {
+    let public_key = public_key(owner, 0);
+    Command::Gateway(GatewayCommand::Park { minion: minion_id("web"), public_key })
+}
+
+fn switch(to: MinionKind, force: bool) -> Command {
+    Command::Gateway(GatewayCommand::Switch { minion: minion_id("web"), to, force })
+}
+
+/// Returns a sample of each command of the gateway, with the name of its fixture file.
+pub fn sample_commands(opened: LogicalTime) -> [(&'static str, Command); 7] {
+    [
+        ("gateway_key", set_key("master", true)),
+        ("gateway_rotate", Command::Gateway(GatewayCommand::Rotate)),
+        ("gateway_submit", submit("web")),
+        ("gateway_import", import(&[("web", Accepted)])),
+        ("gateway_park", park("web")),
+        ("gateway_switch", switch(MinionKind::Native, true)),
+        ("gateway_claim", claim(JobId::mint(opened, 1), 9)),
+    ]
+}
+
+/// Returns a cluster with the stock minion `web` (ordinal 1) and the native minion `db`.
+fn cluster() -> TestReplica {
+    let mut replica = TestReplica::new(&TestStorage::memory());
+    replica.run(bootstrap()).unwrap();
+    replica.run(import(&[("web", Accepted)])).unwrap();
+    replica.enrol(&["db"]);
+    replica
+}
+
+fn wins(replica: &mut TestReplica, jid: JobId, nonce: u64) -> bool {
+    replica.run(claim(jid, nonce)) == Ok(Reply::Claimed(vec![true]))
+}
+
+fn progress(replica: &TestReplica, jid: JobId) -> Progress {
+    replica.tables.progress_of(&jid, Ordinal(1)).unwrap().unwrap().0
+}
+
+#[test]
+fn only_the_first_claim_and_its_repetitions_win() {
+    let mut replica = cluster();
+    let jid = replica.open_job(1, &[1, 2]);
+    assert_eq!([1, 2, 1].map(|nonce| wins(&mut replica, jid, nonce)), [true, false, true]);
+    assert_eq!(progress(&replica, jid), Progress::Accepted);
+
+    replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
+    assert!(!wins(&mut replica, jid, 1));
+}
+
+#[test]
+fn a_killed_or_expired_job_cannot_be_claimed() {
+    let mut replica = cluster();
+    let killed = replica.open_job(1, &[1]);
+    replica.run(Command::Job(JobCommand::End { jid: killed, by: "admin".into() })).unwrap();
+    assert!(!wins(&mut replica, killed, 1));
+
+    let expired = replica.open_job(2, &[1]);
+    replica.now = replica.now.plus(std::time::Duration::from_secs(3600));
+    assert!(!wins(&mut replica, expired, 2));
+}
+
+#[test]
+fn a_claim_is_forgotten_after_many_later_ones() {
+    let mut replica = cluster();
+    let mut jids = Vec::new();
+    for slot in 0..=RECENT_CLAIMS_MAX as u64 {
+        jids.push(replica.open_job(slot, &[1]));
+        assert!(wins(&mut replica, jids[jids.len() - 1], slot));
+    }
+    assert_eq!(replica.tables.recent_claim(jids[0], Ordinal(1)).unwrap(), None);
+    assert!(replica.tables.recent_claim(jids[1], Ordinal(1)).unwrap().is_some());
+}
+
+#[test]
+fn neither_an_import_nor_an_operator_puts_a_stock_key_in_the_place_of_a_native_one() {
+    let mut replica = cluster();
+    let keys = [("db", Accepted), ("DB", Accepted), ("web", Rejected), ("new", Pending)];
+    let Ok(Reply::Keys(changed)) = replica.run(import(&keys)) else { panic!("the import failed") };
+    assert_eq!(changed.iter().map(|key| key.minion.as_str()).collect::<Vec<_>>(), ["new"]);
+
+    replica.run(submit("db")).unwrap();
+    let keys = vec![(minion_id("db"), StockKey("db".into()).fingerprint())];
+    let accepted = replica.run(Command::Key(KeyCommand::Accept { keys, by: "admin".into() }));
+    assert!(matches!(accepted, Err(CommandError::Conflict(_))), "{accepted:?}");
+    assert_eq!(replica.tables.key(&minion_id("db")).unwrap().kind(), MinionKind::Native);
+}
+
+#[test]
+fn a_revocation_renews_only_the_key_for_publications() {
+    let mut replica = cluster();
+    replica.run(set_key("first", false)).unwrap();
+    assert!(matches!(replica.run(set_key("second", false)), Err(CommandError::Conflict(_))));
+    let before = replica.tables.gateway_key().unwrap().unwrap();
+    assert!(replica.tables.all_sealed_secrets().unwrap().contains(&before.private));
+
+    let keys = vec![(minion_id("web"), StockKey("web".into()).fingerprint())];
+    replica.run(Command::Key(KeyCommand::Delete { keys, by: "admin".into() })).unwrap();
+    let after = replica.tables.gateway_key().unwrap().unwrap();
+    assert!(after.epoch > before.epoch && after.session_epoch == before.session_epoch);
+}
+
+#[test]
+fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
+    let mut replica = cluster();
+    assert!(replica.run(switch(MinionKind::Native, false)).is_err(), "no key is parked");
+    assert!(replica.run(park("db")).is_err(), "the key belongs to another minion");
+    replica.run(report_grains("web", 1, "Debian")).unwrap();
+    replica.run(park("web")).unwrap();
+    assert_eq!(replica.run(submit_key("web")), Ok(Reply::Keys(Vec::new())));
+    let stock = replica.tables.key(&minion_id("web")).unwrap();
+
+    let running = replica.open_job(1, &[1]);
+    assert!(wins(&mut replica, running, 1));
+    assert!(replica.run(switch(MinionKind::Native, false)).is_err(), "a job is running");
+    replica.run(switch(MinionKind::Native, true)).unwrap();
+    let native = replica.tables.key(&minion_id("web")).unwrap();
+    assert_eq!((native.public_key, native.ordinal), (public_key("web", 0), stock.ordinal));
+
+    let offered = replica.open_job(2, &[1]);
+    replica.run(report_grains("web", 2, "Debian")).unwrap();
+    assert_eq!(progress(&replica, offered), Progress::Waiting);
+    assert!(!wins(&mut replica, offered, 2));
+    replica.run(switch(MinionKind::Stock, false)).unwrap();
+    assert!(!wins(&mut replica, offered, 3), "the native minion may have started the job");
+    assert_eq!(replica.tables.key(&minion_id("web")), Some(stock));
+}
