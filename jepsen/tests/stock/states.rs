@@ -1,0 +1,195 @@
+//! Tests of the files, the pillar and the secrets of stock minions.
+
+use crate::fleet::{StockFleet, patiently};
+use anyhow::ensure;
+use saltern_lab::stock::Release;
+use saltern_wire::Value;
+use serde_json::json;
+
+/// The commands that create and push both trees.
+const TREES: &str = r#"
+mkdir -p $LAB/salt/app/tree/hollow $LAB/pillar && cd $LAB/pillar
+echo "base: {'*': [app]}" >top.sls
+cat >app.sls <<'END'
+greeting: hello {{ grains.id }} in {{ grains.get('labels', {}).get('site', 'no site') }}
+edition: first
+ports: {80: http}
+raw: !!binary /wD+
+seen: {{ pillar.get('choice', 'nothing') }}
+END
+saltern files push . --pillar
+
+cd $LAB/salt
+saltern config set nodegroups '{"everything": "*"}'
+echo 'base: {everything: [match: nodegroup, app]}' >top.sls
+echo '{{ pillar.greeting }}, {{ pillar.ports[80] }}, {{ pillar.raw.hex() }}' >app/motd
+echo first >edition
+head -c 2500000 /dev/urandom >app/large
+: >app/tree/empty
+echo private >app/tree/key && chmod 640 app/tree/key && ln -sf key app/tree/link
+cat >app/init.sls <<'END'
+{{ opts.root_dir }}/motd:
+  file.managed: [source: 'salt://app/motd', template: jinja]
+{{ opts.root_dir }}/large:
+  file.managed: [source: 'salt://app/large']
+{{ opts.root_dir }}/tree:
+  file.recurse:
+    [source: 'salt://app/tree', include_empty: true, keep_symlinks: true, file_mode: keep]
+END
+cat >held.sls <<'END'
+{% do salt['cmd.shell']('touch held; for _ in $(seq 2000); do [ -e released ] || sleep 0.2; done',
+                        cwd=opts.root_dir) %}
+{{ opts.root_dir }}/editions:
+  file.managed:
+    - contents: {{ salt['cp.get_file_str']('salt://edition') | trim }}
+        {{ salt['pillar.items']().edition }}
+END
+saltern files push .
+"#;
+
+/// The pillar of a minion with a secret, and with a text that is derived from it.
+const SECRET_PILLAR: &str = "password: {{ secret('db') }}\nshouted: {{ secret('db') | upper }}\n";
+
+#[tokio::test]
+async fn a_stock_minion_gets_the_files_and_the_pillar_of_its_job() -> anyhow::Result<()> {
+    check(Release::V3008).await
+}
+
+/// Checks state runs, file requests, the pillar and masking with a minion of `release`.
+pub async fn check(release: Release) -> anyhow::Result<()> {
+    let mut fleet = StockFleet::start(1).await?;
+    let settings = json!({
+        "grains": {"id": "forged", "labels": {"site": "forged"}},
+        "pillar_mask_output": false,
+    });
+    let _minion = fleet.add_minion("web", release, settings).await?;
+
+    check_state_apply(&fleet, "web")?;
+    check_other_requests(&fleet)?;
+    check_pinning(&fleet).await?;
+    check_masking(&fleet)
+}
+
+/// Pushes both trees and applies a template with pillar, a large file and a directory. A second run
+/// must change nothing.
+pub fn check_state_apply(fleet: &StockFleet, id: &str) -> anyhow::Result<()> {
+    fleet.shell.run(&format!("set -e; {TREES}"))?;
+    let apply = format!("salt {id} state.apply");
+
+    fleet.shell.check_output(&apply, 0, &["Succeeded: 3 (changed=3)"])?;
+    fleet.shell.check_output(
+        &format!(
+            "cd $LAB/{id} && cmp large ../salt/app/large && cat motd && \
+             diff -r --no-dereference tree ../salt/app/tree && stat -c mode=%a tree/key"
+        ),
+        0,
+        &[&format!("hello {id} in no site, http, ff00fe"), "mode=640"],
+    )?;
+
+    fleet.shell.check_output(&apply, 0, &["Succeeded: 3\n"]).map(drop)
+}
+
+/// Checks the requests that a state run does not make. One template makes all of them, because each
+/// job costs the minion a second.
+fn check_other_requests(fleet: &StockFleet) -> anyhow::Result<()> {
+    fleet.shell.run("saltern config set file_recv_bytes_max 4000000")?;
+
+    let found = render(
+        fleet,
+        "{% set copy = salt['cp.get_file']('salt://app/large', opts.root_dir ~ '/copy', gzip=1) %}
+        {% set overridden = salt['pillar.items'](pillar={'choice': 'own'}) %}
+        {{ {
+            'listed': salt['cp.list_master'](prefix='app/tr'),
+            'directories': salt['cp.list_master_dirs'](),
+            'unknown': salt['cp.list_master'](saltenv='missing'),
+            'pillar file': salt['cp.hash_file']('salt://app.sls'),
+            'pushed': salt['cp.push'](copy, upload_path='one'),
+            'over quota': salt['cp.push'](copy, upload_path='two'),
+            'override': [overridden.choice, overridden.seen],
+            'on demand': 'pillar.ext' in salt['pillar.ext']({'cmd_yaml': 'id'})['_errors'][0],
+        } | tojson }}",
+    )?;
+
+    let expected = json!({
+        "listed": ["app/tree/empty", "app/tree/key", "app/tree/link"],
+        "directories": ["app", "app/tree", "app/tree/hollow"],
+        "unknown": [],
+        "pillar file": "",
+        "pushed": true,
+        "over quota": false,
+        "override": ["own", "nothing"],
+        "on demand": true,
+    });
+    ensure!(found == expected, "{found:#}");
+    let pushed = fleet.real.cluster.fleet.masters[0].data().join("minions/web/files/one");
+    fleet.shell.run(&format!("cmp $LAB/salt/app/large {}", pushed.display()))?;
+
+    // Unlike the minion's own overrides, those of an admin's job reach the templates.
+    let pillar = fleet.call("web", "pillar.items 'pillar={choice: admin}'")?;
+    ensure!(pillar["seen"] == "admin", "{pillar}");
+    Ok(())
+}
+
+/// Changes both trees during a state run. The run keeps its revisions, but a refresh does not.
+async fn check_pinning(fleet: &StockFleet) -> anyhow::Result<()> {
+    let jid = fleet.submit("web", "state.apply", &["held".into()]).await?;
+    patiently(async || Ok(std::fs::metadata(fleet.dir().join("web/held"))?)).await?;
+
+    fleet.shell.run(
+        "cd $LAB && sed -i s/first/second/ salt/edition pillar/app.sls && \
+         saltern files push salt && saltern files push pillar --pillar",
+    )?;
+    fleet.call("web", "saltutil.refresh_pillar")?;
+    patiently(async || {
+        let stored = render(fleet, "edition: {{ pillar.get('edition') }}")?;
+        ensure!(stored["edition"] == "second", "{stored}");
+        Ok(())
+    })
+    .await?;
+    fleet.shell.run("touch $LAB/web/released")?;
+
+    let returned = fleet.wait_for_return(jid).await?;
+    ensure!(returned.success, "{returned:?}");
+    fleet.shell.check_output("cat $LAB/web/editions", 0, &["first first"])?;
+    fleet.shell.check_output("salt web cp.get_file_str salt://edition", 0, &["second"]).map(drop)
+}
+
+/// Checks that a secret and a text derived from it stay masked after the secret has changed and the
+/// pillar has broken.
+fn check_masking(fleet: &StockFleet) -> anyhow::Result<()> {
+    set_secret(fleet, "correct-horse")?;
+    push_pillar(fleet, SECRET_PILLAR)?;
+
+    // The minion has never requested this pillar from this master.
+    std::fs::write(fleet.dir().join("leak"), "correct-horse, CORRECT-HORSE, battery-staple")?;
+    let read = fleet.call("web", "file.read $LAB/leak")?;
+    ensure!(read == "(secret), (secret), battery-staple", "{read}");
+
+    set_secret(fleet, "battery-staple")?;
+    push_pillar(fleet, "broken: {{ undefined_name }}\n")?;
+    let read = fleet.call("web", "file.read $LAB/leak")?;
+    ensure!(read == "(secret), (secret), (secret)", "{read}");
+
+    // Binary data is recorded in hexadecimal, in which the secret begins with these digits.
+    std::fs::write(fleet.dir().join("leak"), b"\xff battery-staple")?;
+    let read = fleet.call("web", "file.read $LAB/leak binary=True")?.to_string();
+    ensure!(read.contains("(secret)") && !read.contains("626174"), "{read}");
+
+    let reasons = ["Pillar failed to render", "undefined_name"];
+    fleet.shell.check_output("salt web state.apply", 1, &reasons).map(drop)
+}
+
+/// Renders `template` as Jinja and YAML on the minion.
+fn render(fleet: &StockFleet, template: &str) -> anyhow::Result<Value> {
+    std::fs::write(fleet.dir().join("template"), template)?;
+    fleet.call("web", "slsutil.renderer $LAB/template")
+}
+
+fn set_secret(fleet: &StockFleet, value: &str) -> anyhow::Result<()> {
+    fleet.shell.run(&format!("echo {value} | saltern secret set db --minion web")).map(drop)
+}
+
+fn push_pillar(fleet: &StockFleet, content: &str) -> anyhow::Result<()> {
+    std::fs::write(fleet.dir().join("pillar/app.sls"), content)?;
+    fleet.shell.run("saltern files push $LAB/pillar --pillar").map(drop)
+}
