@@ -244,15 +244,19 @@ fn update_machines(
         let has_moved = !found.is_empty() && !orphans::is_served(tx.index, &row.machine.provider);
         let lacks_one =
             found.is_empty() || !rows::except(&row.machine.instances, &found).is_empty();
-        let proves_nothing = lacks_one && listed < row.in_doubt_until;
-        if !(is_own || has_moved) || listed < row.observed || proves_nothing {
+        let may_be_incomplete = lacks_one && listed < row.in_doubt_until;
+        if !(is_own || has_moved) || listed < row.observed {
             continue;
         }
 
         let mut updated = row.clone();
         updated.machine.provider = provider.clone();
-        updated.machine.instances = found;
-        updated.in_doubt_until = LogicalTime::ZERO;
+        if may_be_incomplete {
+            updated.machine.instances.extend(rows::except(&found, &row.machine.instances));
+        } else {
+            updated.machine.instances = found;
+            updated.in_doubt_until = LogicalTime::ZERO;
+        }
         if updated != *row {
             changed.push(updated);
         }
