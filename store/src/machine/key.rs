@@ -166,7 +166,9 @@ fn would_replace_native(
     minion: &MinionId,
     fingerprint: &Fingerprint,
 ) -> Result<bool, StoreError> {
-    if tx.index.keys.get(minion).is_none_or(|current| current.stock.is_some()) {
+    // Anyone can submit a key, so one that was never accepted has no claim to its id.
+    let current = tx.index.keys.get(minion);
+    if current.is_none_or(|current| current.stock.is_some() || current.ordinal.is_none()) {
         return Ok(false);
     }
     Ok(key::denied(&tx.overlay, minion, fingerprint)?.is_some_and(|denied| denied.stock.is_some()))

@@ -41,6 +41,10 @@ const FIRST_CLEARING_AFTER: Duration = Duration::from_secs(3600);
 /// The interval at which a minion's job cache is cleared.
 const CLEARING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// The time for which a connection stays open after another one of its minion has replaced it. A
+/// clone would otherwise reconnect at once, and the two would keep replacing each other.
+const REPLACED_LINGER: Duration = Duration::from_secs(120);
+
 /// The user that a minion's log names for queries.
 const QUERY_USER: &str = "saltern";
 
@@ -140,6 +144,10 @@ async fn attach_and_publish(
         () = subscription.publish_offers(session) => {}
         () = subscription.recover_jobs() => {}
         () = subscription.keep_house() => {}
+    }
+
+    if sessions.roster().get(&minion.identity).is_some() {
+        tokio::time::sleep(REPLACED_LINGER).await;
     }
     Ok(())
 }

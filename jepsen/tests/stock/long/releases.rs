@@ -42,13 +42,7 @@ for_older_releases!(reports_arrive, reports::check);
 for_all_releases!(promises_hold, promises::check);
 for_all_releases!(faults_with_all_masters, |release| check_every_fault(release, Masters::All));
 for_all_releases!(faults_with_a_balancer, |release| check_every_fault(release, Masters::Balanced));
-
-// Salt 3007 can hang when it changes its master (ops/docs/reference/stock-minions.md).
-for_releases!(
-    faults_in_failover_mode,
-    |release| check_every_fault(release, Masters::Failover),
-    [salt_3006: V3006, salt_3008: V3008]
-);
+for_all_releases!(faults_in_failover_mode, |release| check_every_fault(release, Masters::Failover));
 
 // Salt 3006 does not sign in again until the master is back, and 3007 can hang when it does.
 for_releases!(outages_end_no_minion, check_long_outage, [salt_3008: V3008]);
