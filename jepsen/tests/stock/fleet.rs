@@ -248,9 +248,10 @@ impl StockFleet {
         // The kernel accepts connections for a frozen master, so the health check asks the API.
         let mut config = format!(
             "global\n maxconn 200\n nbthread 1\n\
-             defaults\n mode tcp\n timeout connect 2s\n timeout client 2m\n timeout server 2m\n \
+             defaults\n mode tcp\n timeout connect 2s\n timeout check 1s\n \
+             timeout client 2m\n timeout server 2m\n \
              retries 3\n option redispatch 1\n balance roundrobin\n option httpchk GET /readyz\n \
-             default-server check inter 2s fall 2 rise 1 port {} check-ssl verify none \
+             default-server check inter 1s fall 2 rise 1 port {} check-ssl verify none \
              on-marked-down shutdown-sessions\n",
             fleet.ports().api
         );

@@ -201,6 +201,7 @@ impl MinionConfig {
             "Let ZeroMQ reconnect by itself. Salt's own reconnection can hang."
         };
         config.add(monitor, json!({"zmq_monitor": failover}));
+        config.add("Reconnect within 2 s instead of 11 s.", json!({"recon_max": 1000}));
         config.add("Keep running while a master is down.", json!({"master_tries": -1}));
         config.add("Keep running after a rejection.", json!({"rejected_retry": true}));
         config.add(
