@@ -1,8 +1,9 @@
 //! The same stock minions under three of our masters and, with `--peers`, under Salt's own.
 //!
 //! The minions have the configuration that `saltern gateway minion-config` prints, and differ only
-//! in the addresses of their masters. Processor time covers every process of the masters, including
-//! what they use while they wait for the minions. It does not cover the command line.
+//! in the addresses of their masters. Processor time covers every process of the masters, but not
+//! the command line. A few minions on one machine make the masters wait for most of the time, so it
+//! is given with and without the cost of that waiting, which does not grow with the highstates.
 
 use super::{Arguments, goals};
 use crate::figure::Figure;
@@ -35,18 +36,22 @@ const TO_ALL: [&str; 3] = ["-t", "120", "*"];
 /// The longest wait for one of Salt's daemons to start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The time for which the masters are watched while they have nothing to do.
-const IDLE_WINDOW: Duration = Duration::from_secs(10);
+/// The time for which the masters are watched while they only wait for a job.
+const WAIT_WINDOW: Duration = Duration::from_secs(20);
+
+/// The time that the job gets to start before [`WAIT_WINDOW`] begins.
+const WAIT_MARGIN: Duration = Duration::from_secs(3);
 
 /// The names and units of the figures that both kinds of master get, in the order of [`Results`].
-const FIGURES: [(&str, &str); 3] = [
+const FIGURES: [(&str, &str); 4] = [
     ("stock_apply_cpu_ms", "ms"),
-    ("stock_idle_cpu_ms_per_s", "ms/s"),
+    ("stock_apply_and_wait_cpu_ms", "ms"),
+    ("stock_wait_cpu_ms_per_s", "ms/s"),
     ("stock_frozen_answered_s", "s"),
 ];
 
 /// The values of [`FIGURES`].
-type Results = [f64; 3];
+type Results = [f64; 4];
 
 /// The minions and the trees that both kinds of master serve.
 struct Workload<'a> {
@@ -145,11 +150,11 @@ impl Workload<'_> {
 
         let running = cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         let masters: Vec<&Process> = running.collect();
-        let (apply, idle) = self.processor_time(&masters, saltern(0, &["run"])).await?;
+        let [apply, total, wait] = self.processor_time(&masters, || saltern(0, &["run"])).await?;
 
         let leader = leader_of(&cluster).await?;
         let through_follower = saltern((leader + 1) % MASTERS, &["run"]);
-        Ok([apply, idle, self.freeze_and_ping(masters[leader], through_follower)?])
+        Ok([apply, total, wait, self.freeze_and_ping(masters[leader], through_follower)?])
     }
 
     /// Measures one salt-master with default settings, and then freezes it. A second one with the
@@ -202,37 +207,50 @@ impl Workload<'_> {
         }
 
         let process = first.process.as_ref().context("the salt-master is not running")?;
-        let (apply, idle) = self.processor_time(&[process], first.command("salt")).await?;
-        Ok([apply, idle, self.freeze_and_ping(process, second.command("salt"))?])
+        let [apply, total, wait] =
+            self.processor_time(&[process], || first.command("salt")).await?;
+        Ok([apply, total, wait, self.freeze_and_ping(process, second.command("salt"))?])
     }
 
     /// Returns the milliseconds of processor time that `masters` use for one highstate of one
-    /// minion, and for one idle second. The command `client` submits jobs.
+    /// minion, first without and then with their waiting, and for one second of waiting. `client`
+    /// returns the command that submits jobs.
     async fn processor_time(
         &self,
         masters: &[&Process],
-        mut client: Command,
-    ) -> anyhow::Result<(f64, f64)> {
+        client: impl Fn() -> Command,
+    ) -> anyhow::Result<[f64; 3]> {
         let used_ms = || {
             masters
                 .iter()
                 .map(|master| processes::tree_cpu_ms(master.id()))
                 .sum::<anyhow::Result<f64>>()
         };
-        client.args(TO_ALL).arg("state.apply");
+        let mut highstate = client();
+        highstate.args(TO_ALL).arg("state.apply");
         let succeeded = format!("Succeeded: {STATES}");
-        let mut apply = |rounds| (0..rounds).try_for_each(|_| self.run(&mut client, &succeeded));
+        let mut apply = |rounds| (0..rounds).try_for_each(|_| self.run(&mut highstate, &succeeded));
 
         // The first rounds load Salt's modules in every worker, and do not count.
         eprintln!("… state.apply");
         apply(self.rounds / 2)?;
         let before = used_ms()?;
+        let clock = SystemClock::new();
         apply(self.rounds)?;
+        let seconds = clock.monotonic().as_secs_f64();
         let after = used_ms()?;
 
-        tokio::time::sleep(IDLE_WINDOW).await;
-        let idle = (used_ms()? - after) / IDLE_WINDOW.as_secs_f64();
-        Ok(((after - before) / (self.rounds * self.minions.len()) as f64, idle))
+        // Raft's heartbeats are more frequent while any job is open, so keep one open.
+        let sleep = (WAIT_MARGIN + WAIT_WINDOW).as_secs().to_string();
+        output_of(client().args(["--async", &self.minions[0].id, "test.sleep", &sleep]))?;
+        tokio::time::sleep(WAIT_MARGIN).await;
+        let before_wait = used_ms()?;
+        tokio::time::sleep(WAIT_WINDOW).await;
+        let wait = (used_ms()? - before_wait) / WAIT_WINDOW.as_secs_f64();
+
+        let runs = (self.rounds * self.minions.len()) as f64;
+        let total = after - before;
+        Ok([(total - wait * seconds) / runs, total / runs, wait])
     }
 
     /// Freezes all processes of `master`, and returns the seconds until every minion has answered
