@@ -201,8 +201,9 @@ fn the_master_uses_the_documented_defaults() {
     assert_documented_defaults_apply::<MasterKeys, _>(|yaml| {
         let mut keys: MasterKeys = parse_file(Path::new("master.yaml"), yaml).expect(yaml);
 
-        // The other keys for backups are rejected without this one.
+        // The other keys for backups and for the gateway are rejected without these.
         keys.backup_dir = Some("/backups".into());
+        keys.salt_gateway = Some(true);
         let mut config = saltern_config::Config::from_keys(keys, "m1").expect(yaml);
 
         // This field records which keys were written. Their values are compared in `seeds`.

@@ -178,7 +178,8 @@ async fn unusable_keys_do_not_stop_the_others(fleet: &StockFleet) -> anyhow::Res
         "8 keys cannot be imported",
         "minions/minion-1: the cluster has the key of another native minion under this id",
         "minions/web-2: the cluster has the key of another stock minion",
-        "minions/old: the cluster has rejected this key, and keeps that decision",
+        "minions/old: the cluster has rejected this key, and keeps that decision; change it in the \
+         cluster or in Salt",
         "minions/WEB-1: the id is reserved, or differs only in case",
         "minions/a b: ",
         "minions/truncated: ",

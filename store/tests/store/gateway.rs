@@ -138,7 +138,10 @@ fn a_revocation_renews_only_the_key_for_publications() {
 #[test]
 fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
     let mut replica = cluster();
-    assert!(replica.run(switch(MinionKind::Native, false)).is_err(), "no key is parked");
+    let error = replica.run(switch(MinionKind::Native, false)).unwrap_err().to_string();
+    assert!(
+        error.contains("minion to switch to, because `saltern minion adopt` has not adopted it")
+    );
     assert!(replica.run(park("db")).is_err(), "the key belongs to another minion");
     replica.run(report_grains("web", 1, "Debian")).unwrap();
     replica.run(park("web")).unwrap();
@@ -147,7 +150,10 @@ fn an_adopted_host_switches_both_ways_and_no_job_goes_to_both_minions() {
 
     let running = replica.open_job(1, &[1]);
     assert!(wins(&mut replica, running, 1));
-    assert!(replica.run(switch(MinionKind::Native, false)).is_err(), "a job is running");
+    let error = replica.run(switch(MinionKind::Native, false)).unwrap_err().to_string();
+    assert!(
+        error.contains(&format!("web is running job {running}; wait for that job, or kill it"))
+    );
     replica.run(switch(MinionKind::Native, true)).unwrap();
     let native = replica.tables.key(&minion_id("web")).unwrap();
     assert_eq!((native.public_key, native.ordinal), (public_key("web", 0), stock.ordinal));

@@ -324,6 +324,7 @@ fn the_secret_of_a_destroyed_machine_admits_nobody() {
     let mut world = World::new();
     let id = world.run(apply(&["a"])).tasks[0].id;
     world.run(json!({"destroy": ["a"]}));
+    world.replica.advance_seconds(15);
     assert!(world.enrol("a", id).is_err());
 }
 

@@ -20,7 +20,7 @@ apt-get install -qq --no-install-recommends curl
 mkdir -p /etc/salt/minion.d
 echo shop-1 > /etc/salt/minion_id
 echo 'role: web' > /etc/salt/grains
-echo "grep -m1 -o 'salt[a-z]*-minion.service' /proc/self/cgroup >> /root/runs" > /root/log-run
+echo "grep -m1 -o 'salt[a-z]*-minion.service' /proc/self/cgroup >> /var/lib/runs" > /var/lib/log-run
 cat > /etc/salt/minion <<END
 master: 10.78.0.1
 master_port: $port
@@ -28,7 +28,7 @@ cache_jobs: true
 acceptance_wait_time: 2
 random_reauth_delay: 1
 schedule:
-  log: {function: cmd.run, args: [sh /root/log-run], seconds: 6, return_job: false}
+  log: {function: cmd.run, args: [sh /var/lib/log-run], seconds: 6, return_job: false}
 END
 cat > /lib/systemd/system/salt-minion.service <<END
 [Service]
@@ -39,13 +39,13 @@ WantedBy=multi-user.target
 END
 systemctl enable --now salt-minion"#;
 
-/// Publishes a state that only Salt renders while the host has the file `/root/differ`.
+/// Publishes a state that only Salt renders while the host has the file `/var/lib/differ`.
 const PUSH_STATES: &str = r#"
 mkdir $LAB/salt && cd $LAB/salt
 echo "base: {'*': [app]}" > top.sls
 cat > app.sls <<END
 /etc/role: {file.managed: [{contents: "{{ grains.role }}"}]}
-{% if 'saltpath' in grains and salt['file.file_exists']('/root/differ') %}
+{% if 'saltpath' in grains and salt['file.file_exists']('/var/lib/differ') %}
 /srv/legacy: file.directory
 {% endif %}
 END
@@ -119,7 +119,7 @@ impl Host {
 
     async fn wait_for_runs(&self, services: &[&str]) -> anyhow::Result<()> {
         patiently(async || {
-            let runs = self.machine.run("uniq /root/runs").await?;
+            let runs = self.machine.run("uniq /var/lib/runs").await?;
             ensure!(runs == services.join("\n"), "the schedule was run by {runs}");
             Ok(())
         })
@@ -159,7 +159,7 @@ async fn a_host_is_compared_adopted_and_given_back() -> anyhow::Result<()> {
         let as_operator = format!("SALTERN_TOKEN=$({create}) {ADOPT}");
         fleet.shell.check_output(&as_operator, 77, &["is not allowed to adopt minions"])?;
         host.adopt("--dry-run", 0, &["shop-1: ready"])?;
-        machine.run("test ! -e /etc/saltern; touch /root/differ").await?;
+        machine.run("test ! -e /etc/saltern; touch /var/lib/differ").await?;
 
         host.adopt("", 1, &["shop-1: different", "'/srv/legacy': Salt would make changes"])?;
         host.check_managers(&[STOCK]).await?;
@@ -168,7 +168,7 @@ async fn a_host_is_compared_adopted_and_given_back() -> anyhow::Result<()> {
         host.adopt("--accept-differences", 0, &["shop-1: adopted", "/srv/legacy"])?;
         host.check_managers(&[STOCK, NATIVE]).await?;
         fleet.shell.run("salt -C 'G@role:web and G@labels:tier:gold' state.apply")?;
-        assert_eq!(machine.run("cat /etc/role; rm /root/differ").await?, "web");
+        assert_eq!(machine.run("cat /etc/role; rm /var/lib/differ").await?, "web");
 
         machine.reboot().await?;
         machine.run("systemctl start salt-minion; ! systemctl is-active salt-minion").await?;

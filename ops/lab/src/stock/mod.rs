@@ -149,7 +149,8 @@ impl Daemon {
         self.kill();
 
         // Salt refuses to start while the file names a process, even one that is a zombie.
-        let _ = std::fs::remove_file(self.dir.join(format!("var/run/salt-{}.pid", self.role)));
+        let pid_file = format!("var/run/process_responsibility_salt-{}.pid", self.role);
+        let _ = std::fs::remove_file(self.dir.join(pid_file));
 
         let program = self.salt.program(&format!("salt-{}", self.role));
         let log_level = format!("--log-level={}", self.log_level);

@@ -154,7 +154,8 @@ fn the_status_beacon_reports_the_selected_keys() {
     assert!(data["cpustats"]["cpu"]["idle"].is_u64() && data["vmstats"]["pgfault"].is_u64());
 
     let mut beacon = Beacon::new("status", json!([{"loadavg": "1-min"}, {"meminfo": ["Bad"]}]));
-    let events = beacon.fails(&host, "the result of meminfo has no key Bad");
+    let events =
+        beacon.fails(&host, "the result of meminfo has no key Bad; use `all` to see its keys");
     assert_eq!(events[0]["data"]["loadavg"].as_object().expect("a mapping").len(), 1);
 }
 
