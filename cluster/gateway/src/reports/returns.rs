@@ -6,7 +6,6 @@
 
 use super::{Sender, hash, invalid, is_trimmed, unexpected_response};
 use crate::context::{Context, Minion};
-use saltern_delivery::inbox::unreadable_table_error;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict, ScheduledRun};
 use saltern_wire::run_report::{RunReport, RunVerdict, SALT_CALL, UNNUMBERED};
@@ -39,10 +38,8 @@ pub(super) struct Return {
     value: Value,
     /// The exit code. A module can put any value here.
     retcode: Value,
-    /// `salt-call` omits this field, and a schedule sets it whatever the exit code is.
+    /// `salt-call` omits this field unless it has a returner. A schedule always sets it.
     success: Option<bool>,
-    /// The user that the job's publication has named.
-    user: Option<String>,
     schedule: Option<String>,
     metadata: Value,
     /// The process of a scheduled run.
@@ -62,8 +59,12 @@ pub(super) async fn receive(sender: &Sender<'_>, mut sent: Return) -> Result<(),
     sender.mask(&mut sent.value).await?;
     let jid = match &sent.schedule {
         Some(name) => open_run(sender, name, &sent).await?,
-        None if sent.jid == JID_REQUESTED => open_run(sender, SALT_CALL, &sent).await?,
-        None => job_of(sender, &sent).await?,
+        None if sent.jid == JID_REQUESTED => {
+            let is_startup = sent.success.is_some() && catalog::is_in_state_module(&sent.fun);
+            let name = if is_startup { STARTUP_STATES } else { SALT_CALL };
+            open_run(sender, name, &sent).await?
+        }
+        None => sent.jid.parse().map_err(invalid)?,
     };
     let outcome = crate::translate::check_outcome(sender.context, jid, sent.into_outcome())?;
     record(sender.context, sender.minion, jid, &outcome).await
@@ -95,20 +96,6 @@ pub(crate) async fn record(
         }
     }
     Ok(())
-}
-
-/// Returns the job of a return that has a jid of its own.
-async fn job_of(sender: &Sender<'_>, sent: &Return) -> Result<JobId, CallError> {
-    let jid: JobId = sent.jid.parse().map_err(invalid)?;
-
-    // For its `startup_states`, a minion makes up a job. Unlike a published one, it has no user.
-    if sent.user.is_none() && catalog::is_in_state_module(&sent.fun) {
-        let opened = sender.context.tables().job_opened_at(&jid);
-        if opened.map_err(|error| unreadable_table_error(&error))?.is_none() {
-            return open_run(sender, STARTUP_STATES, sent).await;
-        }
-    }
-    Ok(jid)
 }
 
 /// Returns the job for a run of the schedule `name`. Opens it unless another master has done so.
