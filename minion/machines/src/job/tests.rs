@@ -188,7 +188,7 @@ fn a_wrong_profile_is_refused_with_its_place_and_leaves_the_others_working() {
         ("extends: db", "extends: there is no profile db"),
         ("program: /bin/true", "`program` cannot be set here; set it in the provider"),
         ("script: my-own", "`script` is not supported"),
-        ("enable_hard_maps: false", "cannot forbid `salt-cloud -H`"),
+        ("enable_hard_maps: false", "`enable_hard_maps` cannot forbid `salt-cloud -H`"),
         ("start_action: test.ping", "start_action: test.ping is not supported"),
         ("userdata_file: DIR/large", "userdata_file: the user data has"),
         ("userdata_file: /missing", "userdata_file: /missing does not exist"),
