@@ -136,13 +136,20 @@ fn push_property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
 /// Checks that `frame` is a well-formed READY command that announces the socket type `expected` and
 /// no peer identity.
 pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), FrameError> {
-    let has_identity = check_socket_type(frame, expected)?;
-    if has_identity { Err(FrameError::Identity) } else { Ok(()) }
+    check_properties(frame, expected, false)
 }
 
 /// Checks that `frame` is a well-formed READY command that announces the socket type `expected`.
-/// Returns whether it also announces a peer identity.
-pub(super) fn check_socket_type(frame: &Frame, expected: &'static str) -> Result<bool, FrameError> {
+/// It may also announce a peer identity.
+pub(super) fn check_socket_type(frame: &Frame, expected: &'static str) -> Result<(), FrameError> {
+    check_properties(frame, expected, true)
+}
+
+fn check_properties(
+    frame: &Frame,
+    expected: &'static str,
+    allows_identity: bool,
+) -> Result<(), FrameError> {
     if !frame.is_command {
         return Err(FrameError::Ready("is missing"));
     }
@@ -151,7 +158,6 @@ pub(super) fn check_socket_type(frame: &Frame, expected: &'static str) -> Result
     let mut rest =
         frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has the wrong name"))?;
     let mut socket_type = None;
-    let mut has_identity = false;
 
     // Each property is a 1-byte name length, the name, a 4-byte value length and the value.
     while let Some((name_len, after)) = rest.split_first() {
@@ -164,8 +170,8 @@ pub(super) fn check_socket_type(frame: &Frame, expected: &'static str) -> Result
         let (value, after) = after.split_at_checked(value_len).ok_or(truncated)?;
         rest = after;
 
-        if name.eq_ignore_ascii_case(b"Identity") && !value.is_empty() {
-            has_identity = true;
+        if name.eq_ignore_ascii_case(b"Identity") && !value.is_empty() && !allows_identity {
+            return Err(FrameError::Identity);
         }
         if name.eq_ignore_ascii_case(b"Socket-Type") {
             socket_type = Some(value);
@@ -178,7 +184,7 @@ pub(super) fn check_socket_type(frame: &Frame, expected: &'static str) -> Result
         return Err(FrameError::SocketType { found: socket_type, expected });
     }
 
-    Ok(has_identity)
+    Ok(())
 }
 
 /// One ZMTP frame, with the bytes exactly as they were received.
