@@ -16,11 +16,6 @@ const SECRET: &str = "correct-horse";
 /// The tag of the start events of `web`.
 const START: &str = "salt/minion/web/start";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_stock_minion_sends_to_three_masters_takes_effect_once() -> anyhow::Result<()> {
-    check(Release::V3008).await
-}
-
 /// Checks events, schedules, the mine, peer calls and `salt-call` with a minion of `release`.
 pub async fn check(release: Release) -> anyhow::Result<()> {
     let options = RealClusterOptions { masters: 3, minions: 1, ..RealClusterOptions::default() };

@@ -37,8 +37,8 @@ for_older_releases!(keys_are_obeyed, keys::check_keys);
 for_older_releases!(jobs_run, jobs::check_jobs);
 for_older_releases!(killed_jobs_are_interrupted, jobs::check_interruptions);
 for_older_releases!(states_are_applied, states::check);
-for_older_releases!(reports_arrive, reports::check);
 
+for_all_releases!(reports_arrive, reports::check);
 for_all_releases!(promises_hold, promises::check);
 for_all_releases!(faults_with_all_masters, |release| check_every_fault(release, Masters::All));
 for_all_releases!(faults_with_a_balancer, |release| check_every_fault(release, Masters::Balanced));
