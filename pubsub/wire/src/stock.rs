@@ -125,6 +125,10 @@ pub struct StockConfig {
     pub sign_pub_messages: bool,
     /// The value of `minion_jid_queue_hwm`: the number of jids that the minion remembers.
     pub minion_jid_queue_hwm: u64,
+    /// The value of `process_count_max`. Salt hides the jobs that wait for a positive limit.
+    pub process_count_max: i64,
+    /// Whether `state_queue` is `True`, with which Salt hides the state runs that wait.
+    pub state_queue: bool,
 }
 
 impl StockConfig {
@@ -137,7 +141,9 @@ impl StockConfig {
             ("master_alive_interval", checks_master || !self.failover),
             ("master_tries", self.master_tries < 0),
             ("max_event_size", self.max_event_size >= RECOMMENDED_MAX_EVENT_SIZE),
+            ("process_count_max", self.process_count_max <= 0),
             ("rejected_retry", self.rejected_retry),
+            ("state_queue", !self.state_queue),
             ("zmq_monitor", self.zmq_monitor == self.failover),
         ];
         keys.into_iter().filter(|(_, is_set)| !is_set).map(|(name, _)| name).collect()

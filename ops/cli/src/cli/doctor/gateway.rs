@@ -7,7 +7,8 @@ use saltern_wire::stock::MinionKind;
 use saltern_wire::text::plural;
 
 const CONFIG_REMEDY: &str = "these minions may lose returns or stay away when a master fails; \
-                             install the output of `saltern gateway minion-config` on them and \
+                             install the output of `saltern gateway minion-config` on them, unset \
+                             `process_count_max`, replace `state_queue: True` with a number, and \
                              restart salt-minion; `saltern minion list` shows all of them";
 
 /// Returns a finding for the gateway of each reachable master, and the findings about the
