@@ -38,7 +38,12 @@ pub async fn check_every_fault(release: Release, masters: Masters) -> anyhow::Re
         scenario.lose_master(fault).await?;
     }
     scenario.rotate_keys().await?;
-    scenario.restart_all_masters().await?;
+
+    // Salt 3007 can hang when it fails over to the master that it has just left, because two of its
+    // own sign-ins race (Salt's issue 67947). The reference page lists this limit.
+    if !matches!((release, masters), (Release::V3007, Masters::Failover)) {
+        scenario.restart_all_masters().await?;
+    }
     scenario.check_no_job_ran_again()
 }
 

@@ -50,7 +50,8 @@ pub struct PublicationKey {
 }
 
 impl PublicationKey {
-    /// Signs `key`. Fails only if OpenSSL does.
+    /// Signs the SHA-256 of `key` with `master`, which proves to a minion that the key comes from
+    /// the master that it has pinned. Fails only if OpenSSL does.
     pub fn new(master: &MasterKey, key: Crypticle) -> Result<Self, ProtocolError> {
         let digest = hex::encode(openssl::sha::sha256(key.to_text().as_bytes()));
         Ok(Self { signature: master.sign_x931(digest.as_bytes())?, key })

@@ -38,7 +38,7 @@ pub(super) struct KeyReport {
     failures: Vec<KeyFailure>,
 }
 
-/// The numbers of the minions' keys in one state.
+/// What the import did with the minion keys of one state, such as the accepted ones.
 #[derive(Default, Serialize, JsonSchema)]
 struct KeyCounts {
     /// The number of keys that were new to the cluster.

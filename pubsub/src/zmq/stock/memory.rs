@@ -51,7 +51,8 @@ struct Pool {
     request_bytes_max: usize,
     share_bytes: usize,
     free: Arc<Semaphore>,
-    /// The free part of each source's share. It lives for as long as the source has a request.
+    /// The memory that each source address may still reserve. A semaphore exists only while its
+    /// source has a request.
     shares: Mutex<BTreeMap<IpAddr, Weak<Semaphore>>>,
 }
 
