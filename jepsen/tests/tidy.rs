@@ -55,6 +55,8 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-members", "cluster/members", 7),
     ("saltern-automation", "cluster/automation", 7),
     ("saltern-gateway", "cluster/gateway", 7),
+    ("saltern-identity", "cluster/identity", 6),
+    ("saltern-salt-api", "cluster/salt-api", 4),
     ("saltern-drill", "ops/drill", 5),
     ("saltern-node", "cluster/node", 8),
     ("saltern-api", "cluster/api", 9),

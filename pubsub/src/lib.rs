@@ -28,6 +28,7 @@ pub mod clock;
 pub mod congestion;
 pub mod disk;
 pub mod memory;
+pub mod panic;
 pub mod publisher;
 pub mod quic;
 pub mod refusal;

@@ -6,7 +6,7 @@
 //! Fields may only be added, and need a default.
 
 use roaring::RoaringBitmap;
-use saltern_wire::access::{Actor, Grant, TokenId};
+use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_wire::automation::rollout::record::Wave;
@@ -85,7 +85,7 @@ pub enum Command {
     /// A change to the state secret, which encrypts sensitive replicated data, or to the shares of
     /// the CA's key.
     Secret(SecretCommand),
-    /// A change to the API tokens or web sessions of operators.
+    /// A change to the access rules, API tokens, logins or web sessions.
     Access(AccessCommand),
     /// An audit record for an operator's action that has no command of its own.
     Audit(AuditCommand),
@@ -632,7 +632,7 @@ pub enum SecretCommand {
     },
 }
 
-/// A command that changes the API tokens or web sessions of operators.
+/// A command that changes the access rules, API tokens, logins or web sessions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "these commands are rare")]
 pub enum AccessCommand {
@@ -650,8 +650,8 @@ pub enum AccessCommand {
         /// The token's lifetime, in milliseconds.
         ttl_ms: u64,
     },
-    /// Revokes an API token immediately. Jobs that were opened with it end for the minions that
-    /// have not accepted them yet. Refused if the token does not exist.
+    /// Revokes an API token and its logins immediately. Jobs that were opened with it end for the
+    /// minions that have not accepted them yet. Refused if the token does not exist.
     Revoke {
         /// The id of the token to revoke.
         id: TokenId,
@@ -665,6 +665,57 @@ pub enum AccessCommand {
         /// The time at which the session would have expired. The sign-out is stored until then.
         until: LogicalTime,
     },
+    /// Replaces the access rules, and computes the grant of every user again. A user whom no rule
+    /// matches is revoked, and work that is no longer allowed ends as after a revocation.
+    SetRules {
+        /// The new rules.
+        rules: AccessRules,
+    },
+    /// Records a sign-in that the proposing master has verified. For a user, it creates or updates
+    /// the user's token. Repeating the command is harmless.
+    ///
+    /// Replies with [`Reply::Token`], which has the expiry of the login, or without one that of the
+    /// owner. Refused with `Denied` if the owning token has ended, or if no rule matches the user.
+    /// Such a user also loses all earlier logins.
+    LogIn {
+        /// The user or token that signs in.
+        owner: LoginOwner,
+        /// The login to add. A user of the Unix socket needs none.
+        login: Option<LoginKey>,
+    },
+    /// Deletes a login, if it exists. The work that was started with it goes on.
+    LogOut {
+        /// The id of the login.
+        id: TokenId,
+    },
+}
+
+/// The user or token whose name and permissions a login has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoginOwner {
+    /// A user. [`AccessRules::relevant`] keeps the identity small enough for the log.
+    User(Identity),
+    /// An ordinary API token.
+    Token(TokenId),
+}
+
+impl LoginOwner {
+    /// Returns the id of the token that owns the login.
+    pub fn token_id(&self) -> TokenId {
+        match self {
+            Self::User(identity) => identity.token_id(),
+            Self::Token(id) => *id,
+        }
+    }
+}
+
+/// The public part of the secret of a new login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginKey {
+    /// The id of the login.
+    pub id: TokenId,
+    /// The public key with which the secret is verified.
+    pub public_key: PublicKey,
 }
 
 /// A command that audits an operator's action, or attempted action, that has no command of its own.
@@ -720,7 +771,7 @@ pub enum Reply {
     },
     /// A runner call has returned, or was started.
     Runner(ActionOutcome),
-    /// A token was created.
+    /// A token or a login was created.
     Token {
         /// The time at which the token expires.
         expires: LogicalTime,

@@ -15,11 +15,12 @@ use crate::table::environment::{self, Environments};
 use crate::table::event::EventBounds;
 use crate::table::freeze::{self, Freezes};
 use crate::table::hold::{self, Holds};
+use crate::table::login::Logins;
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Horizons, TimerKind};
 use crate::table::{audit, job, key, minion, returns};
 use roaring::RoaringBitmap;
-use saltern_wire::access::TokenId;
+use saltern_wire::access::{AccessRules, TokenId};
 use saltern_wire::audit::AuditHead;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
@@ -202,8 +203,12 @@ pub(crate) struct Index {
     pub(crate) open_jobs_by_peer: FairLimit<MinionId>,
     /// The automations, without their memory and history.
     pub(crate) automations: Automations,
-    /// The API tokens.
+    /// The API tokens, including those that stand for users.
     pub(crate) access: BTreeMap<TokenId, ApiTokenRow>,
+    /// The rules that give grants to users.
+    pub(crate) access_rules: Arc<AccessRules>,
+    /// The logins of users and of tokens.
+    pub(crate) logins: Logins,
     /// For each kind of timer, a time before which no timer is stored. Searches for due timers
     /// start there.
     pub(crate) horizons: Horizons,
@@ -260,6 +265,8 @@ impl Index {
             open_jobs_by_peer: FairLimit::default(),
             automations: automation::load(kv)?,
             access: access::all(kv)?.into_iter().collect(),
+            access_rules: Arc::new(meta::access_rules(kv)?),
+            logins: Logins::load(kv)?,
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
             events: EventBounds::load(kv)?,

@@ -1,10 +1,14 @@
 //! Serves the API and the web UI on the Unix socket and on the TLS port.
 
 use crate::download;
+use crate::http::serve::serve_tcp;
 use crate::http::{ConnectionContext, serve_plain, serve_tls, serve_unix};
 use crate::routes::statistics::refresh_summaries;
 use crate::routes::{Api, router};
-use rustls::sign::CertifiedKey;
+use axum::Router;
+use axum::middleware::map_response;
+use axum::response::Response;
+use saltern_consensus::pki::browser::WebCertificate;
 use saltern_consensus::pki::{PkiError, tls};
 use saltern_consensus::replica::Replica;
 use saltern_node::Node;
@@ -30,9 +34,13 @@ pub fn serve(
     unix: UnixListener,
     tcp: TcpListener,
     congestion: Congestion,
-    browser_certificate: Arc<CertifiedKey>,
+    browser_certificate: WebCertificate,
     node: &Node,
 ) -> Result<(), PkiError> {
+    if let WebCertificate::Own(certificate) = &browser_certificate {
+        api.watch_certificate(Arc::clone(certificate));
+    }
+
     let tls = Arc::new(tls::api_and_browser_server(&api.credentials, browser_certificate)?);
     let router = router(Arc::clone(api), crate::dashboard::router);
     let tasks = node.tasks();
@@ -65,6 +73,33 @@ pub fn serve_downloads(api: &Arc<Api>, connections: mpsc::Receiver<HttpConnectio
             .with_connections_max(download::CONNECTIONS_MAX);
     let tasks = node.tasks();
     tasks.spawn(serve_plain(connections, download::DURATION_MAX, context, tasks.clone()));
+}
+
+/// Returns the routes of the API without the web UI, for calls within this process.
+pub fn router_without_pages(api: &Arc<Api>) -> Router {
+    router(Arc::clone(api), |_, _| Router::new())
+}
+
+/// Spawns the task that serves the `routes` of salt-api on `tcp`, until `node` stops. The listener
+/// has the same limits as that of the API. It speaks plain HTTP if `tls` is `None`.
+pub fn serve_salt_api(
+    api: &Arc<Api>,
+    routes: Router,
+    tcp: TcpListener,
+    congestion: Congestion,
+    tls: Option<rustls::ServerConfig>,
+    node: &Node,
+) {
+    let rejections = Arc::clone(api.rejections());
+    let api = Arc::clone(api);
+    let counted = routes.layer(map_response(move |response: Response| {
+        api.metrics.record_salt_api_response(response.status());
+        std::future::ready(response)
+    }));
+
+    let context = ConnectionContext::new(counted, rejections, node.stopping().clone());
+    let tasks = node.tasks();
+    tasks.spawn(serve_tcp(tcp, congestion, tls.map(Arc::new), context, tasks.clone()));
 }
 
 /// Passes the ZMTP proxy's violations to the rejection log: which peers it refused or disconnected,

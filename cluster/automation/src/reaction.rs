@@ -213,6 +213,7 @@ pub(crate) fn job_failure(error: ApiError, target: &str) -> Result<Action, Block
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown
         | ApiErrorCode::Busy
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => Err(Blocked(error.message)),
         ApiErrorCode::NoMatch => Ok(fail(format!(
             "no accepted minion matches the target {target:?}; check `tgt` and `tgt_type`"

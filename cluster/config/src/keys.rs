@@ -3,8 +3,11 @@
 //! The doc comment and the `key` attribute of each key become its entry in
 //! `ops/docs/reference/configuration.md`. The module `resolve` applies the defaults.
 
+use crate::auth::{LdapConfig, PamConfig};
+use crate::oidc::OidcConfig;
 use crate::pillar::{ExtPillar, Vault};
 use crate::remote_write::RemoteWrite;
+use crate::salt_api::SaltApiConfig;
 use crate::sources::{Backend, Locations, RefType, RemoteEntry, Roots};
 use crate::values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
 use saltern_config_loader::Schema;
@@ -93,6 +96,15 @@ saltern_config_loader::keys! {
             #[key(Integer, default = "4511", change = Rejoin)]
             api_port: Port,
 
+            /// A listener for the clients of Salt's `rest_cherrypy`, such as pepper and SaltGUI.
+            /// `host` and `port` are its address (`interface` and 8000 by default). It uses the web
+            /// UI's certificate, unless `ssl_crt` and `ssl_key`, or `disable_ssl`, are set.
+            /// `clients` lists the allowed clients (all by default). It serves the file `app` at
+            /// `app_path`, and the directory `static` at `static_path`. `saltgui` holds the options
+            /// of SaltGUI.
+            #[key(Mapping, unset = "This master serves no salt-api.", example = "{port: 8000}")]
+            salt_api: SaltApiConfig,
+
             /// The Unix socket on which the master serves the API to local users. Root and the
             /// master's own user need no token there.
             #[key(Path, default = "/run/saltern/master.sock")]
@@ -102,6 +114,25 @@ saltern_config_loader::keys! {
             /// the API. Only the master's user should be able to read it.
             #[key(Path, unset = "`api.token` in `data_dir`.", example = "/etc/saltern/api.token")]
             api_token_file: PathBuf,
+
+            /// A PEM file with your own certificate for the API and the web UI, followed by its
+            /// chain. The master reloads it when the file changes. `saltern` and joining masters
+            /// still get the certificate from the cluster's CA.
+            #[key(
+                Path,
+                unset = "Browsers get a self-signed certificate, and other clients one from the \
+                         cluster's CA.",
+                example = "/etc/saltern/tls/fullchain.pem"
+            )]
+            api_tls_certificate_file: PathBuf,
+
+            /// A PEM file with the private key of `api_tls_certificate_file`, without a password.
+            #[key(
+                Path,
+                unset = "The key is read from `api_tls_certificate_file`.",
+                example = "/etc/saltern/tls/key.pem"
+            )]
+            api_tls_key_file: PathBuf,
 
             /// The number of minions that this master must be able to serve. The master refuses to
             /// start if the system's limits are too low for that number.
@@ -151,6 +182,40 @@ saltern_config_loader::keys! {
             /// another number, unless the two ports are on different addresses.
             #[key(Integer, default = "4507")]
             salt_gateway_publish_port: Port,
+        }
+
+        section "Signing in" {
+            /// The LDAP directory against which users sign in. `urls` lists its servers, and
+            /// `base_dn` is the subtree that holds the users. Give all masters the same value.
+            /// [Sign in with LDAP](../how-to/ldap.md) lists all options.
+            #[key(
+                Mapping,
+                unset = "Users cannot sign in with LDAP.",
+                example = "{urls: ['ldaps://ldap.example.org'], base_dn: 'dc=example,dc=org'}"
+            )]
+            auth_ldap: LdapConfig,
+
+            /// Lets the users of this master's host sign in with their passwords. `service` is the
+            /// PAM service (`saltern` by default), and `socket` is the socket of saslauthd
+            /// (`/run/saltern-pam/mux` by default). See [Sign in with PAM](../how-to/pam.md).
+            #[key(
+                Mapping,
+                unset = "Users cannot sign in with PAM.",
+                example = "{service: saltern}"
+            )]
+            auth_pam: PamConfig,
+
+            /// An OpenID Connect provider for the web UI and `saltern login`. Give all masters the
+            /// same value. `issuer` and `client_id` are required. `client_secret_file` holds the
+            /// client's secret, and `ca_file` the provider's CA. `scopes` defaults to
+            /// `[openid, profile, email]`, `user_claim` to `sub`, and `groups_claim` to `groups`.
+            /// The master needs the program `curl`.
+            #[key(
+                Mapping,
+                unset = "There is no single sign-on.",
+                example = "{issuer: 'https://sso.example.org', client_id: saltern}"
+            )]
+            auth_oidc: OidcConfig,
         }
 
         section "Logging" {

@@ -7,12 +7,15 @@
 //! Keys have Salt's names where they mean the same. A few keys are settings of the whole cluster;
 //! ADR 57 explains when their values take effect.
 
+pub mod auth;
 mod error;
 mod flags;
 pub mod keys;
+pub mod oidc;
 pub mod pillar;
 pub mod remote_write;
 mod resolve;
+pub mod salt_api;
 pub mod sources;
 mod values;
 
@@ -59,6 +62,14 @@ pub struct Config {
     pub socket: PathBuf,
     /// The file with the API's bearer token, mode 0600.
     pub api_token_file: PathBuf,
+    /// The operator's own certificate for the API and the web UI, if there is one.
+    pub api_tls: Option<CertificateFiles>,
+    /// The LDAP directory against which users sign in, if there is one.
+    pub auth_ldap: Option<auth::LdapConfig>,
+    /// The PAM service with which users sign in, if there is one.
+    pub auth_pam: Option<auth::PamConfig>,
+    /// The OpenID Connect provider through which users sign in, if there is one.
+    pub auth_oidc: Option<oidc::OidcConfig>,
     /// The label of the master's region.
     pub region: String,
     /// The label of the master's zone.
@@ -90,6 +101,8 @@ pub struct Config {
     pub statistics_bytes_max: u64,
     /// The receiver to which this master sends the statistics of hosts, if there is one.
     pub remote_write: Option<remote_write::RemoteWrite>,
+    /// The options of the compatible salt-api, or `None` if it is off.
+    pub salt_api: Option<salt_api::SaltApiConfig>,
     /// The number of minions that this master must be able to serve. It refuses to start if the
     /// system's limits are too low for them. With `None`, it serves as many as it has file
     /// descriptors for.
@@ -116,6 +129,15 @@ pub struct Config {
     pub configured_settings: ConfiguredSettings,
     /// The settings for rendering pillar.
     pub pillar: pillar::PillarConfig,
+}
+
+/// The PEM files of an operator's TLS certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// The file with the certificate, followed by its chain.
+    pub certificate: PathBuf,
+    /// The file with the private key.
+    pub key: PathBuf,
 }
 
 /// The addresses on which a master listens for stock minions.

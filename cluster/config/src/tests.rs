@@ -84,6 +84,44 @@ fn remote_write_refuses_options_that_it_cannot_obey() {
 }
 
 #[test]
+fn ldap_and_pam_refuse_options_that_they_cannot_obey() {
+    let ldap = |url: &str, options: &str| {
+        format!("auth_ldap: {{urls: ['{url}'], base_dn: 'dc=org', {options}}}\n")
+    };
+    for (url, complete) in [("ldaps://a", "ldaps://a:636"), ("ldap://a/", "ldap://a:389")] {
+        let config = load(&ldap(url, "")).expect(url).auth_ldap.expect("a directory");
+        assert_eq!(config.urls[0].to_string(), complete);
+    }
+    for url in ["a", "https://a", "ldap://", "ldap://a/dc=org", "ldaps://[::1]"] {
+        assert!(refused(&ldap(url, "")).contains("invalid LDAP URL"), "{url}");
+    }
+
+    for (options, expected) in [
+        ("insecure_clear_text: true", "excludes `ca_file` and ldaps://"),
+        ("timeout_seconds: 0", "use 1 to 20"),
+        ("ca_file: ca.pem", "is relative"),
+        ("bind_dn: cn=a", "belong together"),
+        ("bind_dn: cn=a, bind_password_file: /p, user_bind_dn: '{user}'", "exclude each other"),
+        ("user_filter: '(uid={{ username }})'", "it must contain {user}"),
+        ("group_filter: '(cn=*)'", "gives all users the same groups"),
+        ("no_verify: true", "no_verify"),
+    ] {
+        let error = refused(&ldap("ldaps://a", options));
+        assert!(error.contains(expected), "{error}");
+    }
+
+    assert!(refused("auth_ldap: {}").contains("`urls` is missing"));
+    assert!(refused("auth_pam: {service: ../passwd}").contains("a file in /etc/pam.d"));
+}
+
+#[test]
+fn an_oidc_issuer_without_tls_is_refused() {
+    let error = refused("auth_oidc: {issuer: 'http://sso.example.org', client_id: saltern}");
+
+    assert!(error.contains("in `auth_oidc`, `issuer` must be an https:// URL"), "{error}");
+}
+
+#[test]
 fn salt_keys_have_the_same_meaning_as_in_salt() {
     let yaml = "id: m1\n\
                 interface: 127.0.0.1\n\
@@ -323,7 +361,7 @@ fn all_unsupported_salt_keys_are_reported_with_advice() {
     let expect = [
         "master.yaml:1: `worker_threads` is a Salt option",
         "master.yaml:3: `publisher_acl`",
-        "saltern token create",
+        "saltern access push",
     ];
     assert!(expect.iter().all(|part| text.contains(part)), "{text}");
 }

@@ -147,6 +147,12 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
             | MasterCommand::Token { .. }
             | MasterCommand::Join { .. },
         ) => SpaceLevel::Critical,
+        // An admin may have to sign in to free space, and new rules may take permissions away.
+        Command::Access(
+            AccessCommand::SetRules { .. }
+            | AccessCommand::LogIn { .. }
+            | AccessCommand::LogOut { .. },
+        ) => SpaceLevel::Full,
         // A rollback stores no new files, and may be urgent.
         Command::Files(FilesCommand::Advance { advance, .. }) if advance.restores.is_some() => {
             SpaceLevel::Full

@@ -7,7 +7,7 @@ use saltern_config::remote_write::RemoteWrite;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_statistics::remote_write::{HEADERS, Peers, Receiver, Reply, Sender};
-use saltern_wire::io::Disk;
+use saltern_wire::io::{Disk, read_secret};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +22,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after which another master counts as gone. It is generous, because the rows of a master
 /// that is merely slow would be sent twice.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The maximum size of a file with a token or a password.
-const SECRET_BYTES_MAX: u64 = 16 * 1024;
 
 /// Starts to send statistics as `config` says, until `node` stops.
 pub fn start(config: RemoteWrite, node: &Node) {
@@ -95,11 +92,12 @@ fn curl_options(
     let headers = configured.chain(HEADERS);
     options.extend(headers.map(|(name, value)| ("header", format!("{name}: {value}"))));
 
+    let secret = |file: &Path| read_secret(disk, file).map_err(|error| error.to_string());
     if let Some(file) = &config.token_file {
-        options.push(("header", format!("Authorization: Bearer {}", read_secret(disk, file)?)));
+        options.push(("header", format!("Authorization: Bearer {}", secret(file)?)));
     }
     if let (Some(user), Some(file)) = (&config.username, &config.password_file) {
-        options.push(("user", format!("{user}:{}", read_secret(disk, file)?)));
+        options.push(("user", format!("{user}:{}", secret(file)?)));
     }
 
     // In `cert`, an unescaped colon would begin a password.
@@ -109,19 +107,6 @@ fn curl_options(
         .extend(config.cert_file.as_deref().map(|file| ("cert", text(file).replace(':', "\\:"))));
     options.extend(config.key_file.as_deref().map(|file| ("key", text(file))));
     Ok(options)
-}
-
-/// Returns the token or the password in `file`, without the white space around it.
-fn read_secret(disk: &dyn Disk, file: &Path) -> Result<String, String> {
-    let unusable =
-        |reason: &str| format!("cannot use the credentials in {}: {reason}", file.display());
-    let bytes = disk.read(file, SECRET_BYTES_MAX).map_err(|error| unusable(&error.to_string()))?;
-    let bytes = bytes.ok_or_else(|| unusable("the file does not exist"))?;
-
-    match str::from_utf8(&bytes).map(str::trim) {
-        Ok(secret) if !secret.is_empty() && !secret.contains(char::is_control) => Ok(secret.into()),
-        Ok(_) | Err(_) => Err(unusable("the file must have exactly one line of text")),
-    }
 }
 
 #[cfg(test)]

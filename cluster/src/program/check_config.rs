@@ -1,5 +1,5 @@
 //! `saltern-master check-config`: reports everything in the configuration, the data directory and
-//! the machine that would keep this master from starting.
+//! the machine that would keep this master from starting, or its users from signing in.
 //!
 //! It writes nothing, takes no lock and accepts no connection, so it can run beside the master. It
 //! does not open the log and the tables, which `saltern-master check` verifies.
@@ -8,7 +8,7 @@ use super::owner::{CommandInputs, Owner};
 use super::{MasterCliError, enrolled};
 use rustix::fs::Access;
 use saltern_api::http::ListenError;
-use saltern_config::{Config, Flags};
+use saltern_config::{Config, ConfigError, Flags};
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::{Credentials, browser};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
@@ -50,6 +50,13 @@ pub(super) fn run(flags: &Flags, hostname: &str) -> Result<u8, MasterCliError> {
         problems.extend(data_dir_problems(config, &flags.with_command("rejoin")));
         problems.extend(listener_problems(config));
         problems.extend(limit_problem(config));
+        if let Some(options) = &config.salt_api {
+            problems.extend(super::salt_api::load_files(options).err());
+        }
+        for problem in saltern_identity::configuration_problems(config, &SystemDisk) {
+            problems.push(ConfigError::Contradiction(problem).into());
+        }
+        problems.extend(super::run::own_certificate(config).err().map(Into::into));
     }
 
     if let Some(config) = config.filter(|_| problems.is_empty()) {
@@ -100,7 +107,7 @@ fn data_dir_problems(config: &Config, rejoin: &str) -> Vec<MasterCliError> {
     }
 
     // A missing certificate would be created.
-    if dir.join(browser::PAGE_FILE).exists() {
+    if config.api_tls.is_none() && dir.join(browser::PAGE_FILE).exists() {
         let certificate = browser::load_or_create_certificate(&SystemDisk, dir, &[]);
         problems.extend(certificate.err().map(Into::into));
     }
@@ -137,6 +144,13 @@ fn listener_problems(config: &Config) -> Vec<MasterCliError> {
     // A running master holds its ports, and releases them before it starts again.
     if is_running {
         return problems;
+    }
+
+    if let Some(address) = config.salt_api.as_ref().map(|api| api.address(config.interface))
+        && let Err(source) = try_bind(address)
+    {
+        let address = address.to_string();
+        problems.push(MasterCliError::Bind { key: "salt_api", address, source });
     }
 
     for (key, port) in [

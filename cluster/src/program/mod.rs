@@ -17,6 +17,7 @@ mod recover;
 mod restore;
 mod root_key;
 mod run;
+mod salt_api;
 mod watchdog;
 
 use clap::{Parser, Subcommand};
@@ -310,6 +311,7 @@ impl MasterCliError {
             Self::Unchecked(_) => 78,
             Self::Drain(error) => error.exit_code(),
             Self::Removed(_) => 77,
+            Self::Pki(pki::PkiError::File { .. }) => 78,
             Self::Pki(_) | Self::Core(_) => 70,
         }
     }

@@ -6,7 +6,9 @@ use saltern_api::routes::{Api, ZmtpProxy};
 use saltern_config::{Config, SaltGateway};
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::tls::TlsMesh;
-use saltern_consensus::pki::{Credentials, browser};
+use saltern_consensus::pki::browser::{self, WebCertificate};
+use saltern_consensus::pki::reloading::ReloadingCertificate;
+use saltern_consensus::pki::{Credentials, PkiError};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, notify_peers, sanitize_reason};
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
@@ -39,7 +41,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// Installs a panic hook that aborts the process after printing the panic's message. Threads that
-/// render pillar are exempt, and so is the QUIC library.
+/// render pillar are exempt, and so are the QUIC and LDAP libraries.
 ///
 /// A master that lost a task or a thread, such as the log writer, would continue half working. Its
 /// peers and systemd cope much better with a dead master.
@@ -48,7 +50,7 @@ fn abort_on_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
         let is_rendering = std::thread::current().name() == Some(saltern_pillar::RENDER_THREAD);
-        if !is_rendering && !saltern_pubsub::quic::is_panic_caught() {
+        if !is_rendering && !saltern_pubsub::panic::is_panic_caught() {
             std::process::abort();
         }
     }));
@@ -87,6 +89,7 @@ pub async fn run(
     }
 
     let limits = connection_limits(&config)?;
+    let own_certificate = own_certificate(&config)?;
 
     // The following steps write to the disk. Check it first, because this error is clearer than the
     // one that the stores would give.
@@ -130,6 +133,7 @@ pub async fn run(
     // Bind the API's port first, so that a second master with the same configuration fails here,
     // before it touches the log.
     let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
+    let salt_api = super::salt_api::Listener::bind(&config)?;
 
     // Open the stores and start Raft. Corrupt data puts this master into quarantine.
     let node = match Node::start(
@@ -175,9 +179,20 @@ pub async fn run(
         saltern_node::remote_write::start(remote_write, &node);
     }
 
-    let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
-    let web_certificate =
-        browser::load_or_create_certificate(&SystemDisk, &config.data_dir, &web_ui_hosts(&config))?;
+    let followers = follow_sources(&config, &node);
+    let providers = saltern_identity::Providers::new(&config, &node.io);
+    let api = Api::new(&node, token, Some(proxy), schedule, followers, providers);
+    let web_certificate = match own_certificate {
+        Some(certificate) => WebCertificate::Own(certificate),
+        None => WebCertificate::Browser(browser::load_or_create_certificate(
+            &SystemDisk,
+            &config.data_dir,
+            &web_ui_hosts(&config),
+        )?),
+    };
+    if let Some(listener) = salt_api {
+        listener.serve(&api, &credentials, web_certificate.clone(), &node)?;
+    }
     saltern_api::server::serve(
         &api,
         unix,
@@ -290,10 +305,22 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
     // These paths hold secrets and must never be published.
     let mut private =
         vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
+    private.extend(config.api_tls.iter().map(|files| files.key.clone()));
+    private.extend(config.salt_api.iter().filter_map(|options| options.ssl_key.clone()));
     private.push(config.pillar.gpg_keydir.clone());
     private.extend(config.backup.iter().map(|plan| plan.dir.clone()));
+    private.extend(config.auth_ldap.iter().filter_map(|ldap| ldap.bind_password_file.clone()));
+    private.extend(config.auth_oidc.iter().filter_map(|oidc| oidc.client_secret_file.clone()));
     private.extend(config.remote_write.iter().flat_map(|each| each.secret_files()).map(Into::into));
     Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
+}
+
+/// Loads the operator's certificate for the API, if there is one. Fails if its files are unusable.
+pub(super) fn own_certificate(
+    config: &Config,
+) -> Result<Option<Arc<ReloadingCertificate>>, PkiError> {
+    let Some(files) = &config.api_tls else { return Ok(None) };
+    ReloadingCertificate::load(&SystemDisk, &files.certificate, &files.key).map(Some)
 }
 
 /// Returns the host names and addresses for the web UI's certificate, under which a local or remote

@@ -409,6 +409,7 @@ impl Operator {
                 | ApiErrorCode::Denied
                 | ApiErrorCode::Forbidden
                 | ApiErrorCode::Conflict
+                | ApiErrorCode::Unavailable
                 | ApiErrorCode::Internal => {
                     tracing::error!(
                         operator = self.name,

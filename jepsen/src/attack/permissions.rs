@@ -43,8 +43,21 @@ const ROUTERS: [&str; 2] = [
 ];
 
 /// The routes that need no token.
-const PUBLIC_ROUTES: [&str; 7] =
-    ["/", "/ui", "/ui/login", "/ui/asset/{name}", "/livez", "/readyz", "/v1/openapi.json"];
+const PUBLIC_ROUTES: [&str; 13] = [
+    "/v1/login",
+    "/v1/login/device",
+    "/v1/login/device/poll",
+    "/",
+    "/ui",
+    "/ui/login",
+    "/ui/login/password",
+    "/ui/login/oidc",
+    "/ui/login/oidc/callback",
+    "/ui/asset/{name}",
+    "/livez",
+    "/readyz",
+    "/v1/openapi.json",
+];
 
 /// The route through which a new master joins. It is skipped here, because it authenticates with a
 /// join token and a signature. `tests/real/security/join_port.rs` attacks it.
@@ -63,7 +76,8 @@ const SCRAPE_ROUTE: &str = "/metrics/hosts/{id}";
 const MINION_ROUTES: [&str; 2] = ["/minions/{id}", "/hosts/{id}"];
 
 /// The routes that the restricted operator may not read. Most are only for admins.
-const PRIVILEGED_ROUTES: [&str; 10] = [
+const PRIVILEGED_ROUTES: [&str; 11] = [
+    "/v1/access",
     "/v1/secrets",
     "/ui/audit",
     "/ui/tokens",
@@ -298,7 +312,7 @@ impl PermissionAttack<'_> {
                     (is_refused || PUBLIC_ROUTES.contains(&route)) && !leaks_secret(&response),
                     format!("stranger: {line}: {status}"),
                 );
-                if PUBLIC_ROUTES.contains(&route) || route == "/ui/logout" {
+                if PUBLIC_ROUTES.contains(&route) || route.ends_with("/logout") {
                     continue;
                 }
 

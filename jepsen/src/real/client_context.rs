@@ -266,6 +266,7 @@ fn is_denied(error: &ClientError) -> bool {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown
         | ApiErrorCode::Busy
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => false,
     }
 }

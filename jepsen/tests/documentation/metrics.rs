@@ -19,14 +19,18 @@ const LABELS: [(&str, &str); 18] = [
     ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),
     ("peer", "The name of another master."),
     ("phase", "The stage of a machine's life, such as `creating` or `created`."),
-    ("provider", "The name of a provider of machines. It is empty if there are no machines."),
+    (
+        "provider",
+        "The name of a provider of machines, which is empty if there are no machines. For \
+         sign-ins, `ldap`, `pam`, `oidc` or `token`.",
+    ),
     ("queue", "The queue in which a request was waiting when its deadline passed."),
     (
         "reason",
         "Why a request was rejected, a minion moved or has a problem, an automation paused or \
          skipped work, remote write dropped statistics, or a machine is an orphan.",
     ),
-    ("result", "What came of a request to a webhook."),
+    ("result", "What came of a request to a webhook, or of an attempt to sign in."),
     ("returner", "The name of a returner. A cluster has at most 32."),
     ("rule", "The name of a reactor rule, or `presence`. A cluster has at most 1,000."),
     ("schedule", "The name of a schedule of the cluster. A cluster has at most 1,000."),

@@ -10,9 +10,9 @@ Runners and wheel functions run on the masters. `salt-run`, `saltern runner`, `P
 templates and reactions all call the functions on this page. [Call runners](../how-to/runners.md)
 shows how, and explains the permissions.
 
-The functions of `key` and `minions` are also wheel functions, as in `wheel.key.accept`. A function
-refuses an argument that is not listed here. [Orchestration](orchestration.md) describes the
-functions of `state`, and the states with which an orchestration calls a runner.
+The functions of `config`, `key` and `minions` are also wheel functions, as in `wheel.key.accept`. A
+function refuses an argument that is not listed here. [Orchestration](orchestration.md) describes
+the functions of `state`, and the states with which an orchestration calls a runner.
 ";
 
 const REFUSED_INTRODUCTION: &str = "\
@@ -25,7 +25,7 @@ fn requirement(runner: &Runner) -> &'static str {
     match runner.work {
         Work::Read(_) | Work::Stream => "Read access",
         Work::ListFiles(_) => "Read access to the files",
-        Work::ShowPillar => "The role admin",
+        Work::ShowPillar | Work::ShowPillars => "The role admin",
         Work::Keys(_) => "`keys`",
         Work::SendEvent => "`events`",
         Work::Cloud(Cloud::Profile) => "`create_machines`",

@@ -119,7 +119,7 @@ async fn dispatch(
         "saltutil.is_running" => is_running(loop_handle, args).await,
         "saltutil.kill_all_jobs" | "saltutil.term_all_jobs" => kill_all_jobs(loop_handle).await,
         "saltutil.find_job" => find_job(loop_handle, args).await,
-        function::KILL_JOB => kill_job(loop_handle, call).await,
+        function::KILL_JOB | function::TERM_JOB => kill_job(loop_handle, call).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
         _ if crate::definitions::is_function(name) => {
             loop_handle.call_definition_function(name, args).await

@@ -22,6 +22,7 @@
 
 pub mod connect;
 mod escape;
+mod login;
 pub mod server;
 pub mod sse;
 pub mod tls;
@@ -112,6 +113,17 @@ pub enum ClientError {
     },
 }
 
+impl ClientError {
+    /// Returns whether the same request could succeed later.
+    pub fn may_pass(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } => true,
+            Self::Refused { failure } => !is_final(failure.code),
+            Self::Forbidden { .. } | Self::Malformed { .. } => false,
+        }
+    }
+}
+
 /// Formats each server and its error on an indented line of its own.
 fn format_server_errors(tried: &[(String, String)]) -> String {
     tried.iter().map(|(server, cause)| format!("\n  {server}: {cause}")).collect()
@@ -174,6 +186,7 @@ fn is_final(code: ApiErrorCode) -> bool {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown
         | ApiErrorCode::Busy
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => false,
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound
@@ -418,19 +431,10 @@ impl Client {
         body: &B,
         request: Option<RequestId>,
     ) -> Result<Answer<T>, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| ClientError::Refused {
-            failure: ApiError::new(
-                ApiErrorCode::Invalid,
-                format!(
-                    "cannot encode the request as JSON: {error}; this is a bug, please report it"
-                ),
-            ),
-        })?;
-
         let api_request = ApiRequest {
             method,
             target: path.to_owned(),
-            body: Some(body.into()),
+            body: Some(encode_body(body)?.into()),
             request,
             last_event: None,
             deadline: self.deadline,
@@ -735,6 +739,16 @@ fn no_response_message(
         }
     };
     format!("no master is reachable:{tried}\n{advice}")
+}
+
+/// Encodes the `body` of a request as JSON.
+fn encode_body<B: Serialize>(body: &B) -> Result<Vec<u8>, ClientError> {
+    serde_json::to_vec(body).map_err(|error| ClientError::Refused {
+        failure: ApiError::new(
+            ApiErrorCode::Invalid,
+            format!("cannot encode the request as JSON: {error}; this is a bug, please report it"),
+        ),
+    })
 }
 
 /// Reads the complete body of `reply` and decodes it as JSON. Fails if the HTTP status is an error,

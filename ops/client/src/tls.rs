@@ -17,6 +17,7 @@ use rustls::version::TLS13;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
+use saltern_wire::api::ALPN_CLUSTER_CA;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use std::path::Path;
 use std::sync::Arc;
@@ -106,7 +107,7 @@ pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
     };
 
     config.resumption = rustls::client::Resumption::disabled();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), ALPN_CLUSTER_CA.to_vec()];
     Ok(config)
 }
 

@@ -209,6 +209,31 @@ groups:
             for only a day. Jobs are not affected. The master's log names the cause.
           runbook: ops/docs/runbook/statistics.md
 
+      - alert: SalternCertificateExpiring
+        expr: (saltern_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 24 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: your TLS certificate expires within 14 days, or has expired
+          description: >-
+            Renew it. Run `saltern cluster status` on this master to see the file.
+          runbook: ops/docs/how-to/tls-certificate.md
+
+      - alert: SalternCertificateReloadFailing
+        expr: saltern_tls_certificate_reload_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the files of your TLS certificate are unusable
+          description: >-
+            The master still presents the previous certificate, but cannot restart. Run
+            `saltern cluster status` on this master to see the reason.
+          runbook: ops/docs/how-to/tls-certificate.md
+
       - alert: SalternBackupFailed
         expr: saltern_backup_last_success == 0
         for: 15m

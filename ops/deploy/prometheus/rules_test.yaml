@@ -1075,6 +1075,42 @@ tests:
                 Run `saltern doctor` to find the minions.
               runbook: ops/docs/runbook/schedule.md
 
+  - name: a certificate is about to expire, and its renewal is unusable
+    interval: 1m
+    input_series:
+      - series: saltern_tls_certificate_expiry_timestamp_seconds{job="saltern", instance="m1"}
+        values: 86400x20
+      - series: saltern_tls_certificate_expiry_timestamp_seconds{job="saltern", instance="m2"}
+        values: 0x20
+      - series: saltern_tls_certificate_expiry_timestamp_seconds{job="saltern", instance="m3"}
+        values: 8640000x20
+      - series: saltern_tls_certificate_reload_failing{job="saltern", instance="m1"}
+        values: 1x20
+      - series: saltern_tls_certificate_reload_failing{job="saltern", instance="m3"}
+        values: 0x8 1x2 0x10
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SalternCertificateExpiring
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1 }
+            exp_annotations:
+              summary: >-
+                m1: your TLS certificate expires within 14 days, or has expired
+              description: >-
+                Renew it. Run `saltern cluster status` on this master to see the file.
+              runbook: ops/docs/how-to/tls-certificate.md
+      - eval_time: 10m
+        alertname: SalternCertificateReloadFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1 }
+            exp_annotations:
+              summary: >-
+                m1: the files of your TLS certificate are unusable
+              description: >-
+                The master still presents the previous certificate, but cannot restart. Run
+                `saltern cluster status` on this master to see the reason.
+              runbook: ops/docs/how-to/tls-certificate.md
+
   - name: the receiver of remote write is down
     interval: 1m
     input_series:

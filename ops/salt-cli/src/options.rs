@@ -33,7 +33,7 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
             "--username",
             "--password",
         ],
-        instead: "external authentication is not supported; set SALTERN_TOKEN_FILE to a file with \
+        instead: "sign in once with `saltern login`, or set SALTERN_TOKEN_FILE to a file with \
                   an API token",
     },
     UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },

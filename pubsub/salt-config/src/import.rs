@@ -3,8 +3,10 @@
 
 use crate::cloud::{self, ConfigError};
 use crate::convert::{Check, Class, Conversion, Finding, SecretValue, convert};
+use crate::convert::{LDAP_PASSWORD_FILE, ldap_password, review_steps};
 use crate::read::{ReadError, SaltConfig, read};
 use saltern_config_loader::salt::Role;
+use saltern_wire::access::AccessRules;
 use saltern_wire::text::plural;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,9 @@ pub const OUTPUT_DIR_DEFAULT: &str = "/etc/saltern";
 
 /// The name of the file with the definitions of automations.
 const AUTOMATION_FILE: &str = "automation.yaml";
+
+/// The name of the file with the access rules.
+const ACCESS_FILE: &str = "access.yaml";
 
 /// The keys of a master whose values may contain passwords.
 const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
@@ -49,8 +54,8 @@ pub struct ImportReport {
     pub role: String,
     /// Salt's configuration directory.
     pub source: PathBuf,
-    /// The new files. The first is the configuration, and the others hold automations or
-    /// secrets.
+    /// The new files. The first is the configuration, and the others hold automations, access
+    /// rules or secrets.
     pub files: Vec<PathBuf>,
     /// Whether the files were written. False for a dry run.
     pub written: bool,
@@ -313,7 +318,8 @@ fn check_writable(files: &[OutputFile], options: &ImportOptions) -> Result<(), I
     files.iter().filter(|_| !options.force).try_for_each(OutputFile::check_replaceable)
 }
 
-/// Returns the configuration file, followed by the automations and a file for each password.
+/// Returns the configuration file, followed by the automations, the access rules and a file for
+/// each password.
 fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<OutputFile> {
     let role = salt.role;
     let mut text = format!("# Imported from the configuration of a Salt {role}.\n");
@@ -338,6 +344,15 @@ fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<O
         let is_sensitive = |key: &String| key == "schedule" || key.starts_with("returner.");
         let is_private = conversion.automation.keys().any(is_sensitive);
         files.push(OutputFile { path: dir.join(AUTOMATION_FILE), text, is_private });
+    }
+
+    if conversion.access != AccessRules::default() {
+        let rules = conversion.access.to_yaml();
+        let text = format!("# Imported from Salt, for `saltern access push`.\n{rules}");
+        files.push(OutputFile { path: dir.join(ACCESS_FILE), text, is_private: true });
+    }
+    if let Some(text) = ldap_password(salt).filter(|_| conversion.keys.contains_key("auth_ldap")) {
+        files.push(OutputFile { path: dir.join(LDAP_PASSWORD_FILE), text, is_private: true });
     }
 
     for secret in &conversion.secrets {
@@ -405,6 +420,18 @@ fn master_steps(
              saltern."
         ));
     }
+    if has("auth_ldap") && ldap_password(salt).is_some() {
+        steps.push(format!(
+            "Put the file {LDAP_PASSWORD_FILE} into {OUTPUT_DIR_DEFAULT} on every master, owned by \
+             the user saltern."
+        ));
+    }
+    if has("auth_pam") {
+        steps.push("Set up the service saltern-pam on every master; see how-to/pam.md.".into());
+    }
+    if conversion.keys.get("salt_api").is_some_and(|api| api.get("ssl_key").is_some()) {
+        steps.push("Let the user saltern read `ssl_crt` and `ssl_key` of `salt_api`.".into());
+    }
     steps.push(
         "Create the cluster with `saltern-master init`, on a host or on ports that Salt's master \
          does not use."
@@ -432,6 +459,12 @@ fn master_steps(
              automation push {}",
             output_dir.join(AUTOMATION_FILE).display()
         ));
+    }
+
+    steps.extend(review_steps(&conversion.access));
+    if conversion.access != AccessRules::default() {
+        let path = output_dir.join(ACCESS_FILE);
+        steps.push(format!("Give users their permissions: saltern access push {}", path.display()));
     }
 
     steps.push(format!(

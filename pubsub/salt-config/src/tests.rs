@@ -31,7 +31,7 @@ fn check(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn convert_files(role: Role, files: &[(&str, &str)]) -> Conversion {
+pub(crate) fn convert_files(role: Role, files: &[(&str, &str)]) -> Conversion {
     convert(&read_files(role, files).unwrap(), &check)
 }
 

@@ -5,8 +5,9 @@
 //! therefore checks which address the kernel would choose now, and replaces the socket if needed.
 
 use super::connection::{Connection, PANICKED};
-use super::{QuicStream, config, panic};
+use super::{QuicStream, config};
 use crate::clock;
+use crate::panic;
 use quinn_proto::{ConnectionHandle, DatagramEvent, Endpoint};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -4,8 +4,9 @@
 //! timers, and the owner of its stream. Each of them works on the library's state under a short
 //! lock, so there are no queues between them.
 
-use super::{config, panic};
+use super::config;
 use crate::clock;
+use crate::panic;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use quinn_proto::{

@@ -14,13 +14,12 @@
 //! session's own handshake authenticates and encrypts, exactly as it does over TCP.
 //!
 //! Only this directory uses quinn. It drives quinn's state machines itself, because a panic inside
-//! quinn's own tasks cannot be caught. Every call into the library goes through `panic.rs`.
+//! quinn's own tasks cannot be caught. Every call into the library goes through [`crate::panic`].
 
 mod client;
 mod config;
 mod congestion;
 mod connection;
-mod panic;
 mod server;
 mod stream;
 #[cfg(test)]
@@ -28,7 +27,6 @@ mod tests;
 
 pub(crate) use client::connect;
 pub(crate) use config::ServerSettings;
-pub use panic::is_panic_caught;
 pub(crate) use server::serve;
 pub(crate) use stream::QuicStream;
 

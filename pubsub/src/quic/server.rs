@@ -10,12 +10,13 @@
 //! which saves an honest minion one round trip. All others get a Retry, which only the owner of the
 //! address can answer.
 
+use super::QuicStream;
 use super::config::{self, MASTER_WINDOW_BYTES, ServerSettings};
 use super::connection::{Connection, PANICKED};
-use super::{QuicStream, panic};
 use crate::admission::limiter::{ConnectionLimiter, Permit};
 use crate::admission::violation::{ProxyCounters, increment};
 use crate::clock;
+use crate::panic;
 use parking_lot::Mutex;
 use quinn_proto::{ConnectionHandle, DatagramEvent, Endpoint, EndpointEvent, Incoming, Transmit};
 use quinn_udp::{RecvMeta, UdpSocketState};

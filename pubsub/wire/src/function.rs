@@ -20,6 +20,9 @@ pub const MINE_SEND: &str = "mine.send";
 /// The name of the function that kills a running job on a minion.
 pub const KILL_JOB: &str = "saltutil.kill_job";
 
+/// Another name for [`KILL_JOB`]. Salt sends a different signal for each.
+pub const TERM_JOB: &str = "saltutil.term_job";
+
 /// The keyword of `mine.send` that names the function to run, if the first argument is an alias.
 const MINE_FUNCTION: &str = "mine_function";
 
@@ -244,8 +247,9 @@ impl Invocation {
         let keyword = |name: &str| self.keywords.get(name).filter(|value| !value.is_null());
         let arguments = keyword("job_args").map(|value| value.as_array().cloned());
         let keywords = keyword("job_kwargs").map(|value| value.as_object().cloned());
+        let function = keyword("function")?.as_str();
         Some(Self {
-            function: keyword("function")?.as_str().filter(|name| *name != KILL_JOB)?.to_owned(),
+            function: function.filter(|name| !matches!(*name, KILL_JOB | TERM_JOB))?.to_owned(),
             arguments: arguments.unwrap_or(Some(Vec::new()))?,
             keywords: keywords.unwrap_or(Some(Map::new()))?,
         })
@@ -336,11 +340,11 @@ impl Invocation {
         })
     }
 
-    /// Returns the unparsed jid of the job that this `saltutil.kill_job` call kills.
+    /// Returns the unparsed jid of the job that this call of [`KILL_JOB`] or [`TERM_JOB`] kills.
     ///
     /// Returns `None` for other functions, or if the jid is missing or not a string.
     pub fn killed_job(&self) -> Option<&str> {
-        if self.function != KILL_JOB {
+        if !matches!(self.function.as_str(), KILL_JOB | TERM_JOB) {
             return None;
         }
         self.first_argument("jid")?.as_str()
@@ -644,6 +648,7 @@ mod tests {
         assert_eq!(nested_functions("schedule.modify", &["a", "job_args=[id]"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=test.arg", "job_args=id"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=saltutil.kill_job"]), ["cmd.run"]);
+        assert_eq!(add(&["a", "function=saltutil.term_job"]), ["cmd.run"]);
     }
 
     #[test]

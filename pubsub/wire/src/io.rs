@@ -97,6 +97,32 @@ pub trait Disk: Send + Sync + 'static {
     fn make_dir(&self, dir: &Path) -> std::io::Result<()>;
 }
 
+/// The maximum size of a file with a token or a password.
+const SECRET_BYTES_MAX: u64 = 16 * 1024;
+
+/// The error for a file that does not give a token or a password. It never quotes the content.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("cannot use the credentials in {file}: {reason}")]
+pub struct SecretFileError {
+    file: String,
+    reason: String,
+}
+
+/// Returns the token or the password in `file`, without the white space around it.
+///
+/// Fails if the file cannot be read, or does not have exactly one line of text.
+pub fn read_secret(disk: &dyn Disk, file: &Path) -> Result<String, SecretFileError> {
+    let unusable =
+        |reason: &str| SecretFileError { file: file.display().to_string(), reason: reason.into() };
+    let bytes = disk.read(file, SECRET_BYTES_MAX).map_err(|error| unusable(&error.to_string()))?;
+    let bytes = bytes.ok_or_else(|| unusable("the file does not exist"))?;
+
+    match str::from_utf8(&bytes).map(str::trim) {
+        Ok(secret) if !secret.is_empty() && !secret.contains(char::is_control) => Ok(secret.into()),
+        Ok(_) | Err(_) => Err(unusable("the file must have exactly one line of text")),
+    }
+}
+
 /// A network address in the form `host:port`. The host is a name or an IP address. An IPv6 address
 /// is written in brackets.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]

@@ -4,6 +4,7 @@
 //!   id, time, limits    identifiers, cluster time and size limits
 //!   target, job         target expressions, jobs and their returns
 //!   key, mine, event    minion keys, the mine and events
+//!   lowstate            the options of a command in a reaction file or in a request to salt-api
 //!   minion_event        the events that minions send, and the tags that they may use
 //!   minion_schedule     a schedule that a minion keeps itself
 //!   access              authorization: roles, grants and tokens
@@ -93,6 +94,7 @@ pub mod job;
 pub mod key;
 pub mod limits;
 pub mod live;
+pub mod lowstate;
 pub mod master;
 pub mod migration;
 pub mod mine;

@@ -106,8 +106,15 @@ pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// The maximum size of the body of an HTTP API request, in bytes.
 pub const API_BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// The maximum length of the name of an operator or a master, in bytes.
+/// The maximum length of the name of a token or a master, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
+
+/// The maximum length of the name with which a user signs in, in bytes. It allows for long e-mail
+/// addresses, and fits into an audit entry together with the name of the provider.
+pub const USER_NAME_BYTES_MAX: usize = 200;
+
+/// The maximum length of the name of an API caller, such as `ldap:operator1`, in bytes.
+pub const ACTOR_NAME_BYTES_MAX: usize = "local:".len() + USER_NAME_BYTES_MAX;
 
 /// The time allowed for a peer to complete its ZMTP greeting and the session handshake, in
 /// milliseconds.

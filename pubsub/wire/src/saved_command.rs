@@ -135,7 +135,8 @@ impl SavedCommand {
 
         let is_literal = !expression.contains(['*', '?', '[']);
         kind == TargetKind::Glob
-            && (grant.targets.contains(expression) || (is_literal && is_readable_id(expression)))
+            && (grant.all_targets().contains(expression)
+                || (is_literal && is_readable_id(expression)))
     }
 
     /// Formats the function and its arguments for display.

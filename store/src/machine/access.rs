@@ -10,7 +10,7 @@
 //! trusted.
 
 use super::automation::{rollout, workflow};
-use super::{ApplyError, Transaction, batch};
+use super::{ApplyError, Transaction, batch, login};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -24,9 +24,10 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::job::Job;
 use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of API tokens. The limit exists because all tokens are held in memory.
+/// The maximum number of ordinary API tokens. The limit exists because they are held in memory.
 const TOKENS_MAX: usize = 1024;
 
 /// The maximum lifetime of a token, in milliseconds: a year and a day. There is a limit because
@@ -40,7 +41,8 @@ const SIGN_OUT_RETENTION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// because the cluster's replicated clock can be off by up to a second.
 const TTL_MS_MIN: u64 = 1000;
 
-/// Applies a command that creates or revokes an API token, or signs a web UI session out.
+/// Applies a command that creates or revokes an API token, or signs a web UI session out. The
+/// commands on access rules and logins are passed on to [`login`].
 ///
 /// Fails if the new token is invalid or conflicts with another, if there are too many tokens, if
 /// the token to revoke does not exist, or if the session would last too long.
@@ -49,24 +51,20 @@ pub(super) fn apply(
     command: &AccessCommand,
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
+    let by = actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
     match command {
         AccessCommand::Create { id, public_key, name, grant, ttl_ms } => {
             let expires = validate_new_token(tx, *id, name, grant, *ttl_ms)?;
-            let created_by =
-                actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
             let row = ApiTokenRow {
-                public_key: *public_key,
+                public_key: Some(*public_key),
                 name: name.clone(),
                 grant: grant.clone(),
                 created: tx.time,
-                created_by,
+                created_by: by,
                 expires,
+                identity: None,
             };
-
-            // Store the token, schedule its expiry, and add it to the in-memory index.
-            access::put(&mut tx.overlay, *id, &row);
-            timeline::put(&mut tx.overlay, TimerKind::ApiToken, expires, &id.0);
-            tx.index.access.insert(*id, row);
+            put_token(tx, *id, row);
             Ok(Reply::Token { expires })
         }
         AccessCommand::Revoke { id } => {
@@ -78,25 +76,12 @@ pub(super) fn apply(
                 .into());
             }
 
-            delete_token(tx, *id);
-            super::automation::cancel_unclaimed(tx, *id)?;
-            workflow::interrupt_denied(tx)?;
-            let revoked_by =
-                actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
-
-            // End the open jobs that were started with this token.
-            let token_jobs = tx
-                .index
-                .open
-                .iter()
-                .filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
-            let token_jobs: Vec<JobId> = token_jobs.map(|(jid, _)| *jid).collect();
-            for jid in token_jobs {
-                batch::kill_deferred(tx, jid, &revoked_by);
-            }
-
+            revoke(tx, &[*id], &by)?;
             Ok(Reply::Done)
         }
+        AccessCommand::SetRules { rules } => login::set_rules(tx, rules, &by),
+        AccessCommand::LogIn { owner, login: key } => login::log_in(tx, owner, key.as_ref()),
+        AccessCommand::LogOut { id } => login::log_out(tx, *id),
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
                 return Err(CommandError::Invalid(format!(
@@ -146,7 +131,11 @@ fn validate_new_token(
         )));
     }
 
-    if tx.index.access.len() >= TOKENS_MAX {
+    if tx.index.logins.get(id).is_some() {
+        return Err(login::id_taken(id));
+    }
+
+    if tx.index.access.values().filter(|row| row.identity.is_none()).count() >= TOKENS_MAX {
         return Err(CommandError::Limit(format!(
             "the cluster has reached the limit of {TOKENS_MAX} API tokens; revoke unused ones \
              with `saltern token revoke`"
@@ -156,11 +145,82 @@ fn validate_new_token(
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
 }
 
-/// Deletes an API token and its expiry timer, if the token exists.
+/// Stores a new or changed API token, and schedules its expiry.
+pub(super) fn put_token(tx: &mut Transaction<'_>, id: TokenId, row: ApiTokenRow) {
+    if let Some(former) = tx.index.access.get(&id) {
+        timeline::delete(&mut tx.overlay, TimerKind::ApiToken, former.expires, &id.0);
+    }
+    access::put(&mut tx.overlay, id, &row);
+    timeline::put(&mut tx.overlay, TimerKind::ApiToken, row.expires, &id.0);
+    tx.index.access.insert(id, row);
+}
+
+/// Deletes the tokens `ids`, and ends their work under the name `by`.
+///
+/// Fails only on a storage error.
+pub(super) fn revoke(
+    tx: &mut Transaction<'_>,
+    ids: &[TokenId],
+    by: &str,
+) -> Result<(), StoreError> {
+    for id in ids {
+        delete_token(tx, *id);
+        super::automation::cancel_unclaimed(tx, *id)?;
+    }
+    workflow::interrupt_denied(tx)?;
+
+    // End the open jobs that were started with these tokens.
+    let ids: BTreeSet<TokenId> = ids.iter().copied().collect();
+    let token_jobs =
+        tx.index.open.iter().filter(|(_, open)| {
+            open.token.is_some_and(|id| ids.contains(&id)) && !open.is_killed()
+        });
+    let token_jobs: Vec<JobId> = token_jobs.map(|(jid, _)| *jid).collect();
+    for jid in token_jobs {
+        batch::kill_deferred(tx, jid, by);
+    }
+    Ok(())
+}
+
+/// Keeps further minions from starting the jobs that `grants`, the new permissions of some tokens,
+/// do not allow to those tokens. The jobs end under the name `by`.
+///
+/// Fails only on a storage error.
+pub(super) fn kill_disallowed_jobs(
+    tx: &mut Transaction<'_>,
+    grants: &BTreeMap<TokenId, Grant>,
+    by: &str,
+) -> Result<(), StoreError> {
+    let mut disallowed = Vec::new();
+    for (jid, open) in &tx.index.open {
+        let Some(grant) = open.token.and_then(|id| grants.get(&id)) else { continue };
+        if open.is_killed() || (open.waiting.is_empty() && open.queued.is_empty()) {
+            continue;
+        }
+        let Some((job, targets)) = load_job(&tx.overlay, *jid)? else { continue };
+
+        // With `may_run_anything`, a job skips the further checks for stock minions.
+        let names = targets.iter().map(|ordinal| tx.minion_id(Ordinal(ordinal)));
+        let claims_too_much = job.may_run_anything && !grant.allows_any_command(names);
+        if claims_too_much || may_open_job(&tx.overlay, tx.index, grant, "", job)?.is_err() {
+            disallowed.push(*jid);
+        }
+    }
+
+    for jid in disallowed {
+        batch::kill_deferred(tx, jid, by);
+    }
+    Ok(())
+}
+
+/// Deletes an API token with its expiry timer and its logins, if the token exists.
 fn delete_token(tx: &mut Transaction<'_>, id: TokenId) {
     let Some(row) = tx.index.access.remove(&id) else { return };
     access::delete(&mut tx.overlay, id);
     timeline::delete(&mut tx.overlay, TimerKind::ApiToken, row.expires, &id.0);
+    for login in tx.index.logins.of_owner(id) {
+        tx.index.logins.delete(&mut tx.overlay, login);
+    }
 }
 
 /// Deletes an API token whose expiry timer has fired. `subject` is the encoded token id.
@@ -173,7 +233,7 @@ pub(super) fn expire(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), Sto
     workflow::interrupt_denied(tx)
 }
 
-/// Deletes all API tokens. This happens when a backup is restored as a new cluster.
+/// Deletes all tokens, users and logins. This happens when a backup is restored as a new cluster.
 pub(super) fn delete_all_tokens(tx: &mut Transaction<'_>) {
     let all: Vec<TokenId> = tx.index.access.keys().copied().collect();
     for id in all {

@@ -49,7 +49,7 @@ pub(super) fn record_proposal(
     let actor = match &proposal.actor {
         Some(actor) => actor,
         None if is_routine(&proposal.command) => return Ok(()),
-        None => &implied_actor(proposal),
+        None => &implied_actor(tx.index, proposal),
     };
     let (action, target) = describe(tx.index, &proposal.command);
 
@@ -63,9 +63,12 @@ pub(super) fn record_proposal(
     append(tx, actor, truncate_audit_text(&action), truncate_audit_text(&target), outcome)
 }
 
-/// Returns the actor of a proposal that names none: the calling minion for a peer's job, and
-/// otherwise the master that made the proposal.
-fn implied_actor(proposal: &Proposal) -> Actor {
+/// Returns the actor of a proposal that names none: the calling minion for a peer's job, the
+/// owner for a sign-in, and otherwise the master that made the proposal.
+fn implied_actor(index: &Index, proposal: &Proposal) -> Actor {
+    if let Command::Access(AccessCommand::LogIn { owner, .. }) = &proposal.command {
+        return super::login::actor_of(index, owner);
+    }
     if let Command::Job(JobCommand::Open { job }) = &proposal.command
         && let Some(caller) = job.decode_unverified().ok().and_then(|job| job.peer)
     {
@@ -120,6 +123,8 @@ fn is_routine(command: &Command) -> bool {
         | Command::Level { .. }
         | Command::Access(AccessCommand::SignOut { .. })
         | Command::Audit(_) => true,
+        // This command writes its entry itself, while the owner of the login is still known.
+        Command::Access(AccessCommand::LogOut { .. }) => true,
         // These create the cluster or complete an audited `Plan` or `Share` command.
         Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::MasterList { .. })
         | Command::Secret(SecretCommand::Shared { .. }) => true,
@@ -320,6 +325,19 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             None => ("token.revoke", id.to_string()),
         },
         Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", String::new()),
+        Command::Access(AccessCommand::SetRules { rules }) => {
+            let lifetime = saltern_wire::duration::write_millis(rules.token_expire_ms);
+            ("access.push", format!("rules: {}, token_expire: {lifetime}", rules.rules.len()))
+        }
+        Command::Access(AccessCommand::LogIn { owner, login }) => {
+            let mut target = login.map_or("Unix socket".into(), |key| format!("login {}", key.id));
+            if let Some(row) = index.access.get(&owner.token_id()) {
+                target =
+                    format!("{target}, {}{}", row.grant.role, describe_grant_limits(&row.grant));
+            }
+            ("login.start", target)
+        }
+        Command::Access(AccessCommand::LogOut { id }) => ("login.end", format!("login {id}")),
         Command::Files(command) => super::files::describe(index, command),
         // A note supplies its own action and target.
         Command::Audit(AuditCommand::Note { action, target, .. }) => {
@@ -341,9 +359,10 @@ fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
     }
 
     let mut parts = Vec::new();
-    if !grant.targets.is_empty() {
-        let functions = grant.allowed_functions().join(", ");
-        parts.push(format!("{functions} on {}", grant.targets.join(", ")));
+    for set in grant.job_permissions() {
+        let functions = set.allowed_functions().join(", ");
+        let action = if functions.is_empty() { "read".into() } else { format!("{functions} on") };
+        parts.push(format!("{action} {}", set.targets.join(", ")));
     }
     if !grant.push.is_empty() {
         parts.push(format!("push to {}", grant.push.join(", ")));

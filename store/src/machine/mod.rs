@@ -15,7 +15,8 @@
 //! - The result depends only on the replicated state and the proposal. It never depends on a clock,
 //!   a random source, the order of a hash map or local configuration.
 //! - A rejection is an ordinary result and is the same on every replica. A rejected command makes
-//!   none of its changes, because every command checks before it writes.
+//!   none of its changes, because every command checks before it writes. The one exception is a
+//!   sign-in that no access rule allows, which revokes its user.
 //! - The result does not depend on how commands are grouped into apply calls.
 //! - The work per command is bounded: by the constants in [`tick`] for a tick, and by the size of a
 //!   log entry for other commands.
@@ -40,6 +41,7 @@ mod hold;
 mod job;
 pub(crate) mod key;
 mod level;
+pub(crate) mod login;
 mod master;
 mod mine;
 mod minion;

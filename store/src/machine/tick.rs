@@ -123,6 +123,7 @@ fn due_max(kind: TimerKind) -> usize {
         | TimerKind::JoinToken
         | TimerKind::DeferredStep
         | TimerKind::ApiToken
+        | TimerKind::Login
         | TimerKind::Enrolment
         | TimerKind::Freeze
         | TimerKind::Workflow
@@ -142,6 +143,7 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         TimerKind::AcceptDeadline
         | TimerKind::JoinToken
         | TimerKind::ApiToken
+        | TimerKind::Login
         | TimerKind::DestroyedMachine
         | TimerKind::Session
         | TimerKind::SlotTimeout
@@ -182,6 +184,9 @@ fn fire_timer(
         TimerKind::Orphan => orphan::delete_orphan(tx, time, subject)?,
         TimerKind::JoinToken => master::delete_join_token(tx, time, subject),
         TimerKind::ApiToken => access::expire(tx, subject)?,
+        TimerKind::Login => {
+            tx.index.logins.delete(&mut tx.overlay, table::access::parse_id(subject)?)
+        }
         TimerKind::Enrolment => {
             drop(enrolment::delete_enrolment(tx, table::access::parse_id(subject)?)?)
         }

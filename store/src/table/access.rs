@@ -5,7 +5,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{Grant, TokenId};
+use saltern_wire::access::{Grant, Identity, TokenId};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,16 @@ const SUBJECT_BYTES: usize = 9;
 /// A stored API token. The row's key contains the token's id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ApiTokenRow {
-    pub(crate) public_key: PublicKey,
+    /// The key that verifies the token. A user has none, and acts only through logins.
+    pub(crate) public_key: Option<PublicKey>,
     pub(crate) name: String,
     pub(crate) grant: Grant,
     pub(crate) created: LogicalTime,
     pub(crate) created_by: String,
     pub(crate) expires: LogicalTime,
+    /// The user for whom the token stands, or `None` for an ordinary token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) identity: Option<Identity>,
 }
 
 impl Encoded for ApiTokenRow {

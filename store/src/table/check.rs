@@ -107,6 +107,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Tokens if access::is_subject(key_subject) => {
             decode::<ApiTokenRow>(table, row).map(drop)
         }
+        Table::Tokens if super::login::is_subject(key_subject) => {
+            decode::<super::login::StoredLogin>(table, row).map(drop)
+        }
         Table::Tokens => check_row::<JoinTokenRow>(table, key_subject, DIGEST, row),
         // Audit entries share this table with the stored responses.
         Table::Requests if key_subject.len() == audit::SUBJECT_BYTES => {

@@ -90,8 +90,9 @@ pub(crate) fn count_tokens(read: &impl Read, limit: usize) -> Result<usize, Stor
 pub(crate) fn all_tokens(read: &impl Read) -> Result<Vec<(Vec<u8>, LogicalTime)>, StoreError> {
     let rows = read.scan(Table::Tokens, &KeyRange::all(), Direction::Forward, usize::MAX)?;
 
-    // API tokens and enrolment secrets share this table.
+    // API tokens, logins and enrolment secrets share this table.
     let rows = rows.iter().filter(|(key, _)| !access::is_subject(super::subject(key)));
+    let rows = rows.filter(|(key, _)| !super::login::is_subject(super::subject(key)));
     let rows = rows.filter(|(key, _)| !super::enrolment::is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let row: JoinTokenRow = super::decode(Table::Tokens, row)?;

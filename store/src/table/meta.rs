@@ -6,6 +6,7 @@ use crate::kv::{Key, Table};
 use crate::table::chain;
 use crate::table::event::PurgedEvents;
 use crate::table::overlay::{Overlay, Read};
+use saltern_wire::access::AccessRules;
 use saltern_wire::audit::AuditHead;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::Custody;
@@ -52,6 +53,7 @@ pub(crate) const FAILED_RETURNS: &str = "failed_returns";
 /// The name of the row with the number of states that have failed in real runs, a `u64`.
 pub(crate) const FAILED_STATES: &str = "failed_states";
 const SETTINGS: &str = "settings";
+const ACCESS_RULES: &str = "access_rules";
 const CA: &str = "ca";
 const MASTER_LIST: &str = "directory";
 const SECRETS: &str = "secrets";
@@ -133,6 +135,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         SCRUB => Ok(()),
         NEWEST_JOB => parse_jid(row).map(drop),
         SETTINGS => super::decode::<SettingsRow>(Table::Meta, row).map(drop),
+        ACCESS_RULES => super::decode::<AccessRules>(Table::Meta, row).map(drop),
         CA => super::decode::<CaRow>(Table::Meta, row).map(drop),
         MASTER_LIST => super::decode::<MasterListRow>(Table::Meta, row).map(drop),
         SECRETS => super::decode::<SecretsRow>(Table::Meta, row).map(drop),
@@ -217,6 +220,17 @@ pub(crate) fn settings(read: &impl Read) -> Result<Settings, StoreError> {
 
 pub(crate) fn put_settings(overlay: &mut Overlay, settings: &Settings) {
     overlay.put(Table::Meta, key(SETTINGS), saltern_wire::encode(&SettingsRow(settings.clone())));
+}
+
+/// Returns the access rules, which are empty if none were ever pushed.
+///
+/// Fails if the row cannot be read or decoded.
+pub(crate) fn access_rules(read: &impl Read) -> Result<AccessRules, StoreError> {
+    Ok(super::get(read, Table::Meta, &key(ACCESS_RULES))?.unwrap_or_default())
+}
+
+pub(crate) fn put_access_rules(overlay: &mut Overlay, rules: &AccessRules) {
+    overlay.put(Table::Meta, key(ACCESS_RULES), saltern_wire::encode(rules));
 }
 
 /// Returns the cluster's id and CA, or `None` before the cluster is bootstrapped.

@@ -65,11 +65,13 @@ pub(crate) enum TimerKind {
     /// The time until which a key of a destroyed machine may still be on its way into the log. The
     /// timer is identified by the machine's name.
     DestroyedMachine,
+    /// The expiry of a login. The timer is identified by the login's id.
+    Login,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
@@ -87,6 +89,7 @@ impl TimerKind {
         Self::Reaction,
         Self::Workflow,
         Self::DestroyedMachine,
+        Self::Login,
     ];
 
     /// Returns the code that represents this kind of timer in row keys.
@@ -107,6 +110,7 @@ impl TimerKind {
             Self::Enrolment => 13,
             Self::Freeze => 14,
             Self::DestroyedMachine => 15,
+            Self::Login => 16,
             Self::Reaction => 18,
             Self::Workflow => 27,
         }

@@ -1,20 +1,22 @@
-//! Reads API tokens, and checks whether an actor is allowed to run a command.
+//! Reads API tokens, logins and the access rules, and checks whether an actor may run a command.
 
 use crate::command::{Command, CommandError};
 use crate::error::StoreError;
-use crate::machine::access;
+use crate::machine::{access, login};
 use crate::table::access::ApiTokenRow;
+use crate::table::login::StoredLogin;
 use crate::table::timeline::{self, TimerKind};
 use crate::tables::Tables;
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{Actor, TokenId, TokenRecord};
+use saltern_wire::access::{AccessRules, Actor, Identity, TokenId, TokenRecord};
 use saltern_wire::crypto::PublicKey;
+use std::sync::Arc;
 
 /// A stored API token, with the public key that authenticates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredToken {
-    /// The public key that is derived from the token's secret.
-    pub public_key: PublicKey,
+    /// The public key that is derived from the token's secret. A user's token has no secret.
+    pub public_key: Option<PublicKey>,
     /// The token's id, name, permissions and lifetime.
     pub record: TokenRecord,
 }
@@ -35,6 +37,23 @@ impl Tables {
             live.index.access.iter().map(|(id, row)| token_record(*id, row)).collect();
         all.sort_by(|left, right| left.name.cmp(&right.name));
         all
+    }
+
+    /// Returns the rules that give grants to users.
+    pub fn access_rules(&self) -> Arc<AccessRules> {
+        Arc::clone(&self.live().index.access_rules)
+    }
+
+    /// Returns the login `id`, if it exists. It may have expired, because expired logins are only
+    /// deleted periodically.
+    pub fn login(&self, id: TokenId) -> Option<StoredLogin> {
+        self.live().index.logins.get(id)
+    }
+
+    /// Returns whether the user `identity` has signed in with the same groups, and less than the
+    /// lifetime of a login before `now`. A user of the Unix socket then needs no new sign-in.
+    pub fn is_user_current(&self, identity: &Identity, now: LogicalTime) -> bool {
+        login::is_user_current(&self.live().index, identity, now)
     }
 
     /// Returns whether the operator has signed out of the login `session` that expires at `until`.
@@ -71,5 +90,6 @@ fn token_record(id: TokenId, row: &ApiTokenRow) -> TokenRecord {
         created: row.created,
         created_by: row.created_by.clone(),
         expires: row.expires,
+        identity: row.identity.clone(),
     }
 }

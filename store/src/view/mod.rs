@@ -32,6 +32,7 @@ mod webhooks;
 mod windows;
 
 pub use crate::table::health::{PlanFinding, StateSet};
+pub use crate::table::login::StoredLogin;
 pub use access::StoredToken;
 pub use audit::AuditScanPage;
 pub use automations::BusyMinions;

@@ -22,7 +22,7 @@ fn token(number: u8) -> ApiToken {
 
 /// Builds the command that creates an API token with the permissions `grant`. The token's id and
 /// key are derived from `number`.
-fn create_token(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
+pub fn create_token(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
     let token = token(number);
     let id = token.id;
     let public_key = token.public_key();
@@ -64,7 +64,7 @@ fn replica_with_tokens(storage: &TestStorage) -> TestReplica {
 
 /// Opens a job that runs `function` as `actor`, on the minions with the numeric ids `ordinals`.
 /// `slot` is a number that distinguishes jids created at the same time.
-fn open_job_as(
+pub fn open_job_as(
     replica: &mut TestReplica,
     actor: Actor,
     slot: u64,
@@ -77,7 +77,7 @@ fn open_job_as(
 }
 
 /// Asserts that a command was denied with a reason that contains `expected`.
-fn assert_denied(applied: Applied, expected: &str) {
+pub fn assert_denied(applied: Applied, expected: &str) {
     match applied {
         Err(CommandError::Denied(reason)) => {
             assert!(reason.contains(expected), "{expected}: {reason}")

@@ -36,6 +36,7 @@ fn populated_replica(storage: &TestStorage) -> (TestReplica, JobId, JobId) {
         .unwrap();
     crate::automations::add_every_kind_of_row(&mut replica);
     crate::orchestrations::add_every_kind_of_row(&mut replica);
+    crate::logins::add_every_kind_of_row(&mut replica);
     (replica, done, open)
 }
 
@@ -126,7 +127,7 @@ fn a_scratch_copy_changes_nothing_of_the_original() {
 ///
 /// `cluster` is the byte that fills the new cluster id, `succeeds` lists the ids of the clusters
 /// that it replaces, and `masters` are pairs of id and name.
-fn force_new_cluster(
+pub fn force_new_cluster(
     generation: u64,
     cluster: u8,
     succeeds: &[ClusterId],

@@ -247,10 +247,11 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
 
 #[test]
 fn proposals_of_earlier_versions_are_read() {
-    // These samples need a cloud minion or a stock minion, so `populated` could not apply them.
+    // These samples need a cloud minion, a stock minion or a token, which `populated` lacks.
     let start = LogicalTime::from_unix_micros(START_MICROS);
     let mut others = crate::machines::sample_commands(start);
     others.extend(crate::gateway::sample_commands(start));
+    others.extend(crate::logins::sample_commands());
 
     for (name, command) in sample_commands().into_iter().chain(others) {
         let request = Some(RequestId::from_bytes([0xaa; 16]));

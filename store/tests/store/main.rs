@@ -27,6 +27,7 @@ mod health;
 mod ids;
 mod kv;
 mod levels;
+mod logins;
 mod logs;
 mod machines;
 mod marks;

@@ -25,7 +25,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-fn start_command(jid: JobId) -> Command {
+pub fn start_command(jid: JobId) -> Command {
     let call = RunnerCall { function: "state.orchestrate".into(), ..RunnerCall::default() };
     let start = OrchestrationStart {
         form: Form::Sls,

@@ -27,7 +27,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Builds the command that starts the rollout `id` with one wave of `minions`.
-fn start(id: JobId, minions: &[u32]) -> Command {
+pub fn start(id: JobId, minions: &[u32]) -> Command {
     let plan = PlanId { jid: JobId::mint(LogicalTime::ZERO, 0), within: None };
     let spec = RolloutSpec {
         id,

@@ -128,6 +128,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     };
 
     let record = TokenRecord {
+        identity: None,
         id: TokenId([3; 8]),
         name: text.to_owned(),
         grant: Grant { functions: vec![text.to_owned()], ..Grant::from_role(Role::Operator) },

@@ -215,6 +215,7 @@ pub fn correctable(error: HttpError) -> Result<HttpError, HttpError> {
         | ApiErrorCode::Unknown
         | ApiErrorCode::NoQuorum
         | ApiErrorCode::Busy
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => Err(error),
     }
 }

@@ -1,19 +1,25 @@
-//! Signing in with an API token, and signing out.
+//! The sign-in page, signing in with a password or an API token, and signing out.
+//!
+//! Single sign-on is in [`super::sso`].
 
-use super::components::{hidden_field, labelled};
+use super::components::{hidden_field, labelled, select_field};
+use super::forms::invalid;
 use super::html::{Document, Path};
 use super::layout::{Page, Tab};
-use super::session::{PostedForm, Session, expired_cookie, redirect, session_cookie};
+use super::session::{PostedForm, SESSION_COOKIE, Session, read_sign_in_form, redirect};
 use crate::http::{Caller, HttpError, Operator, Query};
 use crate::routes::Api;
+use crate::routes::login::{log_in_with_password, log_out, methods};
 use axum::Extension;
+use axum::body::Body;
 use axum::extract::State;
-use axum::http::header;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_wire::RequestId;
 use saltern_wire::api::ApiErrorCode;
+use saltern_wire::api::login::{LoginMethods, LoginRequest, PasswordProvider};
 use saltern_wire::io::draw;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -27,7 +33,22 @@ const SIGN_OUT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Parameters {
     /// The page to open after signing in.
     #[serde(default)]
-    to: String,
+    pub(super) to: String,
+}
+
+/// A way of signing in that the page offers, with the input that is shown again after a failure.
+#[derive(Clone, Copy)]
+pub(super) enum Form<'a> {
+    SingleSignOn,
+    Password { provider: &'a str, user: &'a str },
+    Token,
+}
+
+/// A failed attempt to sign in.
+#[derive(Clone, Copy)]
+pub(super) struct Failure<'a> {
+    pub form: Form<'a>,
+    pub message: &'a str,
 }
 
 /// Serves `GET /ui/login`.
@@ -35,38 +56,60 @@ pub async fn show(State(api): State<Arc<Api>>, Query(parameters): Query<Paramete
     page(&api, &parameters.to, None)
 }
 
-/// Renders the sign-in page. `destination` is the page to open afterwards, and `problem` explains
-/// why the previous attempt failed.
-pub(super) fn page(api: &Api, destination: &str, problem: Option<&str>) -> Document {
+/// Responds with the sign-in page and the `error` with which an attempt through `form` has failed.
+pub(super) fn ask_again(
+    api: &Api,
+    destination: &str,
+    form: Form<'_>,
+    error: &HttpError,
+) -> Response {
+    // On a 401, the browser would open its own password dialog.
+    let status = match error.status() {
+        StatusCode::UNAUTHORIZED => StatusCode::FORBIDDEN,
+        other => other,
+    };
+    let failure = Failure { form, message: &error.0.message };
+    (status, page(api, destination, Some(failure))).into_response()
+}
+
+/// Renders the sign-in page. `destination` is the page to open afterwards.
+fn page(api: &Api, destination: &str, failure: Option<Failure<'_>>) -> Document {
     let page = Page {
         title: "Sign in",
         tab: Tab::None,
         freshness: None,
         stream: None,
-        body: body(&api.credentials.name, destination, problem),
+        body: body(&api.credentials.name, &methods(api), destination, failure),
     };
 
     // The other masters are not revealed before sign-in.
     page.render(None, &[])
 }
 
-/// Renders the sign-in form of the master called `master`. `destination` is the page to open
-/// afterwards, and `problem` explains why the previous attempt failed.
-pub(super) fn body(master: &str, destination: &str, problem: Option<&str>) -> Markup {
+/// Renders the ways of signing in that the master called `master` offers. `destination` is the page
+/// to open afterwards. The form for a token is folded away if there is any other way.
+pub(super) fn body(
+    master: &str,
+    methods: &LoginMethods,
+    destination: &str,
+    failure: Option<Failure<'_>>,
+) -> Markup {
+    let destination = safe_destination(destination);
+    let failed = failure.map(|failure| failure.form);
+    let has_token_failed = matches!(failed, Some(Form::Token));
+    let providers: Vec<_> = methods.password.iter().copied().filter_map(provider_option).collect();
+    let is_token_alone = !methods.oidc && providers.is_empty();
+
     let token_input = html! {
         input type="password" name="token" id="token"
             autocomplete="current-password" spellcheck="false"
-            aria-describedby=[problem.map(|_| "wrong")] aria-invalid=[problem.map(|_| "true")]
-            required autofocus;
+            aria-describedby=[has_token_failed.then_some("wrong")]
+            aria-invalid=[has_token_failed.then_some("true")]
+            required autofocus[is_token_alone || has_token_failed];
     };
-
-    html! {
-        p { "You are signing in to master " b { (master) } "." }
-        @if let Some(problem) = problem {
-            p class="alert bad" role="alert" id="wrong" { (problem) }
-        }
+    let token_form = html! {
         form class="column narrow" method="post" action="/ui/login" {
-            (hidden_field("to", safe_destination(destination)))
+            (hidden_field("to", destination))
             (labelled("token", "Token", token_input))
             p class="actions" { button { "Sign in" } }
         }
@@ -74,13 +117,82 @@ pub(super) fn body(master: &str, destination: &str, problem: Option<&str>) -> Ma
             "Enter an API token from `saltern token create`, "
             "or the token in this master's api_token_file."
         }
+    };
+
+    html! {
+        p { "You are signing in to master " b { (master) } "." }
+        @if let Some(failure) = failure {
+            p class="alert bad" role="alert" id="wrong" { (failure.message) }
+        }
+        @if methods.oidc {
+            @let path = Path::new("/ui/login/oidc").query("to", destination);
+            p class="actions" { a id="sso" class="button" href=(path) { "Use single sign-on" } }
+            @if !providers.is_empty() { h2 { "Or use a password" } }
+        }
+        @if !providers.is_empty() { (password_form(&providers, destination, failed)) }
+        @if is_token_alone {
+            (token_form)
+        } @else {
+            details class="more" open[has_token_failed] {
+                summary { "Use an API token" }
+                (token_form)
+            }
+        }
+    }
+}
+
+/// Returns the value and the label of `provider` in the password form, or `None` for tokens, which
+/// have their own form.
+fn provider_option(provider: PasswordProvider) -> Option<(&'static str, &'static str)> {
+    let label = match provider {
+        PasswordProvider::Ldap => "Directory (LDAP)",
+        PasswordProvider::Pam => "Master's host (PAM)",
+        PasswordProvider::Token => return None,
+    };
+    Some((provider.as_str(), label))
+}
+
+/// Renders the form for a user name and a password. `failed` is the form of the previous attempt.
+fn password_form(
+    providers: &[(&str, &str)],
+    destination: &str,
+    failed: Option<Form<'_>>,
+) -> Markup {
+    let (provider, user) = match failed {
+        Some(Form::Password { provider, user }) => (provider, user),
+        Some(Form::SingleSignOn | Form::Token) | None => ("", ""),
+    };
+    let is_retry = matches!(failed, Some(Form::Password { .. }));
+
+    let user_input = html! {
+        input type="text" name="user" id="user" value=(user)
+            autocomplete="username" autocapitalize="none" spellcheck="false"
+            required autofocus[failed.is_none()];
+    };
+    let password_input = html! {
+        input type="password" name="password" id="password" autocomplete="current-password"
+            aria-describedby=[is_retry.then_some("wrong")] required autofocus[is_retry];
+    };
+
+    html! {
+        form class="column narrow" method="post" action="/ui/login/password" {
+            (hidden_field("to", destination))
+            (labelled("user", "User name", user_input))
+            (labelled("password", "Password", password_input))
+            @if let [(only, _)] = providers {
+                (hidden_field("provider", *only))
+            } @else {
+                (select_field("provider", "Account", providers, provider))
+            }
+            p class="actions" { button { "Sign in" } }
+        }
     }
 }
 
 /// Returns `destination` if it is a page of this web UI, and the start page otherwise.
 ///
 /// This keeps a crafted link to the sign-in page from redirecting the user to another site.
-fn safe_destination(destination: &str) -> &str {
+pub(super) fn safe_destination(destination: &str) -> &str {
     let is_local = destination.starts_with("/ui/") && !destination.starts_with("/ui//");
     let is_plain = destination.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_local && is_plain { destination } else { "/ui/" }
@@ -90,31 +202,66 @@ fn safe_destination(destination: &str) -> &str {
 ///
 /// Fails with `NoQuorum` if this master does not yet have the cluster's secret from which the
 /// cookie's encryption key is derived.
-pub async fn sign_in(
+pub async fn sign_in_with_token(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     caller: Option<Extension<Caller>>,
     Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
-    let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
-    let form_key = draw(&*api.io.entropy);
-    let session = Session::new(form.field("token").trim(), form_key, api.consensus.now());
-
-    let Some(cookie) = session_cookie(&api, &session, is_tls) else {
-        let message = "cannot sign in: this master has not caught up with the cluster yet; try \
-                       again, or sign in on another master";
-        return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
-    };
+    let caller = caller.map(|Extension(caller)| caller);
+    let mut response = redirect(&Path::from_checked(safe_destination(form.field("to"))));
+    start_session(&api, caller, form.field("token").trim(), &mut response)?;
 
     tracing::info!(
         operator = operator.name,
         role = %operator.role,
         "user signed in to the web UI"
     );
-
-    let mut response = redirect(&Path::from_checked(safe_destination(form.field("to"))));
-    response.headers_mut().insert(header::SET_COOKIE, cookie);
     Ok(response)
+}
+
+/// Serves `POST /ui/login/password` by starting a session. If the user cannot be signed in, it
+/// shows the form again with the reason.
+///
+/// Fails if the form is malformed or comes from another site.
+pub async fn sign_in_with_password(
+    State(api): State<Arc<Api>>,
+    caller: Option<Extension<Caller>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, HttpError> {
+    let caller = caller.map(|Extension(caller)| caller);
+    let form = read_sign_in_form(&headers, body).await?;
+    let destination = safe_destination(form.field("to"));
+    let provider = form.field("provider");
+    let user = form.field("user").trim();
+
+    let request = LoginRequest {
+        provider: provider.parse::<PasswordProvider>().map_err(invalid)?,
+        user: user.to_owned(),
+        password: form.field("password").into(),
+    };
+    match log_in_with_password(&api, caller, request).await {
+        Ok(login) => {
+            let mut response = redirect(&Path::from_checked(destination));
+            start_session(&api, caller, &login.token, &mut response)?;
+            Ok(response)
+        }
+        Err(error) => Ok(ask_again(&api, destination, Form::Password { provider, user }, &error)),
+    }
+}
+
+/// Makes `response` start a session under `token`, which is an API token or a login's secret.
+///
+/// Fails with `NoQuorum` if this master cannot encrypt cookies yet.
+pub(super) fn start_session(
+    api: &Api,
+    caller: Option<Caller>,
+    token: &str,
+    response: &mut Response,
+) -> Result<(), HttpError> {
+    let session = Session::new(token, draw(&*api.io.entropy), api.consensus.now());
+    SESSION_COOKIE.set(api, caller, &session, response)
 }
 
 /// Serves `POST /ui/logout` by ending the session on every master, for every copy of its cookie.
@@ -124,25 +271,18 @@ pub async fn sign_in(
 pub async fn sign_out(
     State(api): State<Arc<Api>>,
     Extension(session): Extension<Session>,
+    Extension(operator): Extension<Operator>,
     caller: Option<Extension<Caller>>,
 ) -> Response {
-    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
-    let proposal = ProposeRequest::control(session.sign_out_command())
-        .with_id(request_id)
-        .within(SIGN_OUT_TIMEOUT);
-    let result = api.consensus.propose(proposal).await;
-
-    // The outer error means that no commit was confirmed. The inner error means that the state
-    // machine rejected the command.
-    let failure = match result.map(|committed| committed.applied) {
-        Ok(Ok(_)) => None,
-        Ok(Err(rejection)) => Some(rejection.to_string()),
-        Err(error) => Some(error.to_string()),
+    // Deleting a login makes its cookie useless. An API token has to outlive the session.
+    let result = match operator.login {
+        Some(_) => log_out(&api, &operator).await.map_err(|HttpError(error)| error.message),
+        None => record_sign_out(&api, &session).await,
     };
 
-    let mut response = match failure {
-        None => redirect(&Path::new("/ui/login")),
-        Some(cause) => {
+    let mut response = match result {
+        Ok(()) => redirect(&Path::new("/ui/login")),
+        Err(cause) => {
             let message = format!(
                 "you are signed out in this browser, but the cluster could not record the \
                  sign-out ({cause}); a copy of the session cookie would stay valid for up to 12 \
@@ -152,13 +292,20 @@ pub async fn sign_out(
         }
     };
 
-    // Remote callers always use TLS, and local ones use the Unix socket.
-    let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
-    if let Some(cookie) = expired_cookie(is_tls) {
-        response.headers_mut().insert(header::SET_COOKIE, cookie);
-    }
-
+    SESSION_COOKIE.remove(caller.map(|Extension(caller)| caller), &mut response);
     response
+}
+
+/// Records in the replicated state that `session` has ended. Fails with the cause if no commit is
+/// confirmed, or if the state machine rejects the command.
+async fn record_sign_out(api: &Api, session: &Session) -> Result<(), String> {
+    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+    let proposal = ProposeRequest::control(session.sign_out_command())
+        .with_id(request_id)
+        .within(SIGN_OUT_TIMEOUT);
+
+    let committed = api.consensus.propose(proposal).await.map_err(|error| error.to_string())?;
+    committed.applied.map(drop).map_err(|rejection| rejection.to_string())
 }
 
 #[cfg(test)]

@@ -4,18 +4,18 @@
 //!   GET  /ui/…         session cookie ▶ authorisation ▶ deadline ▶ API handler ▶ HTML
 //!   POST /ui/…         the same, plus a CSRF check               ▶ API handler ▶ 303 redirect
 //!   GET  /ui/stream/…  the API's event streams, authenticated by the session cookie
-//!   /ui/login and /ui/asset/… need no session
+//!   /ui/login, /ui/login/… and /ui/asset/… need no session
 //! ```
 //!
 //! Pages call the API's own handlers, so a user can do no more here than through the API. A GET
-//! never changes anything. Before a job or a key is changed, a confirmation page says what will
-//! happen.
+//! changes nothing, except that one finishes single sign-on. Before a job or a key is changed, a
+//! confirmation page says what will happen.
 //!
 //! Every page is complete without its script. Pages contain no inline scripts, styles or event
 //! handlers, load nothing from other sites, and cannot be framed; [`CONTENT_SECURITY_POLICY`]
 //! enforces this. Text from minions and users is escaped as [`html`](mod@html) describes.
 //!
-//! The master keeps no list of signed-in users; see [`session`].
+//! The master keeps no list of sessions; see [`session`].
 
 mod asset;
 mod audit;
@@ -25,6 +25,7 @@ mod cluster;
 mod commands;
 mod components;
 mod conditions;
+mod cookie;
 mod drills;
 mod events;
 mod files;
@@ -54,6 +55,7 @@ mod rollouts;
 mod run;
 mod secrets;
 pub mod session;
+mod sso;
 mod states;
 mod statistics;
 mod text;
@@ -200,10 +202,17 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
 
     // Signing in needs no session. The token from the form is authenticated instead.
     let signing_in = Router::new()
-        .route("/ui/login", post(login::sign_in))
-        .route_layer(from_fn_with_state(deadline, enforce_deadline))
+        .route("/ui/login", post(login::sign_in_with_token))
+        .route_layer(from_fn_with_state(deadline.clone(), enforce_deadline))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
-        .route_layer(from_fn_with_state(Arc::clone(api), session::read_sign_in_form));
+        .route_layer(from_fn_with_state(Arc::clone(api), session::read_token_form));
+
+    // On these routes, an identity provider authenticates the user.
+    let through_provider = Router::new()
+        .route("/ui/login/password", post(login::sign_in_with_password))
+        .route("/ui/login/oidc", get(sso::begin))
+        .route("/ui/login/oidc/callback", get(sso::finish))
+        .route_layer(from_fn_with_state(deadline, enforce_deadline));
 
     let public = Router::new()
         .route("/ui/login", get(login::show))
@@ -211,6 +220,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
 
     signed_in
         .merge(signing_in)
+        .merge(through_provider)
         .merge(public)
         .route("/", get(redirect_to_home))
         .route("/ui", get(redirect_to_home))
@@ -305,6 +315,7 @@ fn error_title(code: ApiErrorCode) -> &'static str {
         ApiErrorCode::Busy => "Master busy",
         ApiErrorCode::Invalid | ApiErrorCode::Conflict => "Request rejected",
         ApiErrorCode::Internal => "Internal error",
+        ApiErrorCode::Unavailable => "Identity provider unavailable",
     }
 }
 
@@ -322,6 +333,7 @@ fn error_body(error: &ApiError) -> Markup {
         | ApiErrorCode::Denied
         | ApiErrorCode::Forbidden
         | ApiErrorCode::Conflict
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => None,
     };
 

@@ -1,6 +1,7 @@
 //! Sessions of the web UI, and protection against cross-site request forgery (CSRF).
 //!
-//! A session is an API token inside an encrypted cookie. For each request, [`require_session`]
+//! A session is a token inside an encrypted cookie: an API token, or the secret of the login that a
+//! password or single sign-on has created. For each request, the middleware [`require_session`]
 //! decrypts the cookie and puts the token into the `Authorization` header. From there on, the
 //! request is authorised like that of any API client. If the token is revoked, expires or loses a
 //! role, every session that uses it is affected at once, on every master.
@@ -18,8 +19,10 @@
 //! scripts cannot forge, must name this host. It must also contain the session's form key, a CSRF
 //! token that appears only in the pages of that session.
 
+use super::cookie::Cookie;
 use super::html::Path;
-use super::login;
+use super::login::{self, Form};
+use crate::http::origin::is_cross_site;
 use crate::http::{Caller, HttpError, Operator};
 use crate::routes::Api;
 use axum::Extension;
@@ -29,20 +32,15 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::StreamExt;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
-use saltern_wire::crypto::seal::Sealer;
-use saltern_wire::io::draw;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use zeroize::Zeroizing;
 
 /// The maximum lifetime of a web UI session, even if its API token lasts longer. It covers one work
 /// shift and its handover.
@@ -51,8 +49,13 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// The interval at which an event stream checks that its session is still active.
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The encryption context of cookies. It keeps other sealed data from passing as a cookie.
-const SEAL_CONTEXT: &str = "saltern page session";
+/// The cookie that holds a [`Session`].
+pub(super) const SESSION_COOKIE: Cookie = Cookie {
+    name: "saltern",
+    context: "saltern page session",
+    same_site: "Strict",
+    lifetime: SESSION_LIFETIME,
+};
 
 /// The largest form body. It has space for a job's arguments or a hundred fingerprints.
 const FORM_BYTES_MAX: usize = 256 * 1024;
@@ -64,16 +67,13 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most fields in one form. The largest form has a hundred fingerprints and a few other fields.
 const FIELDS_MAX: usize = 256;
 
-/// The largest session cookie that is decrypted. A token has only a few dozen bytes.
-const COOKIE_BYTES_MAX: usize = 4096;
-
 /// The name of the form field that holds the CSRF token.
 pub const FORM_KEY: &str = "form_key";
 
 /// The session of a signed-in user. It has no `Debug` implementation because it holds a token.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Session {
-    /// The API token that the user signed in with.
+    /// The API token that the user signed in with, or the secret of the user's login.
     token: String,
     /// The CSRF token, in hexadecimal.
     form_key: String,
@@ -117,29 +117,15 @@ impl Session {
     /// Returns whether the session has neither expired nor been signed out. Returns `false` if
     /// this master cannot read its tables.
     fn is_active(&self, api: &Api) -> bool {
-        if api.consensus.now() >= self.until {
+        if self.has_expired(api.consensus.now()) {
             return false;
         }
         let signed_out = api.consensus.tables().has_signed_out(&self.id(), self.until);
         matches!(signed_out, Ok(false))
     }
 
-    /// Encrypts the session and returns the value for its cookie.
-    fn seal(&self, sealer: &Sealer, nonce: [u8; 12]) -> Option<String> {
-        let plaintext = Zeroizing::new(serde_json::to_vec(self).ok()?);
-        Some(URL_SAFE_NO_PAD.encode(sealer.seal(SEAL_CONTEXT, &plaintext, nonce)))
-    }
-
-    /// Decrypts a cookie. Returns `None` if this cluster did not issue it, or if it has expired.
-    fn open(sealer: &Sealer, cookie: &str, now: LogicalTime) -> Option<Self> {
-        if cookie.len() > COOKIE_BYTES_MAX {
-            return None;
-        }
-
-        let ciphertext = URL_SAFE_NO_PAD.decode(cookie).ok()?;
-        let plaintext = sealer.open(SEAL_CONTEXT, &ciphertext).ok()?;
-        let session: Self = serde_json::from_slice(&plaintext).ok()?;
-        (now < session.until).then_some(session)
+    fn has_expired(&self, now: LogicalTime) -> bool {
+        now >= self.until
     }
 }
 
@@ -205,15 +191,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
     }
 }
 
-/// Returns the cipher for session cookies, or `None` if this master does not yet have the cluster's
-/// state secret, from which the cipher's key is derived.
-///
-/// Rotating the state secret therefore signs every user out.
-fn cookie_sealer(api: &Api) -> Option<Sealer> {
-    let secret = api.credentials.ring.current_secret(&api.consensus.tables().ca()?)?;
-    Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
-}
-
 /// Passes a request on under the token of its session, or redirects to the sign-in page if there
 /// is no active session.
 ///
@@ -225,12 +202,12 @@ pub async fn require_session(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    let is_tls = matches!(parts.extensions.get::<Caller>(), Some(Caller::Remote { .. }));
+    let caller = parts.extensions.get::<Caller>().copied();
 
     // The session is stored, encrypted, in the cookie itself. A cookie that cannot be decrypted
     // counts as no session.
-    let session = find_cookie(&parts.headers, is_tls)
-        .and_then(|cookie| Session::open(&cookie_sealer(&api)?, cookie, api.consensus.now()))
+    let session = SESSION_COOKIE
+        .read::<Session>(&api, caller, &parts.headers)
         .filter(|session| session.is_active(&api));
     let Some(session) = session else {
         // Only a GET is resumed after signing in. A change has to be confirmed again.
@@ -260,10 +237,7 @@ pub async fn require_session(
 
     // The token has expired or was revoked, which ends the session.
     let mut response = redirect(&Path::new("/ui/login"));
-    if let Some(cookie) = expired_cookie(is_tls) {
-        response.headers_mut().insert(header::SET_COOKIE, cookie);
-    }
-
+    SESSION_COOKIE.remove(caller, &mut response);
     response
 }
 
@@ -284,29 +258,24 @@ pub async fn end_with_session(
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(session_ended)))
 }
 
-/// Reads the sign-in form and passes its token on to the authenticator.
+/// Reads the form for signing in with a token, and passes that token on to the authenticator.
 ///
 /// If the token is rejected, this middleware shows the form again with an explanation.
-pub async fn read_sign_in_form(
+pub async fn read_token_form(
     State(api): State<Arc<Api>>,
     request: Request,
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-
-    // There is no session yet, and so no CSRF token. Only the origin can be checked.
-    if let Err(error) = check_origin(&parts.headers) {
-        return error.into_response();
-    }
-
-    let form = match read_form(body).await {
+    let form = match read_sign_in_form(&parts.headers, body).await {
         Ok(form) => form,
         Err(error) => return error.into_response(),
     };
 
     let destination = form.field("to").to_owned();
-    let ask_again = |problem| {
-        (StatusCode::FORBIDDEN, login::page(&api, &destination, Some(problem))).into_response()
+    let ask_again = |problem: &str| {
+        let error = HttpError::new(ApiErrorCode::Denied, problem);
+        login::ask_again(&api, &destination, Form::Token, &error)
     };
 
     let Some(authorization) = bearer_header(form.field("token").trim()) else {
@@ -330,25 +299,15 @@ pub async fn read_sign_in_form(
     response
 }
 
-/// Returns the `Set-Cookie` value that stores `session` in the browser.
+/// Reads a form of the sign-in page. There is no session yet, and so no CSRF token.
 ///
-/// Returns `None` if this master does not yet have the cluster's secret from which the cookie's
-/// encryption key is derived.
-pub fn session_cookie(api: &Api, session: &Session, is_tls: bool) -> Option<HeaderValue> {
-    let sealed = session.seal(&cookie_sealer(api)?, draw(api.io.entropy.as_ref()))?;
-    set_cookie(&sealed, SESSION_LIFETIME, is_tls)
-}
-
-/// Returns the `Set-Cookie` value that removes the session from the browser.
-pub fn expired_cookie(is_tls: bool) -> Option<HeaderValue> {
-    set_cookie("", Duration::ZERO, is_tls)
-}
-
-fn set_cookie(value: &str, max_age: Duration, is_tls: bool) -> Option<HeaderValue> {
-    let name = cookie_name(is_tls);
-    let attributes = cookie_attributes(is_tls);
-    let cookie = format!("{name}={value}; {attributes}; Max-Age={}", max_age.as_secs());
-    HeaderValue::from_str(&cookie).ok()
+/// Fails with `Denied` unless its origin is this host, and with `Invalid` if it is malformed.
+pub(super) async fn read_sign_in_form(
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<PostedForm, HttpError> {
+    check_origin(headers)?;
+    read_form(body).await
 }
 
 /// Redirects with status 303, so the browser fetches `path` by GET even after a POST.
@@ -359,34 +318,6 @@ pub fn redirect(path: &Path) -> Response {
         Ok(location) => (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response(),
         Err(_) => StatusCode::BAD_REQUEST.into_response(),
     }
-}
-
-/// Returns the name of the session cookie.
-///
-/// Browsers accept a cookie with the prefix `__Host-` only over TLS, for exactly this host and for
-/// all of its paths (RFC 6265bis, section 4.1.3.2).
-fn cookie_name(is_tls: bool) -> &'static str {
-    if is_tls { "__Host-saltern" } else { "saltern" }
-}
-
-fn cookie_attributes(is_tls: bool) -> &'static str {
-    if is_tls {
-        "Path=/; HttpOnly; SameSite=Strict; Secure"
-    } else {
-        "Path=/; HttpOnly; SameSite=Strict"
-    }
-}
-
-/// Returns the value of the session cookie, if the request has one.
-fn find_cookie(headers: &HeaderMap, is_tls: bool) -> Option<&str> {
-    headers
-        .get_all(header::COOKIE)
-        .iter()
-        .filter_map(|line| line.to_str().ok())
-        .flat_map(|line| line.split(';'))
-        .filter_map(|pair| pair.trim().split_once('='))
-        .find(|(name, _)| *name == cookie_name(is_tls))
-        .map(|(_, value)| value)
 }
 
 /// Returns the `Authorization` value for `token`, or `None` if the token is empty or contains
@@ -424,18 +355,13 @@ async fn read_checked_form(
 ///
 /// Every browser sends this header with a POST (Fetch standard, section 3.2).
 fn check_origin(headers: &HeaderMap) -> Result<(), HttpError> {
-    let header_text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let origin = header_text(header::ORIGIN)
-        .and_then(|origin| origin.split_once("://"))
-        .map(|(_scheme, host)| host);
-
-    if let (Some(origin), Some(host)) = (origin, header_text(header::HOST))
-        && origin.eq_ignore_ascii_case(host)
-    {
+    let origin = headers.get(header::ORIGIN);
+    if origin.is_some() && !is_cross_site(headers) {
         return Ok(());
     }
 
-    let from = origin.unwrap_or("unknown");
+    let from = origin.and_then(|origin| origin.to_str().ok()?.split_once("://"));
+    let from = from.map_or("unknown", |(_scheme, host)| host);
     let message = format!(
         "the form was submitted from another origin ({from:?}), so nothing was changed; open this \
          master's web UI directly and submit it there"
@@ -504,28 +430,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_opens_only_in_its_cluster_and_until_it_expires() {
-        let this_cluster = Sealer::new([7; 32]);
-        let other_cluster = Sealer::new([8; 32]);
+    fn a_session_expires_at_the_end_of_its_lifetime() {
         let session = Session::new("a-token", [1; 16], time(100));
-
-        let cookie = session.seal(&this_cluster, [3; 12]).expect("sealed");
-        assert!(!cookie.contains("token") && cookie.len() < COOKIE_BYTES_MAX, "{cookie}");
-
-        let opened = Session::open(&this_cluster, &cookie, time(100)).expect("a valid cookie");
-        assert_eq!(opened.token, "a-token");
-        assert_eq!(opened.form_key, "01".repeat(16));
-
         let expiry = 100 + SESSION_LIFETIME.as_secs();
-        assert!(Session::open(&this_cluster, &cookie, time(expiry - 1)).is_some());
-        assert!(Session::open(&this_cluster, &cookie, time(expiry)).is_none());
-        assert!(Session::open(&other_cluster, &cookie, time(100)).is_none());
 
-        let mut tampered = cookie.into_bytes();
-        tampered[40] ^= 1;
-        let tampered = String::from_utf8_lossy(&tampered);
-        assert!(Session::open(&this_cluster, &tampered, time(100)).is_none());
-        assert!(Session::open(&this_cluster, "", time(100)).is_none());
+        assert!(!session.has_expired(time(expiry - 1)));
+        assert!(session.has_expired(time(expiry)));
     }
 
     /// Checks the CSRF protection: a form needs the session's `form_key` (its CSRF token) and an
@@ -592,16 +502,5 @@ mod tests {
             error.message.contains("the form is incomplete or exceeds the limit of "),
             "{error:?}"
         );
-    }
-
-    #[test]
-    fn tls_and_plain_connections_use_different_cookies() {
-        let both = headers(&[("cookie", "a=1; saltern=plain; __Host-saltern=tls; b=2")]);
-        assert_eq!(find_cookie(&both, true), Some("tls"));
-        assert_eq!(find_cookie(&both, false), Some("plain"));
-        assert_eq!(find_cookie(&headers(&[("cookie", "xsaltern=1")]), false), None);
-
-        assert!(cookie_attributes(true).contains("Secure"));
-        assert!(!cookie_attributes(false).contains("Secure"));
     }
 }

@@ -12,6 +12,7 @@ use crate::routes::key::Decision;
 use proptest::prelude::*;
 use saltern_wire::access::Role;
 use saltern_wire::api::drill_reports::ReportSummary;
+use saltern_wire::api::login::{LoginMethods, PasswordProvider};
 use saltern_wire::api::orchestration::OrchestrationPage;
 use saltern_wire::api::reactor::{AutomationView, EventReport};
 use saltern_wire::api::{
@@ -446,11 +447,18 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),
         ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),
-        ("login", login::body(text, text, Some(text))),
+        ("login", sign_in_body(text)),
     ];
     bodies.extend(host_tests::bodies(text, &event.event, &mine_entries));
     bodies.extend(machines::tests::bodies(text));
     bodies
+}
+
+/// Returns the sign-in page with every way of signing in, after a wrong password.
+fn sign_in_body(text: &str) -> Markup {
+    let methods = LoginMethods { password: PasswordProvider::ALL.into(), oidc: true };
+    let form = login::Form::Password { provider: text, user: text };
+    login::body(text, &methods, text, Some(login::Failure { form, message: text }))
 }
 
 fn key_list(viewer: &Viewer, keys: &[KeyView]) -> Markup {

@@ -1,4 +1,4 @@
-//! The pages that list, create and revoke API tokens.
+//! The pages that list, create and revoke API tokens, and show the access rules.
 //!
 //! A new token appears only in the response to its form, and never in a URL. That response is
 //! therefore a page instead of the usual redirect.
@@ -18,7 +18,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
-use saltern_wire::access::{CallPattern, Grant, Role, TokenRecord};
+use saltern_wire::access::{AccessRules, CallPattern, Grant, Role, TokenRecord};
 use saltern_wire::api::{NewToken, TokenRequest};
 use saltern_wire::text::plural;
 use saltern_wire::{RequestId, cast, duration};
@@ -89,6 +89,8 @@ pub async fn list(
     let form = TokenForm { ttl: "30d".into(), ..TokenForm::default() };
     let body = html! {
         (list_body(&tokens))
+        h2 { "Access rules" }
+        (rules_body(&api.consensus.tables().access_rules()))
         h2 { "Create a token" }
         (form_body(&viewer, &form, new_request_id(&api)))
     };
@@ -202,6 +204,24 @@ pub(super) fn list_body(tokens: &[TokenRecord]) -> Markup {
     table(&plural(tokens.len(), "token"), &columns, rows)
 }
 
+/// Renders the access rules as the file that `saltern access export` writes.
+fn rules_body(access: &AccessRules) -> Markup {
+    html! {
+        p class="hint" {
+            "Access rules give permissions to the users of LDAP, PAM, OpenID Connect and the Unix "
+            "socket. Change them with " (code("saltern access push")) "."
+        }
+        @if access.rules.is_empty() {
+            p class="empty" { "There are no access rules." }
+        } @else {
+            details class="more" {
+                summary { (plural(access.rules.len(), "rule")) }
+                pre id="access-rules" { (access.to_yaml()) }
+            }
+        }
+    }
+}
+
 /// Renders the form that creates a token.
 pub(super) fn form_body(viewer: &Viewer, form: &TokenForm, request_id: RequestId) -> Markup {
     // Browsers send each line break as CR LF, and a page would show the CR as a hidden character.
@@ -269,6 +289,9 @@ pub(super) fn revocation_body(
             "The token stops working at once, on every master. Its open jobs are killed, and its "
             "sessions in the web UI end. This cannot be undone."
         }
+        @if record.identity.is_some() {
+            p { "The user can sign in again, unless you disable the account or change the rules." }
+        }
         form method="post" action=(revocation_path(record)) {
             (change_fields(viewer, request_id))
             p class="actions" {
@@ -297,7 +320,8 @@ fn minions(grant: &Grant) -> Markup {
     if grant.read_scope().is_unrestricted() {
         return html! { "all" };
     }
-    html! { @if grant.targets.is_empty() { "none" } @else { (code(grant.targets.join(", "))) } }
+    let targets = grant.all_targets();
+    html! { @if targets.is_empty() { "none" } @else { (code(targets.join(", "))) } }
 }
 
 fn permissions(grant: &Grant) -> Markup {

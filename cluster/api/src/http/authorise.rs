@@ -3,6 +3,8 @@
 //! | The request arrives | The caller is |
 //! |---|---|
 //! | on the Unix socket, from root or the master's own user | an admin, named after that user |
+//! | on the Unix socket, from a user whom an access rule matches | `local:USER` |
+//! | with the secret of a login (`slt_…`) | the user or the API token that signed in |
 //! | with an API token of the cluster (`slt_…`) | the token's name, with the token's grant |
 //! | with this master's bootstrap token (`api_token_file`) | an admin named `token` |
 //! | in any other way | anonymous, and gets `denied` except on the unauthenticated paths |
@@ -18,13 +20,16 @@
 //! Secrets are compared in constant time. A token overrides the socket's user, so a wrong token is
 //! refused even for root.
 
+use super::catch_up::CatchUps;
 use super::error::HttpError;
 use super::rate::ApiRateLimiter;
+use super::users::LocalUsers;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use saltern_consensus::admission::Client;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::replica::Replica;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof, public_key_of};
@@ -36,22 +41,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 /// The operator name of a caller that presents this master's bootstrap token.
 const BOOTSTRAP_NAME: &str = "token";
 
-/// The maximum time to wait for this master to catch up with the log when it sees an unknown token.
-/// The token may just have been created on another master.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The interval at which an open stream checks that its token is still valid.
 const REVALIDATE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The maximum number of requests with unknown tokens that may wait for a catch-up at the same
-/// time. This bounds the load that token guessing puts on the Raft group.
-const CATCH_UPS_MAX: usize = 2;
 
 /// The origin of a request: the listener and the peer. The connection adds it to each request's
 /// extensions.
@@ -69,17 +65,31 @@ pub enum Caller {
     },
 }
 
+impl Caller {
+    /// Returns the identity under which the caller counts towards limits.
+    pub fn client(self) -> Client {
+        match self {
+            Self::Local { uid } => Client::Local { uid },
+            Self::Remote { peer } => super::serve::client_at(peer),
+        }
+    }
+}
+
 /// The authenticated caller of an API request, with its permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operator {
-    /// The name for the audit log. It is the API token's name, a local user's name (`uid N` if the
-    /// user has none), or `token` for the bootstrap token.
+    /// The name for the audit log. It is the API token's name, `PROVIDER:USER` for a user with
+    /// access rules, a local admin's name (or `uid N`), or `token` for the bootstrap token.
     pub name: String,
     /// The role, which determines the kinds of request that the operator may make.
     pub role: Role,
-    /// The id of the API token that the operator presented. It is `None` for a local user and for
-    /// the bootstrap token.
+    /// The id of the API token or of the user's record, which holds the operator's grant. It is
+    /// `None` for a local admin and for the bootstrap token.
     pub token: Option<TokenId>,
+    /// The id of the login that the operator presented, if any. It belongs to `token`.
+    pub login: Option<TokenId>,
+    /// The user id of a local user whose permissions come from access rules.
+    pub local_uid: Option<u32>,
     /// The minions whose data the operator may read.
     pub scope: ReadScope,
 }
@@ -88,7 +98,14 @@ impl Operator {
     /// Returns an unrestricted admin without an API token. It represents a caller that this master
     /// trusts on its own: a privileged local user, or a holder of the bootstrap token.
     pub fn local_admin(name: impl Into<String>) -> Self {
-        Self { name: name.into(), role: Role::Admin, token: None, scope: ReadScope::default() }
+        Self {
+            name: name.into(),
+            role: Role::Admin,
+            token: None,
+            login: None,
+            local_uid: None,
+            scope: ReadScope::default(),
+        }
     }
 
     /// Returns this operator's identity in the form that accompanies a command in the log.
@@ -114,9 +131,8 @@ pub struct Authenticator {
     bootstrap_token: Option<Arc<Zeroizing<String>>>,
     own_uid: u32,
     replica: Option<Arc<dyn Replica>>,
-    /// The permits that limit how many requests with an unknown token may wait, at the same time,
-    /// for this master to catch up with the Raft log.
-    catch_up_permits: Arc<Semaphore>,
+    catch_ups: Arc<CatchUps>,
+    local_users: Option<Arc<LocalUsers>>,
     rates: Option<Arc<ApiRateLimiter>>,
 }
 
@@ -128,14 +144,20 @@ impl Authenticator {
             bootstrap_token: token.map(Arc::new),
             own_uid,
             replica: None,
-            catch_up_permits: Arc::new(Semaphore::new(CATCH_UPS_MAX)),
+            catch_ups: Arc::new(CatchUps::new()),
+            local_users: None,
             rates: None,
         }
     }
 
-    /// Makes the authenticator also accept the API tokens in the tables of `replica`.
+    /// Makes the authenticator also accept the API tokens and logins in the tables of `replica`.
     pub fn with_replica(self, replica: Arc<dyn Replica>) -> Self {
         Self { replica: Some(replica), ..self }
+    }
+
+    /// Makes the authenticator also accept the local users whom an access rule matches.
+    pub fn with_local_users(self, local_users: LocalUsers) -> Self {
+        Self { local_users: Some(Arc::new(local_users)), ..self }
     }
 
     /// Makes the authenticator also limit the rate of requests that arrive over the network.
@@ -186,7 +208,7 @@ impl Authenticator {
     /// socket.
     ///
     /// Fails with `Denied` if the token is invalid, or if there is no token and the caller is not a
-    /// local process of root or of the master's user.
+    /// local process of root, of the master's user or of a user with an access rule.
     pub async fn admit(
         &self,
         caller: Option<Caller>,
@@ -205,16 +227,7 @@ impl Authenticator {
             Some(Caller::Local { uid }) if uid == 0 || uid == self.own_uid => {
                 Ok(Operator::local_admin(user_name(uid)))
             }
-            Some(Caller::Local { uid }) => {
-                let allowed = match self.own_uid {
-                    0 => "root".to_owned(),
-                    own_uid => format!("root or as uid {own_uid}"),
-                };
-                Err(denied(format!(
-                    "uid {uid} is not allowed to use the master's Unix socket without a token; \
-                     run the command as {allowed}, or pass an API token with --token-file"
-                )))
-            }
+            Some(Caller::Local { uid }) => self.identify_local(uid).await,
             Some(Caller::Remote { .. }) | None => Err(denied(
                 "no API token in the request; send a token from `saltern token create` or from \
                  this master's api_token_file, with --token-file or as `Authorization: Bearer \
@@ -223,10 +236,31 @@ impl Authenticator {
         }
     }
 
+    /// Returns the operator for the unprivileged local user `uid`. Fails with `Denied` if no access
+    /// rule matches the user.
+    async fn identify_local(&self, uid: u32) -> Result<Operator, HttpError> {
+        if let Some(local_users) = &self.local_users
+            && let Some(id) = local_users.identify(uid).await?
+        {
+            return Ok(Operator { local_uid: Some(uid), ..self.operator_for(id, |_| true)? });
+        }
+
+        let allowed = match self.own_uid {
+            0 => "root".to_owned(),
+            own_uid => format!("root or as uid {own_uid}"),
+        };
+        Err(denied(format!(
+            "uid {uid} is not allowed to use the master's Unix socket without a token; run the \
+             command as {allowed}, or pass an API token with --token-file, or ask an admin for an \
+             access rule"
+        )))
+    }
+
     /// Returns the operator that the bearer token `text` belongs to. If the token is unknown, first
     /// catches up with the log, because another master may just have created it.
     ///
-    /// Fails with `Denied` if the token is malformed, unknown, revoked or expired.
+    /// Fails with `Denied` if the token is malformed, unknown, revoked or expired. Fails with
+    /// `NoQuorum` if it is unknown and this master cannot catch up.
     pub async fn identify(&self, text: &[u8]) -> Result<Operator, HttpError> {
         if let Some(bootstrap_token) = &self.bootstrap_token
             && bool::from(text.ct_eq(bootstrap_token.as_bytes()))
@@ -237,8 +271,10 @@ impl Authenticator {
         let parsed = std::str::from_utf8(text).ok().filter(|text| text.starts_with(TOKEN_PREFIX));
         let token =
             parsed.and_then(|text| text.parse::<ApiToken>().ok()).ok_or_else(wrong_token)?;
-        self.catch_up(token.id).await;
-        self.operator_for_token(token.id, |key| token.public_key().0.ct_eq(&key.0).into())
+        self.catch_up(token.id).await?;
+        self.operator_for(token.id, |key| {
+            key.is_some_and(|key| token.public_key().0.ct_eq(&key.0).into())
+        })
     }
 
     /// Returns the operator whose token `proof` proves, for the TLS connection with this `binding`.
@@ -254,71 +290,95 @@ impl Authenticator {
             return Ok(Operator::local_admin(BOOTSTRAP_NAME));
         }
         let id = proof.id.ok_or_else(wrong_token)?;
-        self.catch_up(id).await;
-        self.operator_for_token(id, |key| proof.is_valid_for(key, binding))
+        self.catch_up(id).await?;
+        self.operator_for(id, |key| key.is_some_and(|key| proof.is_valid_for(key, binding)))
     }
 
-    /// Catches up with the committed log if the API token `id` is not in this master's tables,
-    /// because another master may just have created it. Does nothing if `CATCH_UPS_MAX` requests
-    /// are already waiting to catch up.
-    async fn catch_up(&self, id: TokenId) {
-        if self.replica.as_ref().is_some_and(|replica| replica.tables().token(id).is_none()) {
-            // Ignore the result. The local tables decide in any case.
-            self.try_catch_up().await;
+    /// Catches up with the committed log if this master knows no API token or login `id`, because
+    /// another master may just have created it.
+    ///
+    /// Fails with `NoQuorum` if `id` stays in doubt, so that the client tries another master
+    /// instead of discarding its token.
+    async fn catch_up(&self, id: TokenId) -> Result<(), HttpError> {
+        let Some(replica) = &self.replica else { return Ok(()) };
+        let is_known =
+            || replica.tables().login(id).is_some() || replica.tables().token(id).is_some();
+        if is_known() || self.try_catch_up().await || is_known() {
+            return Ok(());
         }
+
+        let message = format!(
+            "no quorum: this master does not know API token {id}, and cannot find out whether it \
+             is new; try again, or use another master"
+        );
+        Err(HttpError::new(ApiErrorCode::NoQuorum, message))
     }
 
     /// Catches up with the committed log for a caller that is not authenticated yet. Returns
-    /// `false` if that fails, or if `CATCH_UPS_MAX` requests are already waiting to catch up.
+    /// `false` if that fails.
     pub(crate) async fn try_catch_up(&self) -> bool {
         let Some(replica) = &self.replica else { return false };
-        let Ok(_permit) = self.catch_up_permits.try_acquire() else { return false };
-        replica.confirm(CATCH_UP_TIMEOUT).await.is_ok()
+        self.catch_ups.wait(&**replica).await
     }
 
     /// Checks that an authenticated operator still has access, and returns it with its current role
     /// and the minions that it may now read.
     ///
-    /// Fails with `Denied` if its token has expired or was revoked since.
-    pub fn revalidate(&self, operator: &Operator) -> Result<Operator, HttpError> {
-        operator
-            .token
-            .map_or_else(|| Ok(operator.clone()), |id| self.operator_for_token(id, |_| true))
+    /// Fails with `Denied` if its token, its login or its access rule has ended since.
+    async fn revalidate(&self, operator: &Operator) -> Result<Operator, HttpError> {
+        match (operator.local_uid, operator.login.or(operator.token)) {
+            (Some(uid), _) => self.identify_local(uid).await,
+            (None, Some(id)) => self.operator_for(id, |_| true),
+            (None, None) => Ok(operator.clone()),
+        }
     }
 
-    /// Waits until the operator's token expires or is revoked. Never returns for an operator
-    /// without an API token.
+    /// Waits until the operator's access ends or its permissions change. Never returns for a local
+    /// admin or for the bootstrap token.
     pub async fn until_access_ends(&self, operator: Operator) {
-        if operator.token.is_none() {
-            std::future::pending::<()>().await;
-        }
-        while self.revalidate(&operator).is_ok() {
+        let (Some(replica), Some(id)) = (&self.replica, operator.token) else {
+            return std::future::pending().await;
+        };
+
+        let grant = || replica.tables().token(id).map(|stored| stored.record.grant);
+        let first_grant = grant();
+        while self.revalidate(&operator).await.as_ref() == Ok(&operator) && grant() == first_grant {
             tokio::time::sleep(REVALIDATE_INTERVAL).await;
         }
     }
 
-    /// Returns the operator for the API token `id`. `is_authentic` checks the caller's secret or
-    /// proof against the token's public key.
+    /// Returns the operator for the login, the API token or the user's record `id`. `is_authentic`
+    /// checks the caller's secret or proof against its public key. A user's record has no key.
     ///
-    /// Fails with `Denied` if the token is unknown or expired, or if that check fails.
-    fn operator_for_token(
+    /// Fails with `Denied` if `id` is unknown or has expired, or if that check fails.
+    fn operator_for(
         &self,
         id: TokenId,
-        is_authentic: impl FnOnce(&PublicKey) -> bool,
+        is_authentic: impl FnOnce(Option<&PublicKey>) -> bool,
     ) -> Result<Operator, HttpError> {
-        // Tokens are stored in the replicated state (the tables). A wrong secret gets the same
-        // error as an unknown token.
+        // A wrong secret gets the same error as an unknown token.
         let Some(replica) = &self.replica else { return Err(unknown_token(id)) };
-        let Some(stored) = replica.tables().token(id) else { return Err(unknown_token(id)) };
-        if !is_authentic(&stored.public_key) {
+        let login = replica.tables().login(id);
+        let owner = login.as_ref().map_or(id, |login| login.owner);
+        let Some(stored) = replica.tables().token(owner) else { return Err(unknown_token(id)) };
+        let key = login.as_ref().map(|login| login.public_key).or(stored.public_key);
+        if !is_authentic(key.as_ref()) {
             return Err(unknown_token(id));
         }
 
-        let record = stored.record;
-
         // Use the later of two times. The tables' time stands still while the cluster is idle, and
         // this master's own estimate may lag.
-        if replica.now().max(replica.tables().time()) >= record.expires {
+        let now = replica.now().max(replica.tables().time());
+        let record = stored.record;
+        if let Some(login) = &login
+            && now >= login.expires
+        {
+            return Err(denied(format!(
+                "the login of {} expired at {}; sign in again, for example with `saltern login`",
+                record.name, login.expires
+            )));
+        }
+        if now >= record.expires {
             let message = format!(
                 "API token {id} ({}) expired at {}; ask an admin for a new one",
                 record.name, record.expires
@@ -330,7 +390,9 @@ impl Authenticator {
             scope: record.grant.read_scope(),
             name: record.name,
             role: record.grant.role,
-            token: Some(id),
+            token: Some(owner),
+            login: login.map(|_| id),
+            local_uid: None,
         })
     }
 }
@@ -351,8 +413,8 @@ fn wrong_token() -> HttpError {
 /// tell the two cases apart.
 fn unknown_token(id: TokenId) -> HttpError {
     denied(format!(
-        "API token {id} is unknown, was revoked or has expired; ask an admin for a new one \
-         (restoring a backup revokes all tokens)"
+        "API token {id} is unknown, was revoked or has expired; sign in again with `saltern \
+         login`, or ask an admin for a new one (restoring a backup revokes all tokens)"
     ))
 }
 
@@ -490,7 +552,7 @@ mod tests {
             (operator.name.as_str(), operator.role, operator.token),
             ("ci", Role::Viewer, Some(token().id))
         );
-        assert_eq!(authenticator.revalidate(&operator), Ok(operator.clone()));
+        assert_eq!(authenticator.revalidate(&operator).await, Ok(operator.clone()));
 
         // Access does not end for a valid token, or for a local admin.
         for valid_operator in [operator.clone(), Operator::local_admin("root")] {
@@ -525,7 +587,10 @@ mod tests {
             .applied
             .expect("revoked");
         assert_eq!(authenticate(&authenticator, &text).await, Err(ApiErrorCode::Denied));
-        assert!(authenticator.revalidate(&operator).is_err(), "a session ends with its token");
+        assert!(
+            authenticator.revalidate(&operator).await.is_err(),
+            "a session ends with its token"
+        );
         tokio::time::timeout(Duration::from_secs(60), authenticator.until_access_ends(operator))
             .await
             .expect("a stream ends when its token is revoked");

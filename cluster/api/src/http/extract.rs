@@ -8,6 +8,9 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
+/// The maximum size of a [`SmallJsonBody`], in bytes. Strangers can send one on every connection.
+const SMALL_BODY_BYTES_MAX: usize = 16 * 1024;
+
 /// An extractor that parses the request body as JSON. It rejects bodies of more than
 /// [`API_BODY_BYTES_MAX`] bytes.
 pub struct JsonBody<T>(pub T);
@@ -16,22 +19,37 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
-        let too_long = |_| {
-            let message = format!(
-                "the request body is incomplete or exceeds the limit of {API_BODY_BYTES_MAX} \
-                 bytes; retry with a smaller request"
-            );
-            HttpError::new(ApiErrorCode::Invalid, message)
-        };
-
-        let bytes = axum::body::to_bytes(request.into_body(), API_BODY_BYTES_MAX)
-            .await
-            .map_err(too_long)?;
-        let value = serde_json::from_slice(&bytes).map_err(|error| {
-            HttpError::new(ApiErrorCode::Invalid, format!("invalid JSON request body: {error}"))
-        })?;
-        Ok(Self(value))
+        parse_json(request, API_BODY_BYTES_MAX).await.map(Self)
     }
+}
+
+/// An extractor like [`JsonBody`] for callers that are not authenticated, with a lower limit.
+pub struct SmallJsonBody<T>(pub T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for SmallJsonBody<T> {
+    type Rejection = HttpError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
+        parse_json(request, SMALL_BODY_BYTES_MAX).await.map(Self)
+    }
+}
+
+async fn parse_json<T: DeserializeOwned>(
+    request: Request,
+    bytes_max: usize,
+) -> Result<T, HttpError> {
+    let too_long = |_| {
+        let message = format!(
+            "the request body is incomplete or exceeds the limit of {bytes_max} bytes; retry with \
+             a smaller request"
+        );
+        HttpError::new(ApiErrorCode::Invalid, message)
+    };
+
+    let bytes = axum::body::to_bytes(request.into_body(), bytes_max).await.map_err(too_long)?;
+    serde_json::from_slice(&bytes).map_err(|error| {
+        HttpError::new(ApiErrorCode::Invalid, format!("invalid JSON request body: {error}"))
+    })
 }
 
 /// An extractor that parses the query string into `T`, and rejects an invalid one with an API

@@ -15,23 +15,28 @@
 //!
 //! Every error response is a [`saltern_wire::api::ApiErrorBody`]. The replicated state is not read
 //! before the caller is authenticated. The unauthenticated paths are the exception, and they reveal
-//! nothing but health. A webhook under `/hook/` is authenticated by its own secret.
+//! nothing but health and the ways of signing in. A webhook under `/hook/` is authenticated by its
+//! own secret.
 //!
 //! This module never takes over a socket file on which another process still listens. It does not
 //! support HTTP/2. Each connection carries one request at a time, so the limit on connections also
 //! limits requests.
 
 pub mod authorise;
+mod catch_up;
 pub mod cluster;
 pub mod error;
 pub mod extract;
+pub mod guesses;
 pub mod listen;
+pub mod origin;
 pub mod rate;
 pub mod request_context;
 pub mod scope;
 pub mod serve;
 pub mod stall;
 mod unread_body;
+pub mod users;
 
 pub use authorise::{Authenticator, Caller, Operator};
 pub use error::HttpError;

@@ -123,7 +123,7 @@ impl ApiRateLimiter {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use saltern_wire::access::{ReadScope, Role};
     use std::sync::atomic::{AtomicU64, Ordering};
@@ -131,7 +131,7 @@ mod tests {
 
     /// A test clock whose time, in milliseconds, is set by the test.
     #[derive(Default)]
-    struct ManualClock(AtomicU64);
+    pub(crate) struct ManualClock(pub(crate) AtomicU64);
 
     impl Clock for ManualClock {
         fn monotonic(&self) -> Duration {
@@ -152,6 +152,8 @@ mod tests {
             name: format!("t{number}"),
             role: Role::Viewer,
             token: Some(TokenId([number; 8])),
+            login: None,
+            local_uid: None,
             scope: ReadScope::default(),
         }
     }

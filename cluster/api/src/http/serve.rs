@@ -12,6 +12,7 @@ use super::stall::WriteTimeoutStream;
 use super::unread_body::UnreadBody;
 use axum::Router;
 use axum::extract::Request;
+use axum::http::Extensions;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -158,7 +159,18 @@ pub async fn serve_tls(
     context: ConnectionContext,
     tasks: TaskTracker,
 ) {
-    let acceptor = TlsAcceptor::from(tls);
+    serve_tcp(listener, congestion, Some(tls), context, tasks).await;
+}
+
+/// Accepts connections like [`serve_tls`], but speaks plain HTTP if `tls` is `None`.
+pub async fn serve_tcp(
+    listener: TcpListener,
+    congestion: Congestion,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    context: ConnectionContext,
+    tasks: TaskTracker,
+) {
+    let acceptor = tls.map(TlsAcceptor::from);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -174,8 +186,15 @@ pub async fn serve_tls(
                 set_socket_options(&stream);
                 congestion.select(&stream);
 
-                let handshake = acceptor.accept(stream);
                 let context = context.clone();
+                let Some(acceptor) = &acceptor else {
+                    let connection =
+                        serve_connection(stream, Caller::Remote { peer }, None, client, context);
+                    tasks.spawn(run_holding_slot(slot, connection));
+                    continue;
+                };
+
+                let handshake = acceptor.accept(stream);
                 let connection = async move {
                     let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
                     match tokio::time::timeout(timeout, handshake).await {
@@ -239,9 +258,20 @@ pub async fn serve_plain(
     }
 }
 
+/// Copies the identity of the connection from a request's `extensions`, so that another request can
+/// be made in process for the same client.
+pub fn connection_of(extensions: &Extensions) -> Extensions {
+    let mut connection = Extensions::new();
+    if let (Some(caller), Some(client)) = (extensions.get::<Caller>(), extensions.get::<Client>()) {
+        connection.insert(*caller);
+        connection.insert(client.clone());
+    }
+    connection
+}
+
 /// Returns the identity under which a connection from `peer` counts towards the per-client
 /// connection limit. All addresses of one IPv6 network count as one client.
-fn client_at(peer: SocketAddr) -> Client {
+pub(super) fn client_at(peer: SocketAddr) -> Client {
     Client::Remote(source_network(peer.ip()))
 }
 

@@ -171,7 +171,7 @@ fn resume_cursor(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cur
 }
 
 /// Turns `events` into an SSE response with keep-alive messages. The response ends when `events`
-/// ends, the client disconnects, the operator's token expires or is revoked, or the master stops.
+/// ends, the client disconnects, the operator's access ends or changes, or the master stops.
 /// Until then it holds `slot`, its reservation under the limit on open streams.
 pub(super) fn sse_response<S>(
     api: &Api,

@@ -11,8 +11,8 @@ use crate::http::{Caller, HttpError, Operator};
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
 use hmac::{Hmac, KeyInit, Mac};
 use percent_encoding::percent_decode_str;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -28,14 +28,14 @@ use saltern_store::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::event::EventReceipt;
+use saltern_wire::api::web_request;
 use saltern_wire::codec::encode_as;
 use saltern_wire::event::check_custom_tag;
 use saltern_wire::io::draw;
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
 use saltern_wire::value::check_depth;
 use saltern_wire::webhook::{BODY_BYTES_MAX, WebhookKind, check_name};
-use saltern_wire::{Map, RequestId, Value};
-use serde_json::json;
+use saltern_wire::{RequestId, Value};
 use sha2::Sha256;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
@@ -48,10 +48,6 @@ const REQUESTS_MAX: usize = 128;
 /// The maximum size of an event's data in a log entry, in bytes. It can exceed that of the body,
 /// because a short number or an invalid character grows when it is stored.
 const DATA_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 4 * 3;
-
-/// The endings of words that mark a header or a URL parameter as a possible credential.
-const CREDENTIAL_WORDS: [&str; 8] =
-    ["auth", "authorization", "cookie", "key", "password", "secret", "signature", "token"];
 
 /// The limit on the requests of webhooks, and their counts.
 pub(super) struct Hooks {
@@ -251,33 +247,8 @@ fn tag_suffix(prefix: &str, path: &str) -> Result<String, HttpError> {
 /// Fails with `Invalid` if the body claims to be JSON but is not, if it nests too deeply, or if the
 /// data does not fit into a log entry.
 fn event_data(headers: &HeaderMap, query: &str, body: &[u8]) -> Result<Value, HttpError> {
-    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let media_type = content_type.and_then(|text| text.split(';').next()).unwrap_or_default();
-    let media_type = media_type.trim().to_ascii_lowercase();
-    let text = String::from_utf8_lossy(body);
-
-    let is_json = media_type == "application/json" || media_type.ends_with("+json");
-    let (post, unparsed) = if is_json && !body.is_empty() {
-        let parsed = serde_json::from_slice::<Value>(body).map_err(|error| {
-            invalid(format!("the body is not valid JSON: {error}; correct it or its Content-Type"))
-        })?;
-        (parsed, "")
-    } else if media_type == "application/x-www-form-urlencoded" {
-        (Value::Object(parse_form(&text)), "")
-    } else {
-        (json!({}), &*text)
-    };
-
-    // Every viewer can read events, so they must not contain credentials.
-    let mut get = parse_form(query);
-    get.retain(|name, _| !is_credential(name));
-    let mut public_headers = Map::new();
-    for (name, value) in headers.iter().filter(|(name, _)| !is_credential(name.as_str())) {
-        let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
-        public_headers.insert(title_case(name.as_str()), value.into());
-    }
-
-    let data = json!({ "post": post, "get": get, "headers": public_headers, "body": unparsed });
+    let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+    let data = Value::Object(web_request::event_data(headers, query, body)?);
     check_depth([&data]).map_err(invalid)?;
     let bytes = encode_as::<Proposal>(&data).len();
     if bytes > DATA_BYTES_MAX {
@@ -287,43 +258,6 @@ fn event_data(headers: &HeaderMap, query: &str, body: &[u8]) -> Result<Value, Ht
         )));
     }
     Ok(data)
-}
-
-/// Parses URL-encoded fields. The values of a repeated name become a list.
-fn parse_form(text: &str) -> Map {
-    let decode =
-        |part: &str| percent_decode_str(&part.replace('+', " ")).decode_utf8_lossy().into_owned();
-
-    let mut fields = Map::new();
-    for field in text.split('&').filter(|field| !field.is_empty()) {
-        let (name, value) = field.split_once('=').unwrap_or((field, ""));
-        let value = Value::String(decode(value));
-        let slot = fields.entry(decode(name)).or_insert(Value::Null);
-        if let Value::Array(values) = slot {
-            values.push(value);
-        } else if slot.is_null() {
-            *slot = value;
-        } else {
-            *slot = Value::Array(vec![slot.take(), value]);
-        }
-    }
-    fields
-}
-
-fn is_credential(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    let mut words = name.split(['-', '_']);
-    words.any(|word| CREDENTIAL_WORDS.iter().any(|ending| word.ends_with(ending)))
-}
-
-/// Spells the name of a header as salt-api does, such as `X-Github-Event`.
-fn title_case(name: &str) -> String {
-    let mut title = String::with_capacity(name.len());
-    for character in name.chars() {
-        let begins_word = title.is_empty() || title.ends_with('-');
-        title.push(if begins_word { character.to_ascii_uppercase() } else { character });
-    }
-    title
 }
 
 fn denied() -> HttpError {
@@ -363,6 +297,7 @@ fn invalid(cause: impl ToString) -> HttpError {
 mod tests {
     use super::*;
     use axum::http::{HeaderName, HeaderValue};
+    use serde_json::json;
 
     fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();

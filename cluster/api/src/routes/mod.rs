@@ -23,10 +23,12 @@
 //! Lists are returned in pages of limited size, never as streams. The number of event streams is
 //! limited, and all of them end when the master stops.
 
+mod access;
 mod adoption;
 pub mod audit;
 pub mod automation;
 mod binaries;
+mod certificates;
 pub mod changes;
 pub mod cluster;
 pub mod config;
@@ -50,12 +52,15 @@ pub mod inventory;
 pub mod job;
 pub mod job_control;
 pub mod key;
+pub mod login;
+mod login_reports;
 pub mod machine;
 pub mod member;
 pub mod metrics;
 pub mod mine;
 pub mod minion;
 pub mod moves;
+pub mod oidc;
 mod openapi;
 pub mod orchestration;
 pub mod output;
@@ -78,6 +83,7 @@ use crate::http::request_context::{
     self, DeadlineState, RequestContext, current_request, enforce_deadline,
 };
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
+use crate::http::users::LocalUsers;
 use crate::http::{Authenticator, HttpError, Operator, authorise};
 use crate::reports::DrillReports;
 use axum::middleware::from_fn_with_state;
@@ -90,11 +96,13 @@ use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::handle::{Committed, Consensus, ProposeRequest};
 use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::reloading::ReloadingCertificate;
 use saltern_delivery::presence::Presence;
 use saltern_delivery::presence::history::History;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::submit::Jobs;
 use saltern_delivery::watch::Watch;
+use saltern_identity::Providers;
 use saltern_members::drill::Drill;
 use saltern_node::Node;
 use saltern_node::backup_schedule::BackupSchedule;
@@ -158,6 +166,8 @@ pub struct Api {
     pub pillar: saltern_pillar::Pillars,
     /// This master's name, keys and certificates.
     pub credentials: Arc<Credentials>,
+    /// The operator's own TLS certificates, of which each port has at most one.
+    certificates: parking_lot::Mutex<Vec<Arc<ReloadingCertificate>>>,
     /// The view of which minion is connected to which master.
     pub presence: Presence,
     /// The minion sessions of this master.
@@ -201,6 +211,12 @@ pub struct Api {
     output: output::OutputMetrics,
     /// The limit on the requests of webhooks, and their counts.
     hooks: hook::Hooks,
+    /// The identity providers that this master is configured for.
+    pub providers: Arc<Providers>,
+    /// The limits on sign-ins, and their reports.
+    logins: login::Logins,
+    /// The limit on the requests of single sign-on.
+    oidc_limiter: oidc::OidcLimiter,
     /// The authenticator that identifies callers.
     authenticator: Authenticator,
     /// The slots for event streams, shared fairly among clients.
@@ -228,17 +244,19 @@ impl Api {
     /// `token` is the bootstrap token, which authenticates callers other than root and the user
     /// that this process runs as. `proxy` holds the statistics of the ZMTP proxy in front of the
     /// minion ports, and `schedule` the results of scheduled backups. `followers` watch the sources
-    /// of state and pillar files.
+    /// of state and pillar files, and `providers` check who signs in.
     pub fn new(
         node: &Node,
         token: Option<Zeroizing<String>>,
         proxy: Option<ZmtpProxy>,
         schedule: Option<BackupSchedule>,
         followers: Arc<Followers>,
+        providers: Providers,
     ) -> Arc<Self> {
         node.runners.attach_sources(Arc::clone(&followers));
 
         let own_uid = rustix::process::geteuid().as_raw();
+        let local_users = LocalUsers::new(node.consensus.clone(), Arc::clone(&node.io.clock));
         Arc::new(Self {
             consensus: node.consensus.clone(),
             files: node.files.clone(),
@@ -246,6 +264,7 @@ impl Api {
             configured_settings: node.configured_settings.clone(),
             pillar: node.pillar.clone(),
             credentials: Arc::clone(&node.credentials),
+            certificates: parking_lot::Mutex::default(),
             presence: node.presence.clone(),
             sessions: node.sessions.clone(),
             statistics: node.statistics.clone(),
@@ -262,8 +281,12 @@ impl Api {
             tasks: node.tasks().clone(),
             leave: node.shutdown_requested().clone(),
             drill: node.drill.clone(),
+            providers: Arc::new(providers),
+            logins: login::Logins::new(node),
+            oidc_limiter: oidc::OidcLimiter::default(),
             authenticator: Authenticator::new(token, own_uid)
                 .with_replica(Arc::new(node.consensus.clone()))
+                .with_local_users(local_users)
                 .with_rate_limits(Arc::clone(&node.io.clock)),
             reports: DrillReports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),

@@ -8,6 +8,8 @@ use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
 use super::freeze::MayFreeze;
 use super::rollout::MayRollOut;
+use crate::http::extract::SmallJsonBody;
+use crate::http::origin::SameSite;
 use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::extract::State;
 use axum::handler::Handler;
@@ -248,6 +250,7 @@ impl<T> Describe for Extension<T> {}
 impl Describe for HeaderMap {}
 impl Describe for PathPart {}
 impl Describe for Response {}
+impl Describe for SameSite {}
 
 impl Describe for axum::body::Body {
     fn describe(operation: &mut Operation<'_>) {
@@ -299,6 +302,12 @@ impl<T: JsonSchema> Describe for JsonBody<T> {
     fn describe(operation: &mut Operation<'_>) {
         operation.fields["requestBody"] =
             json!({ "required": true, "content": json_content::<T>(operation.schemas) });
+    }
+}
+
+impl<T: JsonSchema> Describe for SmallJsonBody<T> {
+    fn describe(operation: &mut Operation<'_>) {
+        JsonBody::<T>::describe(operation);
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::openapi::Route;
 use super::{
-    adoption, audit, automation, binaries, changes, cluster, config, drill, drill_reports,
+    access, adoption, audit, automation, binaries, changes, cluster, config, drill, drill_reports,
     enrolment, event, event_history, files, forecast, freeze, gateway, history, host, inventory,
-    job, job_control, key, machine, member, mine, minion, moves, orchestration, output, pillar,
-    rollout, saved_command, scrape, snapshot, token, webhook,
+    job, job_control, key, login, machine, member, mine, minion, moves, oidc, orchestration,
+    output, pillar, rollout, saved_command, scrape, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -22,6 +22,17 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/openapi.json", openapi, "Get this OpenAPI document").unauthenticated(),
         Route::get("/v1/whoami", token::whoami, "Get the caller's identity and permissions")
             .role(Viewer),
+        Route::get("/v1/login", login::show_methods, "List the ways of signing in")
+            .unauthenticated(),
+        Route::post("/v1/login", login::create, "Sign in with a user name and a password")
+            .unauthenticated(),
+        Route::post("/v1/login/device", oidc::begin_device_flow, "Begin a single sign-on")
+            .unauthenticated(),
+        Route::post("/v1/login/device/poll", oidc::poll_device_flow, "Finish a single sign-on")
+            .unauthenticated(),
+        Route::post("/v1/logout", login::delete, "End the caller's login").role(Viewer),
+        Route::get("/v1/access", access::export, "Get the access rules"),
+        Route::post("/v1/access", access::push, "Replace the access rules"),
         Route::get("/v1/audit", audit::list, "List audit log entries").role(Viewer),
         Route::get("/v1/keys", key::list, "List minion keys").role(Viewer),
         Route::post("/v1/keys/accept", key::accept, "Accept minion keys"),
@@ -450,9 +461,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_openapi_and_join_routes_need_no_token() {
+    fn only_the_openapi_join_and_login_routes_need_no_token() {
         let open: BTreeSet<_> =
             routes().iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
-        assert_eq!(open, ["/v1/cluster/join", "/v1/openapi.json"].into());
+        assert_eq!(
+            open,
+            [
+                "/v1/cluster/join",
+                "/v1/login",
+                "/v1/login/device",
+                "/v1/login/device/poll",
+                "/v1/openapi.json"
+            ]
+            .into()
+        );
     }
 }

@@ -12,8 +12,8 @@ use saltern_wire::api::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::io::draw;
 use std::sync::Arc;
 
-/// Handles `GET /v1/whoami`: returns the caller's name and permissions, and its token's id and
-/// expiry.
+/// Handles `GET /v1/whoami`: returns the caller's name, groups and permissions, and the expiry of
+/// its token or login.
 ///
 /// The handler itself never fails.
 pub async fn whoami(
@@ -21,11 +21,21 @@ pub async fn whoami(
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> ApiResult<WhoAmI> {
-    let stored = operator.token.and_then(|id| api.consensus.tables().token(id));
-    let grant = stored.as_ref().map(|stored| stored.record.grant.clone());
+    let tables = api.consensus.tables();
+    let record = operator.token.and_then(|id| tables.token(id)).map(|stored| stored.record);
+    let grant = record.as_ref().map(|record| record.grant.clone());
     let grant = grant.unwrap_or(Grant::from_role(operator.role));
-    let expires = stored.map(|stored| stored.record.expires);
-    Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
+
+    // A local user's record is renewed as needed, so that user's access does not expire.
+    let expires = match (operator.login, operator.local_uid) {
+        (Some(id), _) => tables.login(id).map(|login| login.expires),
+        (None, Some(_)) => None,
+        (None, None) => record.as_ref().map(|record| record.expires),
+    };
+
+    let identity = record.and_then(|record| record.identity);
+    let groups = identity.into_iter().flat_map(|identity| identity.groups).collect();
+    Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires, groups }))
 }
 
 /// Handles `GET /v1/tokens`: returns all API tokens, without their secrets.

@@ -59,6 +59,7 @@ pub(super) fn collect(
         });
     }
     warnings.extend(hidden_sls_files(api));
+    warnings.extend(super::certificates::warnings(api));
 
     let automations = api.consensus.tables().automations();
     let now = api.consensus.now();

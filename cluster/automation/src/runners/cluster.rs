@@ -2,7 +2,7 @@
 
 use super::Reading;
 use saltern_wire::api::ApiError;
-use saltern_wire::automation::DefinitionKind;
+use saltern_wire::automation::{DefinitionKind, MASTER_ID};
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{MasterId, Value};
 use serde_json::json;
@@ -48,6 +48,22 @@ impl Reading<'_> {
             "nodes": nodes,
             "vnodes": 0,
         })
+    }
+
+    /// Runs `config.values`. Salt returns its whole configuration, including passwords. This
+    /// returns only what clients of salt-api read, and `reactor` only if the caller may see it.
+    pub(super) fn configuration(&self) -> Result<Value, ApiError> {
+        let mut values = json!({
+            "id": MASTER_ID,
+            "nodegroups": self.tables.nodegroups().definitions(),
+            // These are the defaults of `salt`, which no key of a master changes.
+            "state_output": "full",
+            "state_verbose": true,
+        });
+        if self.scope.is_unrestricted() {
+            values["reactor"] = self.rules()?;
+        }
+        Ok(values)
     }
 
     /// Runs `reactor.list`, which returns one map from a tag to its files for each rule.

@@ -375,7 +375,10 @@ fn with_cut_warning(value: Value, stopped_at: Option<JobId>) -> RunnerResponse {
 fn summary_fields(job: &JobSummary) -> Value {
     let mut arguments = job.arguments.clone();
     if !job.keywords.is_empty() {
-        arguments.push(Value::Object(job.keywords.clone()));
+        // Without Salt's marker, a client that repeats the job would pass the map by position.
+        let mut keywords = job.keywords.clone();
+        keywords.insert("__kwarg__".into(), true.into());
+        arguments.push(keywords.into());
     }
 
     json!({

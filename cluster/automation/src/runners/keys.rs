@@ -49,6 +49,10 @@ pub(super) fn select(
     let include_denied = arguments.flag("include_denied", false)?;
     let include_decided =
         arguments.flag("include_rejected", false)? || arguments.flag("include_accepted", false)?;
+    if include_denied && !is_accept {
+        let advice = "a denied key already has no access, so leave it or delete it";
+        return Err(arguments.wrong("include_denied", advice));
+    }
     if include_denied && pinned.is_none() {
         let advice = "only a reaction to the key's own event can accept a denied key, so use \
                       `saltern key accept --fingerprint`";
@@ -123,6 +127,10 @@ impl Reading<'_> {
 
     /// Runs `key.glob_match` or `key.finger`. States without a matching key are left out.
     pub(super) fn matching_keys(&self, read: Read) -> Result<Value, ApiError> {
+        if self.arguments.text_or("hash_type", "sha256")? != "sha256" {
+            return Err(self.arguments.wrong("hash_type", "specify sha256"));
+        }
+
         let mut globs = self.arguments.globs("match", Budget::small())?;
         let keys = self.readable_keys()?;
 

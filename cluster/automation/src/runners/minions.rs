@@ -1,4 +1,4 @@
-//! The functions that describe minions: their presence, their grains and their mine data.
+//! The functions that describe minions: their presence, grains, pillar and mine data.
 //!
 //! The masters track which minions are connected, so no minion is pinged. A minion whose master
 //! does not respond counts as down and is named in a warning.
@@ -6,8 +6,9 @@
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use roaring::RoaringBitmap;
 use saltern_delivery::target::{explain_unmatched, selection_api_error};
+use saltern_pillar::Pillars;
 use saltern_wire::api::runner::RunnerResponse;
-use saltern_wire::api::{ApiError, MissingMinion, Presence};
+use saltern_wire::api::{ApiError, ApiErrorCode, MissingMinion, Presence};
 use saltern_wire::automation::catalog::Read;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, Value};
@@ -18,6 +19,44 @@ const RETCODE_NO_MATCH: u8 = 2;
 
 /// The exit code if the target lists a minion that is not accepted.
 const RETCODE_MISSING: u8 = 3;
+
+/// A result with one value for each minion.
+#[derive(Default)]
+struct ByMinion {
+    values: Map,
+    /// The size of the values as JSON.
+    bytes: usize,
+}
+
+impl ByMinion {
+    /// Adds the value of `minion`. Fails if the result becomes too large.
+    fn insert(&mut self, minion: &MinionId, value: Value) -> Result<(), ApiError> {
+        self.bytes += value.to_string().len();
+        if self.bytes > RESULT_BYTES_MAX {
+            return Err(invalid(format!(
+                "the minions' data exceeds the limit of {RESULT_BYTES_MAX} bytes for one response; \
+                 target fewer minions"
+            )));
+        }
+        self.values.insert(minion.to_string(), value);
+        Ok(())
+    }
+}
+
+/// Runs `cache.pillar`. A minion that has never connected has no pillar, and is left out.
+///
+/// Fails if a pillar cannot be rendered, or if the result is too large.
+pub(super) async fn pillars(pillars: &Pillars, minions: &[MinionId]) -> Result<Value, ApiError> {
+    let mut all = ByMinion::default();
+    for minion in minions {
+        match pillars.view(minion, None, None).await {
+            Ok(view) => all.insert(minion, view.value)?,
+            Err(error) if error.code == ApiErrorCode::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(all.values.into())
+}
 
 impl Reading<'_> {
     /// Runs one of the `manage` functions.
@@ -40,7 +79,7 @@ impl Reading<'_> {
                 Some(_) => "Other version",
                 None => "Minion offline",
             };
-            versions[heading][minion.as_str()] = version.into();
+            versions[heading][minion.as_str()] = version.map_or(Value::Bool(false), Value::from);
 
             if whereabouts.presence == Presence::Unknown {
                 unknown.push(minion.to_string());
@@ -130,24 +169,15 @@ impl Reading<'_> {
         &self,
         data: impl Fn(&MinionId) -> Result<Value, ApiError>,
     ) -> Result<Value, ApiError> {
-        let mut all = Map::new();
-        let mut bytes = 0;
+        let mut all = ByMinion::default();
         for minion in self.targeted_ids()? {
-            let value = data(&minion)?;
-            bytes += value.to_string().len();
-            if bytes > RESULT_BYTES_MAX {
-                return Err(invalid(format!(
-                    "the minions' data exceeds the limit of {RESULT_BYTES_MAX} bytes for one \
-                     response; target fewer minions"
-                )));
-            }
-            all.insert(minion.to_string(), value);
+            all.insert(&minion, data(&minion)?)?;
         }
-        Ok(all.into())
+        Ok(all.values.into())
     }
 
     /// Returns the targeted minions that the caller may read, sorted by id.
-    fn targeted_ids(&self) -> Result<Vec<MinionId>, ApiError> {
+    pub(super) fn targeted_ids(&self) -> Result<Vec<MinionId>, ApiError> {
         let (ordinals, _) = self.targeted()?;
         let id_of = |ordinal| self.tables.minion_by_ordinal(Ordinal(ordinal));
         let mut ids: Vec<MinionId> = ordinals.iter().filter_map(id_of).collect();

@@ -42,7 +42,7 @@ use saltern_store::Tables;
 use saltern_wire::access::{Actor, Grant, ReadScope, Role};
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::automation::catalog::{Callee, Read, Work, classify};
+use saltern_wire::automation::catalog::{Callee, RUNNERS, Read, Runner, Work, classify};
 use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::check_custom_tag;
@@ -202,29 +202,24 @@ impl Runners {
         let arguments = Arguments::new(runner, bound);
         match runner.work {
             Work::Read(read) => {
-                let runners = Arc::clone(&self.0);
-                let name = caller.actor.name.clone();
-                let work = move || {
-                    let reading = Reading {
-                        runners: &runners,
-                        tables: runners.replica.tables(),
-                        caller: &caller,
-                        scope: caller.grant.read_scope(),
-                        arguments: &arguments,
-                    };
-                    reading.run(read)
-                };
-                self.0.readers.run(&name, work).await?
+                self.with_tables(caller, arguments, move |reading| reading.run(read)).await
             }
             Work::ListFiles(list) => {
                 Ok(files::list(self.0.followers()?, list, &arguments, caller).await?.into())
             }
+            Work::ShowPillar | Work::ShowPillars if caller.grant.role != Role::Admin => {
+                let message = format!(
+                    "{} needs the role admin, which no rule or template has; read the pillar in a \
+                     job on its minion instead",
+                    runner.name
+                );
+                Err(ApiError::new(ApiErrorCode::Forbidden, message))
+            }
+            Work::ShowPillars => {
+                let minions = self.with_tables(caller, arguments, |all| all.targeted_ids()).await?;
+                Ok(minions::pillars(&self.0.services()?.pillar, &minions).await?.into())
+            }
             Work::ShowPillar => {
-                if caller.grant.role != Role::Admin {
-                    let message = "pillar.show_pillar needs the role admin, which no rule or \
-                                   template has; read the pillar in a job on its minion instead";
-                    return Err(ApiError::new(ApiErrorCode::Forbidden, message));
-                }
                 let minion = MinionId::new(arguments.text_or("minion", "")?)?;
                 let environment = arguments.parsed("pillarenv")?;
                 Ok(self.0.services()?.pillar.view(&minion, environment, None).await?.value.into())
@@ -239,6 +234,27 @@ impl Runners {
             | Work::Cloud(_)
             | Work::Stream => Err(does_more()),
         }
+    }
+
+    /// Runs `read` on one of the threads that callers share for reading the tables.
+    async fn with_tables<T: Send + 'static>(
+        &self,
+        caller: Caller,
+        arguments: Arguments,
+        read: impl FnOnce(&Reading<'_>) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let runners = Arc::clone(&self.0);
+        let name = caller.actor.name.clone();
+        let work = move || {
+            read(&Reading {
+                runners: &runners,
+                tables: runners.replica.tables(),
+                caller: &caller,
+                scope: caller.grant.read_scope(),
+                arguments: &arguments,
+            })
+        };
+        self.0.readers.run(&name, work).await?
     }
 
     /// Runs a function that only reads, and returns its value. `name` is the caller's name in
@@ -307,9 +323,11 @@ pub fn plan_call(
         }
         // Wrong arguments are refused now, not after the call has been claimed.
         Work::Http | Work::Sleep => OutsideCall::of(call).map(|_| RunnerWork::Start),
-        Work::Read(_) | Work::ListFiles(_) | Work::ShowPillar | Work::UpdateFiles => {
-            Ok(RunnerWork::Start)
-        }
+        Work::Read(_)
+        | Work::ListFiles(_)
+        | Work::ShowPillar
+        | Work::ShowPillars
+        | Work::UpdateFiles => Ok(RunnerWork::Start),
         Work::Orchestrate(_) => {
             let start = OrchestrateCall::parse(call)?.into_start(tables);
             Ok(RunnerWork::Orchestrate(Box::new(start)))
@@ -343,6 +361,9 @@ impl Reading<'_> {
             Read::CompoundMatches => self.compound_matches()?.into(),
             Read::Members => self.members()?.into(),
             Read::Ring => self.ring().into(),
+            Read::Configuration => self.configuration()?.into(),
+            Read::RunnerDocumentation => documentation(|runner| !runner.is_wheel()).into(),
+            Read::WheelDocumentation => documentation(Runner::is_wheel).into(),
             Read::Rules => self.rules()?.into(),
             Read::Environments => files::environments(self.tables).into(),
             Read::ActiveJobs => self.active_jobs()?,
@@ -392,6 +413,12 @@ impl ReadingRunners for ReadAccess {
             runners.read_value(&call, name, grant).await
         })
     }
+}
+
+/// Runs `doc.runner` or `doc.wheel`, which describe the functions that pass `is_wanted`, by name.
+fn documentation(is_wanted: fn(&Runner) -> bool) -> Value {
+    let wanted = RUNNERS.iter().filter(|runner| is_wanted(runner));
+    wanted.map(|runner| (runner.name, runner.documentation())).collect()
 }
 
 fn invalid(message: impl ToString) -> ApiError {

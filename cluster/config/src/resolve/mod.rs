@@ -4,11 +4,14 @@
 mod pillar;
 mod sources;
 
+use crate::auth::{LdapConfig, PamConfig};
 use crate::error::ConfigError;
 use crate::keys::MasterKeys;
+use crate::oidc::OidcConfig;
 use crate::remote_write::RemoteWrite;
+use crate::salt_api::SaltApiConfig;
 use crate::values::{Host, HostAndPort, Name, Port};
-use crate::{AuditDestination, BackupPlan, Config, SaltGateway};
+use crate::{AuditDestination, BackupPlan, CertificateFiles, Config, SaltGateway};
 use saltern_wire::io::Address;
 use saltern_wire::profile::{Profile, Timing};
 use saltern_wire::settings::{ConfiguredSettings, Settings};
@@ -50,9 +53,14 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
 
     let timing = timing(&keys)?;
     let has_explicit_timing = overrides_timing(&keys);
+    let api_tls = api_tls(&keys)?;
     let backup = backup_plan(&keys)?;
     let statistics_bytes_max = statistics_bytes_max(&keys)?;
     let remote_write = remote_write(&keys)?;
+    let auth_ldap = auth_ldap(&keys)?;
+    let auth_pam = auth_pam(&keys)?;
+    let auth_oidc = auth_oidc(&keys)?;
+    let salt_api = salt_api(&keys)?;
 
     // Cluster-wide settings live in the replicated state. The configuration only gives their
     // initial values (the seeds).
@@ -74,8 +82,12 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         mesh_port: ports.mesh,
         api_port: ports.api,
         api_token_file: keys.api_token_file.unwrap_or_else(|| data_dir.join("api.token")),
+        api_tls,
         data_dir,
         socket: keys.socket.unwrap_or_else(|| "/run/saltern/master.sock".into()),
+        auth_ldap,
+        auth_pam,
+        auth_oidc,
         region: keys.region.map_or_else(|| "default".into(), |name| name.0),
         zone: keys.zone.map_or_else(|| "default".into(), |name| name.0),
         log_level: keys.log_level.unwrap_or_default(),
@@ -89,6 +101,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         disk_reserve_mib: keys.disk_reserve_mib,
         statistics_bytes_max,
         remote_write,
+        salt_api,
         minions_max: keys.minions_max,
         connections_per_address_max: keys.connections_per_address_max,
         quic: keys.quic.unwrap_or(false),
@@ -127,11 +140,40 @@ pub(crate) fn contradictions(keys: &MasterKeys, hostname: &str) -> Vec<ConfigErr
         ports(keys, interface).err(),
         mesh_address(keys, hostname, 0).err(),
         timing(keys).err(),
+        api_tls(keys).err(),
         backup_plan(keys).err(),
         remote_write(keys).err(),
+        auth_ldap(keys).err(),
+        auth_pam(keys).err(),
+        auth_oidc(keys).err(),
+        salt_api(keys).err(),
         initial_settings(&keys.cluster_settings()).err(),
     ];
     problems.into_iter().flatten().collect()
+}
+
+/// Returns the LDAP directory, if there is one. Fails if its options are invalid.
+fn auth_ldap(keys: &MasterKeys) -> Result<Option<LdapConfig>, ConfigError> {
+    match keys.auth_ldap.as_ref().and_then(LdapConfig::problem) {
+        Some(problem) => contradiction(format!("in `auth_ldap`, {problem}")),
+        None => Ok(keys.auth_ldap.clone()),
+    }
+}
+
+/// Returns the PAM service, if there is one. Fails if its options are invalid.
+fn auth_pam(keys: &MasterKeys) -> Result<Option<PamConfig>, ConfigError> {
+    match keys.auth_pam.as_ref().and_then(PamConfig::problem) {
+        Some(problem) => contradiction(format!("in `auth_pam`, {problem}")),
+        None => Ok(keys.auth_pam.clone()),
+    }
+}
+
+/// Returns the OpenID Connect provider, if there is one. Fails if its options are invalid.
+fn auth_oidc(keys: &MasterKeys) -> Result<Option<OidcConfig>, ConfigError> {
+    match keys.auth_oidc.as_ref().and_then(OidcConfig::problem) {
+        Some(problem) => contradiction(format!("in `auth_oidc`, {problem}")),
+        None => Ok(keys.auth_oidc.clone()),
+    }
 }
 
 /// Returns the master's name: the key `id`, or else the host name in lower case.
@@ -214,6 +256,9 @@ fn ports(keys: &MasterKeys, interface: IpAddr) -> Result<Ports, ConfigError> {
         ("mesh_port", interface, ports.mesh),
         ("api_port", interface, ports.api),
     ];
+    if let Some(address) = keys.salt_api.as_ref().map(|options| options.address(interface)) {
+        named.push(("salt_api.port", address.ip(), address.port()));
+    }
     if let Some(gateway) = ports.gateway {
         named.push(("salt_gateway_publish_port", gateway.interface, gateway.publish_port));
         named.push(("salt_gateway_ret_port", gateway.interface, gateway.ret_port));
@@ -297,6 +342,22 @@ fn overrides_timing(keys: &MasterKeys) -> bool {
     keys.heartbeat_ms.is_some() || keys.election_ms_min.is_some() || keys.election_ms_max.is_some()
 }
 
+/// Returns the files of the operator's certificate, if there is one. Fails if only its key is set.
+fn api_tls(keys: &MasterKeys) -> Result<Option<CertificateFiles>, ConfigError> {
+    let Some(certificate) = keys.api_tls_certificate_file.clone() else {
+        if keys.api_tls_key_file.is_some() {
+            return contradiction(
+                "api_tls_key_file has no effect without `api_tls_certificate_file`; set both or \
+                 remove it",
+            );
+        }
+        return Ok(None);
+    };
+
+    let key = keys.api_tls_key_file.clone().unwrap_or_else(|| certificate.clone());
+    Ok(Some(CertificateFiles { certificate, key }))
+}
+
 /// Returns the schedule of backups, or `None` if `backup_dir` is not set.
 fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
     let Some(dir) = &keys.backup_dir else {
@@ -326,6 +387,14 @@ fn remote_write(keys: &MasterKeys) -> Result<Option<RemoteWrite>, ConfigError> {
     match keys.statistics_remote_write.as_ref().and_then(RemoteWrite::problem) {
         Some(problem) => contradiction(format!("in `statistics_remote_write`, {problem}")),
         None => Ok(keys.statistics_remote_write.clone()),
+    }
+}
+
+/// Returns the options of salt-api, if it is on. Fails if they are invalid.
+fn salt_api(keys: &MasterKeys) -> Result<Option<SaltApiConfig>, ConfigError> {
+    match keys.salt_api.as_ref().and_then(SaltApiConfig::problem) {
+        Some(problem) => contradiction(format!("in `salt_api`, {problem}")),
+        None => Ok(keys.salt_api.clone()),
     }
 }
 

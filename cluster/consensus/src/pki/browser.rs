@@ -2,21 +2,20 @@
 //!
 //! The cluster's own certificates use ed25519, which browsers do not accept from a server. A client
 //! that does not offer ed25519 therefore gets a separate certificate. By default it is self-signed,
-//! so a browser warns once and then remembers it. An operator can replace it with a trusted
-//! certificate by putting the key and chain into [`PAGE_FILE`]. An existing file is never
-//! overwritten, even if it is invalid.
+//! so a browser warns once and then remembers it. It is kept in [`PAGE_FILE`], which is never
+//! overwritten, even if it is invalid. An operator's own certificate ([`super::reloading`])
+//! replaces it, and is also presented to programs such as curl.
 //!
 //! The cluster's security does not depend on this certificate, and programs that pin the CA never
 //! see it.
 
+use super::reloading::{PEM_BYTES_MAX, Pair, ReloadingCertificate};
 use super::{PkiError, issue_error, set_unlimited_validity};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::SignatureScheme;
-use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use saltern_wire::api::ALPN_CLUSTER_CA;
 use saltern_wire::io::Disk;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,10 +23,6 @@ use std::sync::Arc;
 /// The name of the file in the data directory that holds the private key and certificate chain for
 /// browsers, as PEM.
 pub const PAGE_FILE: &str = "page.pem";
-
-/// The maximum size of the file with the certificate for browsers, in bytes. It is enough for a
-/// chain of several certificates.
-const PAGE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Loads the key and certificate chain for browsers from the data directory `dir`. If the file does
 /// not exist, first creates it with a self-signed certificate for `hosts`.
@@ -42,45 +37,13 @@ pub fn load_or_create_certificate(
     // This one PEM file holds the key and the certificates of the web UI.
     let path = dir.join(PAGE_FILE);
     let invalid = |cause: String| PkiError::Pem { what: path.display().to_string(), cause };
-    let stored = disk.read(&path, PAGE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
-    let pem = match stored {
-        Some(bytes) => String::from_utf8(bytes).map_err(|error| invalid(error.to_string()))?,
-        None => {
-            let generated = generate_self_signed(hosts)?;
-            disk.replace(&path, generated.as_bytes())
-                .map_err(|error| invalid(error.to_string()))?;
-            generated
-        }
-    };
-
-    // The file must contain a private key and at least one certificate, in any order.
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| {
-        invalid(format!(
-            "no private key: {error}; put the web UI's private key and certificate in this file, \
-             or delete it to get a self-signed certificate"
-        ))
-    })?;
-    let chain: Result<Vec<CertificateDer<'static>>, _> =
-        CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    let chain = chain.map_err(|error| invalid(error.to_string()))?;
-    if chain.is_empty() {
-        return Err(invalid(
-            "the web UI's certificate file holds no certificate; append the certificate and its \
-             chain after the private key"
-                .into(),
-        ));
+    let stored = disk.read(&path, PEM_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
+    if stored.is_none() {
+        let generated = generate_self_signed(hosts)?;
+        disk.replace(&path, generated.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     }
 
-    let key = any_supported_type(&key).map_err(|error| invalid(error.to_string()))?;
-    let certified_key = CertifiedKey::new(chain, key);
-    certified_key.keys_match().map_err(|_| {
-        invalid(
-            "the first certificate in the file does not match the private key; put the web UI's \
-             own certificate first, followed by its chain"
-                .into(),
-        )
-    })?;
-    Ok(Arc::new(certified_key))
+    Ok(Pair::read(disk, &path, &path)?.certified_key)
 }
 
 /// Generates a P-256 key and a self-signed certificate for `hosts`, and returns both as PEM. The
@@ -95,19 +58,34 @@ fn generate_self_signed(hosts: &[String]) -> Result<String, PkiError> {
     Ok(format!("{}{}", key.serialize_pem(), certificate.pem()))
 }
 
-/// A resolver that chooses the API's server certificate by whether the client supports ed25519.
+/// The certificate that the API presents besides the one from the cluster's CA.
+#[derive(Debug, Clone)]
+pub enum WebCertificate {
+    /// The certificate in [`PAGE_FILE`], for clients that do not accept ed25519.
+    Browser(Arc<CertifiedKey>),
+    /// The operator's certificate, for all clients that do not offer [`ALPN_CLUSTER_CA`].
+    Own(Arc<ReloadingCertificate>),
+}
+
+/// A resolver that chooses the API's server certificate by what the client offers.
 #[derive(Debug)]
 pub(super) struct CertificateResolver {
-    /// The certificate from the cluster's CA, for clients that accept ed25519.
+    /// The certificate from the cluster's CA.
     pub(super) cluster: Arc<CertifiedKey>,
-    /// The certificate for all other clients, such as browsers.
-    pub(super) browser: Arc<CertifiedKey>,
+    /// The other certificate, which also determines the clients that get it.
+    pub(super) web: WebCertificate,
 }
 
 impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let accepts_ed25519 = hello.signature_schemes().contains(&SignatureScheme::ED25519);
-        Some(Arc::clone(if accepts_ed25519 { &self.cluster } else { &self.browser }))
+        let wants_cluster_ca =
+            hello.alpn().into_iter().flatten().any(|name| name == ALPN_CLUSTER_CA);
+        match &self.web {
+            WebCertificate::Browser(browser) if !accepts_ed25519 => Some(Arc::clone(browser)),
+            WebCertificate::Own(own) if !wants_cluster_ca => own.resolve(hello),
+            WebCertificate::Browser(_) | WebCertificate::Own(_) => Some(Arc::clone(&self.cluster)),
+        }
     }
 }
 

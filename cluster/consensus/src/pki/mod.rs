@@ -22,6 +22,7 @@
 pub mod browser;
 pub mod credentials;
 pub mod keyring;
+pub mod reloading;
 pub mod secrets;
 pub mod signer;
 pub mod tls;
@@ -64,6 +65,14 @@ pub enum PkiError {
         /// The origin of the text, such as a file name.
         what: String,
         /// The parser's error message.
+        cause: String,
+    },
+    /// A file with an operator's certificate or key cannot be used.
+    #[error("cannot use {path} for TLS: {cause}")]
+    File {
+        /// The path of the file.
+        path: String,
+        /// The problem and its remedy.
         cause: String,
     },
     /// The TLS library rejected a certificate, key or setting.

@@ -14,13 +14,13 @@
 //! a resumed session skips the certificate check. Certificates are validated at a fixed instant, so
 //! that no guarantee depends on a wall clock.
 
-use super::browser::CertificateResolver;
+use super::browser::{CertificateResolver, WebCertificate};
 use super::{Credentials, PkiError, certified_key, dns_names};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::version::TLS13;
@@ -29,6 +29,7 @@ use rustls::{
     SignatureScheme,
 };
 use saltern_wire::MasterId;
+use saltern_wire::api::ALPN_CLUSTER_CA;
 use saltern_wire::crypto::Fingerprint;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,21 +90,27 @@ pub fn mesh_name(
 }
 
 /// Builds the TLS server configuration for the API and the web UI. It presents the master's
-/// certificate from the cluster's CA, or the certificate `page` to clients that do not support
-/// ed25519, such as browsers.
+/// certificate from the cluster's CA, or `web` to the clients that it is meant for.
 ///
 /// Fails if rustls rejects the master's key.
 pub fn api_and_browser_server(
     credentials: &Credentials,
-    page: Arc<CertifiedKey>,
+    web: WebCertificate,
 ) -> Result<ServerConfig, PkiError> {
     let chain = vec![credentials.tls_certificate.clone(), credentials.ca_certificate.clone()];
     let key = ring::sign::any_supported_type(&private_key(credentials))?;
     let cluster = Arc::new(CertifiedKey::new(chain, key));
+    https_server(Arc::new(CertificateResolver { cluster, web }))
+}
+
+/// Builds the TLS configuration of an HTTP server that presents the certificates of `resolver`.
+///
+/// Fails if the crypto provider does not support TLS 1.3.
+pub fn https_server(resolver: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, PkiError> {
     let mut config = ServerConfig::builder_with_details(provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(CertificateResolver { cluster, browser: page }));
+        .with_cert_resolver(resolver);
     disable_resumption(&mut config);
     config.alpn_protocols = vec![ALPN_API.to_vec()];
     Ok(config)
@@ -137,7 +144,7 @@ pub fn pinned_client(ca_fingerprint: Fingerprint) -> Result<ClientConfig, PkiErr
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     config.resumption = rustls::client::Resumption::disabled();
-    config.alpn_protocols = vec![ALPN_API.to_vec()];
+    config.alpn_protocols = vec![ALPN_API.to_vec(), ALPN_CLUSTER_CA.to_vec()];
     Ok(config)
 }
 

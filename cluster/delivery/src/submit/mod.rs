@@ -42,7 +42,7 @@ use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
-use saltern_wire::limits::{JOB_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::trace::TraceParent;
@@ -291,7 +291,7 @@ impl Jobs {
         returner::check_defined(&submit.returners, kind_of)
             .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
 
-        let may_run_anything = caller.grant.allows_any_command();
+        let grant = caller.grant.clone();
 
         // Determine the targeted minions. A job that applies a plan (an earlier, reviewed dry run)
         // also takes its arguments from the plan.
@@ -336,6 +336,9 @@ impl Jobs {
         // Every minion receives the whole bitmap. Run-length encoding shrinks consecutive ordinals
         // from 8 KB to a few bytes.
         targets.optimize();
+
+        let names = targets.iter().map(|number| tables.name_of(saltern_wire::Ordinal(number)));
+        let may_run_anything = grant.allows_any_command(names);
 
         // Build the job. Its jid and opening time are filled in later. A job that applies a plan
         // inherits `by_admin` and the Git revisions of files and pillar from the plan. Any other
@@ -613,10 +616,10 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
         ));
     }
 
-    if user.is_empty() || user.len() > NAME_BYTES_MAX {
+    if user.is_empty() || user.len() > ACTOR_NAME_BYTES_MAX {
         return refuse(format!(
-            "invalid user name for the job: its length is {}, but must be 1 to {NAME_BYTES_MAX} \
-             bytes",
+            "invalid user name for the job: its length is {}, but must be 1 to \
+             {ACTOR_NAME_BYTES_MAX} bytes",
             user.len()
         ));
     }

@@ -111,12 +111,11 @@ impl Jobs {
         })?;
 
         let queued = Arc::clone(&request);
-        let (matcher, unmatched, budget) =
+        let (matcher, among, unmatched, budget) =
             self.matching.run(&request.caller, move || queued.compile_for_pillar()).await??;
 
-        let matched = pillar
-            .resolve(matcher, budget, &request.scope, &self.matching, &request.caller)
-            .await?;
+        let matched =
+            pillar.resolve(matcher, budget, &among, &self.matching, &request.caller).await?;
         Ok((matched, unmatched))
     }
 }
@@ -194,19 +193,16 @@ impl ResolveRequest {
         )?)
     }
 
-    /// Compiles a pillar target, and returns its matcher, the listed ids that match no minion, and
-    /// the remaining budget.
+    /// Compiles a pillar target. Returns its matcher, the minions whose unmasked pillar the caller
+    /// may read, the listed ids that match no minion, and the remaining budget. The target may be
+    /// matched only against those minions.
     ///
-    /// Fails with `Forbidden` unless the caller may read the unmasked pillar of every minion in its
-    /// scope.
-    fn compile_for_pillar(&self) -> Result<(Matcher, Vec<MinionId>, Budget), ApiError> {
-        let accepted = self.tables.accepted();
-        let in_scope =
-            accepted.iter().map(|(_, id)| id).filter(|id| self.scope.contains(id)).map(Some);
+    /// Fails with `Forbidden` if the caller may not read unmasked pillar at all.
+    fn compile_for_pillar(&self) -> Result<(Matcher, ReadScope, Vec<MinionId>, Budget), ApiError> {
         let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
         let read_pillar =
             Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
-        self.grant.may_run(&self.caller, &read_pillar, in_scope).map_err(|denied| {
+        let among = self.grant.call_scope(&self.caller, &read_pillar).map_err(|denied| {
             ApiError::new(
                 ApiErrorCode::Forbidden,
                 format!("targeting by pillar requires permission to read the pillar: {denied}"),
@@ -219,6 +215,6 @@ impl ResolveRequest {
             .job_matcher(&self.groups, &mut budget)
             .map_err(|error| selection_api_error(error.into()))?;
         let unmatched = self.unmatched(&matcher, &mut budget).map_err(selection_api_error)?;
-        Ok((matcher, unmatched, budget))
+        Ok((matcher, among, unmatched, budget))
     }
 }

@@ -321,6 +321,7 @@ async fn request_grant(
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown
         | ApiErrorCode::Busy
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => Err(try_another(&failure)),
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound

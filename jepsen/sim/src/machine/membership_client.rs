@@ -232,6 +232,7 @@ impl MembershipClient {
                 | ApiErrorCode::Denied
                 | ApiErrorCode::Forbidden
                 | ApiErrorCode::Conflict
+                | ApiErrorCode::Unavailable
                 | ApiErrorCode::Internal
                 | ApiErrorCode::NoMatch => {
                     matches!(

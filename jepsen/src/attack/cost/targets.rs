@@ -272,6 +272,11 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         });
         post(attack, "POST /v1/tokens", description, expected, &token.to_string()).await?;
 
+        let targets = globs(count);
+        let rule = json!({"provider": "pam", "users": ["a"], "role": "viewer", "targets": targets});
+        let rules = json!({"token_expire_ms": 60_000, "rules": [rule]});
+        post(attack, "POST /v1/access", description, expected, &rules.to_string()).await?;
+
         let targets = escaped(&globs(count).join("\n"));
         let fields = format!("name=form-{count}&role=viewer&ttl=1m&targets={targets}");
         post(attack, "POST /ui/tokens", description, expected, &ui_form(attack, &fields)).await?;

@@ -22,13 +22,10 @@ use minijinja::value::{Kwargs, Object, ObjectRepr};
 use minijinja::{Environment, Error, State};
 use parking_lot::Mutex;
 use saltern_wire::Value as Json;
+use saltern_wire::lowstate::KEYWORDS_MARK;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
-
-/// The key that turns a map among positional arguments into keyword arguments. It never counts as
-/// a word.
-pub(crate) const KEYWORDS_MARK: &str = "__kwarg__";
 
 /// The filters whose output YAML reads back as their input.
 const SERIALIZERS: [&str; 7] = [

@@ -37,7 +37,7 @@ pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, check_sops_keys};
 pub(crate) use fields::part_read_by;
 pub use foreign::{FOREIGN_FILTERS, SlsSource};
-pub(crate) use guard::{EventGuard, KEYWORDS_MARK, free_texts};
+pub(crate) use guard::{EventGuard, free_texts};
 pub(crate) use outline::include_lines;
 pub use salt::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 pub use syntax::check_syntax;

@@ -3,14 +3,14 @@
 //! Everything here reads data that still has placeholders in the place of the event's free text.
 //! They are filled in last, when no name or keyword is left to be interpreted.
 
-use crate::jinja::{EventGuard, KEYWORDS_MARK, free_texts};
+use crate::jinja::{EventGuard, free_texts};
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::automation::reaction::Request;
 use saltern_wire::automation::returner;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::function::Invocation;
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::lowstate::{add_all, take_arguments, take_count, take_target, text_of};
 use saltern_wire::{Map, Value};
 
 /// The sort key of a call without `order`. As in Salt, such calls come after the numbered ones.
@@ -180,99 +180,10 @@ fn runner_call(client: Client, function: &str, mut options: Map) -> Result<Reque
     Ok(Request::Runner(RunnerCall { client, function, arguments, keywords }))
 }
 
-/// Takes `tgt`, `tgt_type` and `delimiter` from `options`.
-fn take_target(options: &mut Map) -> Result<Target, String> {
-    let kind = match options.shift_remove("tgt_type") {
-        Some(name) => TargetKind::parse(&text_of(&name)).map_err(|error| error.to_string())?,
-        None => TargetKind::Glob,
-    };
-    let delimiter = options.shift_remove("delimiter").map(|delimiter| text_of(&delimiter));
-
-    // Salt also takes a compound target as a list, with which an event could supply operators.
-    let target = options.shift_remove("tgt").unwrap_or_default();
-    let items: Option<Vec<&str>> =
-        target.as_array().and_then(|items| items.iter().map(Value::as_str).collect());
-    let expression = match (target.as_str(), items) {
-        (Some(expression), _) => expression.to_owned(),
-        (None, Some(items)) if kind == TargetKind::List => items.join(","),
-        (None, _) => {
-            return Err(format!(
-                "a local reaction needs a string as tgt, but got {target}; put the target in \
-                 quotes, or set `tgt_type: list` for a list of ids"
-            ));
-        }
-    };
-    Ok(Target { kind, expression, delimiter })
-}
-
-/// Takes the function's arguments from `options`: either `args`, or `arg` and `kwarg`.
-fn take_arguments(function: &str, options: &mut Map) -> Result<Invocation, String> {
-    let mut call = Invocation { function: function.into(), ..Invocation::default() };
-    let [args, arg, kwarg] = ["args", "arg", "kwarg"]
-        .map(|name| options.shift_remove(name).filter(|value| !value.is_null()));
-    if args.is_some() && (arg.is_some() || kwarg.is_some()) {
-        return Err("`args` cannot be combined with `arg` or `kwarg`; use one style".into());
-    }
-
-    if let Some(keywords) = args.or(kwarg) {
-        let maps = keywords.as_array().map_or(std::slice::from_ref(&keywords), Vec::as_slice);
-        for map in maps {
-            let entries = map.as_object().ok_or_else(|| {
-                format!("expected `name: value` but got {map}; put positional arguments under arg")
-            })?;
-            add_all(&mut call.keywords, entries.clone())?;
-        }
-    }
-
-    let Some(arg) = arg else { return Ok(call) };
-    let items = arg.as_array().ok_or_else(|| {
-        format!("`arg` must be a list, but is {arg}; put a dash before each argument")
-    })?;
-    for item in items {
-        match item.as_object().filter(|map| map.contains_key(KEYWORDS_MARK)) {
-            Some(keywords) => {
-                let mut keywords = keywords.clone();
-                keywords.shift_remove(KEYWORDS_MARK);
-                add_all(&mut call.keywords, keywords)?;
-            }
-            None => call.arguments.push(item.clone()),
-        }
-    }
-    Ok(call)
-}
-
 /// Turns the positional arguments that are written as `name=value` into keyword arguments, as a
 /// Salt minion does.
 fn take_written_keywords(call: &mut Invocation, guard: &EventGuard) -> Result<(), String> {
     let written = call.take_written_keywords().map_err(|error| error.to_string())?;
-    add_all(
-        &mut call.keywords,
-        written.into_iter().map(|(name, value)| (name, guard.unfold(value))),
-    )
-}
-
-/// Takes the positive integer `name` from `options`, if it is there.
-fn take_count(options: &mut Map, name: &str) -> Result<Option<u32>, String> {
-    let Some(value) = options.shift_remove(name) else { return Ok(None) };
-    let count = value.as_u64().and_then(|count| u32::try_from(count).ok());
-    let count = count.filter(|count| *count > 0);
-    count.map(Some).ok_or_else(|| format!("invalid {name} {value}; use a whole number above 0"))
-}
-
-/// Adds `entries` to `map`. Fails if a key is there already.
-fn add_all(
-    map: &mut Map,
-    entries: impl IntoIterator<Item = (String, Value)>,
-) -> Result<(), String> {
-    for (key, value) in entries {
-        if map.insert(key.clone(), value).is_some() {
-            return Err(format!("the reaction gives {key} twice; remove one of them"));
-        }
-    }
-    Ok(())
-}
-
-/// Returns a string as it is, and any other value as JSON.
-fn text_of(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    let unfolded = written.into_iter().map(|(name, value)| (name, guard.unfold(value)));
+    Ok(add_all(&mut call.keywords, unfolded)?)
 }

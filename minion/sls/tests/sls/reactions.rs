@@ -200,7 +200,7 @@ fn what_cannot_be_obeyed_is_refused() {
         ("a: 1".into(), "the ID a names no function; put one below it"),
         ("a: {local.a.b: {tgt: x}}".into(), "local.a.b must be a list of `- key: value` entries"),
         ("a: reg.list".into(), "reg.list is not a reaction; write local, runner or wheel before"),
-        ("a: local.test.ping".into(), "a local reaction needs a string as tgt, but got null; put"),
+        ("a: local.test.ping".into(), "a job needs a string as tgt, but got null; put"),
         (job("order: x"), "invalid order \"x\"; use first, last or a number from 0 on"),
         (job("ret_config: a"), "the option ret_config; define a second returner, and name it with"),
         (job("ret: 1"), "1 does not name a returner; specify a name or a list of names"),
@@ -210,7 +210,7 @@ fn what_cannot_be_obeyed_is_refused() {
         (job("args: {}, arg: []"), "`args` cannot be combined with `arg` or `kwarg`; use one"),
         (job("args: [1]"), "expected `name: value` but got 1; put positional arguments under arg"),
         (job("arg: a"), "`arg` must be a list, but is \"a\"; put a dash before each argument"),
-        (job("args: [a: 1, a: 2]"), "the reaction gives a twice; remove one of them"),
+        (job("args: [a: 1, a: 2]"), "the call gives a twice; remove one of them"),
         ("#!mako|yaml\n".into(), "cannot render a reaction file, because it does not keep event"),
         ("{{ secret('a') }}".into(), "a reaction file cannot read secrets, because its jobs are"),
         (

@@ -143,6 +143,7 @@ fn is_transient(code: ApiErrorCode) -> bool {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Busy
         | ApiErrorCode::Unknown
+        | ApiErrorCode::Unavailable
         | ApiErrorCode::Internal => true,
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound

@@ -11,18 +11,15 @@
 //! [`Wait`] decides how long to wait and what to tell the operator.
 
 use super::tally::{Tally, TallyUpdate};
-use super::waiting::Wait;
 use super::{CliError, Session};
 use crate::termination::{TerminationSignal, termination_signal};
 use saltern_client::sse::Events;
 use saltern_pubsub::clock::SystemClock;
+use saltern_salt_cli::waiting::{POLL_INTERVAL, Wait};
 use saltern_wire::api::{Answer, ApiErrorCode, JobEvent, JobView};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 use tokio::time::sleep;
-
-/// The time without a new return after which a master is asked what the minions are doing.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause before a broken stream is opened again. It prevents a tight loop against a master that
 /// closes streams immediately.

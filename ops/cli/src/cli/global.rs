@@ -10,6 +10,7 @@ use saltern_wire::RequestId;
 use saltern_wire::config::list_items;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
+use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -114,7 +115,16 @@ impl GlobalOptions {
     /// Fails with `Usage` if the number of servers is out of range, or if the token or the CA is
     /// unreadable, invalid or missing where required.
     pub fn client(&self, entropy: Arc<dyn Entropy>) -> Result<Client, CliError> {
-        let mut client = Client::new(self.servers()?, entropy, self.request_id);
+        self.client_with(self.token()?.as_ref(), entropy)
+    }
+
+    /// Builds an API client like [`Self::client`], but with `token` as its only credentials.
+    pub(super) fn client_with(
+        &self,
+        token: Option<&Token>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<Client, CliError> {
+        let mut client = Client::new(self.servers_with(token)?, entropy, self.request_id);
         client.set_consistent(self.consistent);
         client.allow_balancer();
         Ok(client)
@@ -125,6 +135,10 @@ impl GlobalOptions {
     /// Fails with `Usage` if the number of servers is out of range, if the token or the CA file is
     /// unreadable or invalid, or if an `https` server is named without a CA.
     pub fn servers(&self) -> Result<Vec<Server>, CliError> {
+        self.servers_with(self.token()?.as_ref())
+    }
+
+    fn servers_with(&self, token: Option<&Token>) -> Result<Vec<Server>, CliError> {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {
             let message = format!(
@@ -134,9 +148,6 @@ impl GlobalOptions {
             return Err(CliError::Usage(message));
         }
 
-        // Read the token only once, because its file may be a pipe.
-        let token = self.token()?;
-
         // All `https` servers share one TLS configuration, which is built on first use.
         let mut tls_config = None;
         let mut servers = Vec::with_capacity(count);
@@ -144,7 +155,7 @@ impl GlobalOptions {
             servers.push(match address {
                 ServerAddress::Unix(path) => Server::UnixWith {
                     path: path.clone(),
-                    token: token.clone(),
+                    token: token.cloned(),
                     authorities: self.authorities()?,
                 },
                 ServerAddress::Https(address) => {
@@ -155,7 +166,7 @@ impl GlobalOptions {
                     Server::Https {
                         address: address.clone(),
                         tls: tls.clone(),
-                        token: token.clone(),
+                        token: token.cloned(),
                     }
                 }
             });
@@ -167,21 +178,56 @@ impl GlobalOptions {
     /// Returns advice to print when access is denied. It depends on the transport, because callers
     /// are identified by a token over `https`, and by their Unix user or a token on a socket.
     pub fn advice_when_denied(&self) -> &'static str {
-        if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
-            if self.token_file.is_none()
-                && std::env::var_os("SALTERN_TOKEN").is_none_or(|text| text.is_empty())
-            {
-                "Requests over HTTPS need an API token. Pass it with --token-file FILE, or set \
-                 SALTERN_TOKEN_FILE or SALTERN_TOKEN."
-            } else {
+        if !self.has_explicit_token() && self.login_file().is_some_and(|path| path.is_file()) {
+            "Your stored login was used. Run `saltern login` to sign in again, or `saltern logout` \
+             to remove it."
+        } else if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
+            if self.has_explicit_token() {
                 "The token was read from --token-file, SALTERN_TOKEN_FILE or SALTERN_TOKEN, \
                  whichever is set first in this order."
+            } else {
+                "Requests over HTTPS need a login or an API token. Run `saltern login`, pass \
+                 --token-file FILE, or set SALTERN_TOKEN_FILE or SALTERN_TOKEN."
             }
         } else {
-            "Without a token, only root and the master's own user are allowed to use the Unix \
-             socket. If a token is set, its permissions apply instead: check --token-file, \
-             SALTERN_TOKEN_FILE and SALTERN_TOKEN."
+            "Without a token, only root, the master's own user and users with an access rule are \
+             allowed to use the Unix socket. If a token is set, its permissions apply instead: \
+             check --token-file, SALTERN_TOKEN_FILE and SALTERN_TOKEN."
         }
+    }
+
+    /// Returns whether an option or a variable gives a token, which has priority over a login.
+    pub(super) fn has_explicit_token(&self) -> bool {
+        self.token_file.is_some()
+            || std::env::var_os("SALTERN_TOKEN").is_some_and(|text| !text.is_empty())
+    }
+
+    /// Returns the path of the file for this user's login to the selected cluster, or `None` if the
+    /// user has no home directory.
+    ///
+    /// A cluster is identified by its CA if the operator names that, and otherwise by the addresses
+    /// of its masters.
+    pub(super) fn login_file(&self) -> Option<PathBuf> {
+        let dir = |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+        let state_dir =
+            dir("XDG_STATE_HOME").or_else(|| Some(dir("HOME")?.join(".local/state")))?;
+
+        // The CA file may be a pipe, whose content must be left for the connection.
+        let is_pipe = self.ca_file.as_ref().is_some_and(|path| !path.is_file());
+        let authorities = if is_pipe { Vec::new() } else { self.authorities().unwrap_or_default() };
+        let mut names: Vec<String> = authorities.iter().map(ToString::to_string).collect();
+        if names.is_empty() {
+            names.extend(self.addresses().map(ToString::to_string));
+        }
+        names.sort();
+        Some(state_dir.join("saltern/logins").join(hex::encode(Sha256::digest(names.join("\n")))))
+    }
+
+    /// Returns the login that `saltern login` has stored for the selected cluster, if there is one.
+    /// Fails if its file is unreadable or malformed.
+    pub(super) fn stored_login(&self) -> Result<Option<Token>, CliError> {
+        let path = self.login_file().filter(|path| path.is_file());
+        path.map(|path| read_token_file(&path)).transpose()
     }
 
     fn addresses(&self) -> impl Iterator<Item = &ServerAddress> {
@@ -210,14 +256,14 @@ impl GlobalOptions {
         tls::client(&trust).map_err(|error| CliError::Usage(error.to_string()))
     }
 
-    /// Returns the API token from `--token-file`, or else from `SALTERN_TOKEN`, or `None` if
-    /// neither is set. Fails if the token is unreadable or malformed.
+    /// Returns the API token from `--token-file`, or else from `SALTERN_TOKEN`, or else the stored
+    /// login, or `None`. Fails if the token is unreadable or malformed.
     fn token(&self) -> Result<Option<Token>, CliError> {
         if let Some(path) = &self.token_file {
             return read_token_file(path).map(Some);
         }
         let Some(text) = std::env::var_os("SALTERN_TOKEN").filter(|text| !text.is_empty()) else {
-            return Ok(None);
+            return self.stored_login();
         };
 
         match text.to_str().and_then(Token::new) {

@@ -26,7 +26,8 @@ use tokio::process::Command;
 #[command(after_help = "\
 The command writes master.yaml, minion.yaml or both, and changes nothing in Salt's directory.
 A master's reactor rules, schedules, returners and permissions of peers go into automation.yaml,
-for `saltern automation push`.
+for `saltern automation push`. The permissions of its users go into access.yaml, for
+`saltern access push`.
 The providers, profiles and maps of salt-cloud go into the directory cloud.
 On a host that has only the minion's package, run `saltern-minion import` instead.
 

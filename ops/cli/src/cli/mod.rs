@@ -7,6 +7,7 @@
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
 //!     returner · peer · orchestration · rollout · window · holds · stats · ssh · machine · gateway
+//!     login · logout · access
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -16,6 +17,7 @@
 //! The exit code comes from the verb or from [`CliError::exit_code`]. It never comes from clap,
 //! whose code 2 for usage errors would mean "nothing matched".
 
+mod access;
 mod audit;
 mod automation;
 pub(crate) mod batch;
@@ -41,6 +43,7 @@ mod installation;
 mod job;
 mod key;
 mod live;
+mod login;
 pub(crate) mod lookup;
 pub(crate) mod machine;
 pub mod manual;
@@ -65,7 +68,6 @@ pub(crate) mod tally;
 pub(crate) mod target;
 mod token;
 mod top;
-mod waiting;
 mod watch;
 mod webhook;
 
@@ -153,6 +155,13 @@ pub struct Cli {
 enum Command {
     #[command(flatten)]
     Asks(ApiCommand),
+    /// Sign in with your company account, for all later commands
+    Login(login::LoginArguments),
+    /// End the login that `saltern login` has stored
+    ///
+    /// Your jobs and orchestrations continue.
+    #[command(after_help = "Example:\n  saltern logout")]
+    Logout,
     /// Save, inspect and verify backups of the cluster
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -293,6 +302,9 @@ enum ApiCommand {
     /// Manage API tokens and their permissions
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Manage the rules that give permissions to users and groups
+    #[command(subcommand)]
+    Access(access::AccessCommand),
     /// Show a minion's pillar, and where its values come from
     #[command(subcommand)]
     Pillar(pillar::PillarCommand),
@@ -399,6 +411,7 @@ impl CliError {
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
+    let is_signing_in = matches!(cli.command, Command::Login(_));
 
     // Reject global options that do not apply to the command, and otherwise run it.
     let result = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
@@ -453,7 +466,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         if code != EXIT_PIPE {
             // If stderr cannot be written either, only the exit code reports the failure.
             let _ = screen.error(&error.to_string());
-            if error.api_error_code() == Some(ApiErrorCode::Denied) {
+            if error.api_error_code() == Some(ApiErrorCode::Denied) && !is_signing_in {
                 let _ = screen.note(advice);
             }
         }
@@ -481,6 +494,9 @@ impl Command {
                     | ApiCommand::Rollout(rollout::RolloutCommand::Follow(_))
                     | ApiCommand::Event(event::EventCommand::Watch { .. })
                     | ApiCommand::Pillar(_)
+                    | ApiCommand::Access(
+                        access::AccessCommand::Export | access::AccessCommand::Check { .. }
+                    )
                     | ApiCommand::Gateway(gateway::GatewayCommand::MinionConfig { .. })
                     | ApiCommand::Orchestration(orchestration::OrchestrationCommand::Follow(_))
                     | ApiCommand::Secret(secret::SecretCommand::List)
@@ -505,6 +521,8 @@ impl Command {
             Self::Demo(arguments) => {
                 crate::demo::run(arguments, global.output).await.map_err(CliError::Demo)
             }
+            Self::Login(arguments) => login::log_in(arguments, global, entropy, screen).await,
+            Self::Logout => login::log_out(global, entropy, screen).await,
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
             Self::Import(arguments) => import::run(arguments, global, entropy, screen).await,
             Self::Assess(arguments) => migration::assess(arguments, screen).await,
@@ -552,6 +570,7 @@ impl ApiCommand {
             Self::Returner(command) => automation::returner::run(command, session).await,
             Self::Peer(automation::peer::PeerCommand::List) => automation::peer::run(session).await,
             Self::Token(command) => token::run(command, session).await,
+            Self::Access(command) => access::run(command, session).await,
             Self::Pillar(command) => pillar::run(command, session).await,
             Self::Webhook(command) => webhook::run(command, session).await,
             Self::Secret(command) => secret::run(command, session).await,

@@ -40,6 +40,8 @@ use std::path::{Path, PathBuf};
 /// Creates `dir` if it is missing. Fails if the directory or a file cannot be written.
 pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let commands = [
+        ("access-check", single::<saltern_wire::access::Grant>()),
+        ("access-export", single::<saltern_wire::access::AccessRules>()),
         ("assess", single::<saltern_wire::migration::Assessment>()),
         ("audit", list::<AuditEntry>()),
         ("audit-verify", single::<audit::Verdict>()),

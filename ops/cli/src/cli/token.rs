@@ -213,9 +213,9 @@ impl Printable for Tokens {
     fn table(&self) -> Table {
         let mut table =
             Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "CREATED BY"]);
-        for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
+        for TokenRecord { id, name, grant, created_by, expires, .. } in &self.0 {
             let functions = grant.permissions().join(",");
-            let targets = grant.targets.join(",");
+            let targets = grant.all_targets().join(",");
             let role = grant.role.to_string();
             table.row([
                 name.clone(),
@@ -250,10 +250,10 @@ impl Printable for WhoAmIOutput {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
-        let WhoAmI { name, grant, token: _, expires } = &self.0;
+        let WhoAmI { name, grant, expires, .. } = &self.0;
         let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
         let functions = grant.permissions().join(",");
-        let targets = grant.targets.join(",");
+        let targets = grant.all_targets().join(",");
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);
         table
     }

@@ -12,9 +12,8 @@ use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
-use saltern_wire::api::{
-    ApiErrorCode, MissingMinion, Presence, ReturnView, SubmitJobRequest, SubmittedJob,
-};
+use saltern_salt_cli::waiting::missing_text;
+use saltern_wire::api::{ApiErrorCode, MissingMinion, ReturnView, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
@@ -550,35 +549,5 @@ impl SaltRenderer {
             map.extend(tally.missing().iter().map(entry));
         }
         self.form.value(&map.into())
-    }
-}
-
-/// Returns Salt's message for a minion that did not return, followed by the reason. If the minion
-/// may still return, adds a hint on how to look the job up later.
-fn missing_text(jid: JobId, missing: &MissingMinion) -> String {
-    let label = if missing.presence == Some(Presence::Disconnected) {
-        "Not connected"
-    } else {
-        "No response"
-    };
-
-    let message = format!("Minion did not return. [{label}]\nWhy: {}", missing.reason);
-    match missing.state {
-        Progress::Waiting | Progress::Accepted | Progress::Held => format!(
-            "{message}\n\
-             The minions may not have all finished running and any remaining minions will return \
-             upon completion. To look up the return data for this job later, \
-             run the following command:\n\n\
-             salt-run jobs.lookup_jid {jid}"
-        ),
-        Progress::Returned
-        | Progress::Failed
-        | Progress::Interrupted
-        | Progress::Expired
-        | Progress::Unreachable
-        | Progress::Cancelled
-        | Progress::Skipped
-        | Progress::Superseded
-        | Progress::Killed => message,
     }
 }

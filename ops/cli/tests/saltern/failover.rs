@@ -3,7 +3,7 @@
 //! result twice.
 
 use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
-use crate::shell::saltern;
+use crate::shell::{saltern, saltern_with_env};
 use crate::waiting::{JID, done_event, job_handler, return_event};
 use serde_json::json;
 
@@ -38,6 +38,28 @@ async fn write_is_retried_on_the_next_master_with_the_same_request_id() {
         .into();
     assert!(request_ids[0].as_ref().is_some_and(|id| id.len() == 32), "{request_ids:?}");
     assert!(request_ids.iter().all(|id| *id == request_ids[0]), "{request_ids:?}");
+}
+
+#[tokio::test]
+async fn a_password_that_may_have_been_checked_is_not_sent_again() {
+    let last_replies: [fn() -> Reply; 2] = [|| Reply::Hangup, || error_reply("busy", "wait")];
+    for last_reply in last_replies {
+        let dir = tempfile::tempdir().expect("a directory");
+        let start = |name: &str, reply: fn() -> Reply| {
+            FakeMaster::start(dir.path(), name, move |request| {
+                let methods = json!({"password": ["ldap"], "oidc": false});
+                if request.line.starts_with("GET") { ok_reply(methods) } else { reply() }
+            })
+        };
+        let masters = [start("m1", last_reply), start("m2", last_reply)];
+        let [first, second] = masters.each_ref().map(FakeMaster::server_option);
+        let home = dir.path().to_str().expect("a path");
+
+        saltern_with_env(&[("HOME", home)], &[&first, &second, "login", "--user", "a"]).await;
+
+        let requests = masters.iter().flat_map(FakeMaster::requests);
+        assert_eq!(requests.filter(|request| request.line == "POST /v1/login").count(), 1);
+    }
 }
 
 #[tokio::test]

@@ -152,13 +152,16 @@ impl Daemon {
         let pid_file = format!("var/run/process_responsibility_salt-{}.pid", self.role);
         let _ = std::fs::remove_file(self.dir.join(pid_file));
 
-        let program = self.salt.program(&format!("salt-{}", self.role));
-        let log_level = format!("--log-level={}", self.log_level);
-        let arguments = ["-c".into(), self.dir.display().to_string(), log_level];
-        let environment = Environment::from([(KEEP_ENVIRONMENT.into(), "1".into())]);
-        let process = Process::start(&self.id, &program, &arguments, &self.dir, &environment)?;
-        self.process = Some(process);
+        self.process = Some(self.spawn(self.role)?);
         Ok(())
+    }
+
+    /// Starts `salt-api` beside this running master, without waiting until it listens. The master's
+    /// configuration must have the key `rest_cherrypy`. Killing the master also kills `salt-api`.
+    ///
+    /// Fails if the process cannot be spawned.
+    pub fn start_api(&self) -> Result<Process, FleetError> {
+        self.spawn("api")
     }
 
     /// Kills the daemon and all of its jobs with SIGKILL.
@@ -183,6 +186,15 @@ impl Daemon {
         command.arg("-c").arg(&self.dir).stdin(Stdio::null());
         command.env(KEEP_ENVIRONMENT, "1").env(DIR_VARIABLE, &self.dir);
         command
+    }
+
+    /// Starts the program `salt-ROLE` with the daemon's configuration.
+    fn spawn(&self, role: &str) -> Result<Process, FleetError> {
+        let program = self.salt.program(&format!("salt-{role}"));
+        let log_level = format!("--log-level={}", self.log_level);
+        let arguments = ["-c".into(), self.dir.display().to_string(), log_level];
+        let environment = Environment::from([(KEEP_ENVIRONMENT.into(), "1".into())]);
+        Ok(Process::start(&self.id, &program, &arguments, &self.dir, &environment)?)
     }
 }
 

@@ -689,12 +689,74 @@ pub static ROWS: &[Row] = &[
     ),
     // Access
     row(
-        BOTH,
+        MASTER,
+        Rewritten,
+        "external_auth publisher_acl permissive_acl token_expire",
+        "it belongs in the access rules, which `saltern import` writes for `saltern access push`",
+    ),
+    row(
+        MASTER,
         Unsupported,
+        "publisher_acl_blacklist",
+        "access rules only allow, and nothing is forbidden to admins; list what each user may run",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "sudo_acl",
+        "root is an admin even through sudo; take sudo away, and give the users access rules",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "client_acl client_acl_blacklist eauth_acl_module django_auth_path django_auth_settings \
+         token_expire_user_override",
+        "only the access rules set permissions and the lifetime of logins; see `saltern access`",
+    ),
+    row(MASTER, NotNeeded, "client_acl_verify", "a local user is looked up when it connects"),
+    row(
+        MINION,
+        NotNeeded,
         "external_auth publisher_acl publisher_acl_blacklist client_acl client_acl_blacklist \
          client_acl_verify permissive_acl sudo_acl eauth_acl_module django_auth_path \
          django_auth_settings token_expire token_expire_user_override",
-        "these logins and permissions do not apply; grant access with `saltern token create`",
+        "only masters check logins and permissions",
+    ),
+    row(
+        MASTER,
+        Rewritten,
+        "auth.ldap.uri auth.ldap.server auth.ldap.port auth.ldap.tls auth.ldap.starttls \
+         auth.ldap.basedn auth.ldap.binddn auth.ldap.bindpw auth.ldap.filter auth.ldap.scope \
+         auth.ldap.groupou auth.ldap.groupclass auth.ldap.groupattribute \
+         auth.ldap.accountattributename auth.ldap.persontype auth.ldap.activedirectory \
+         auth.ldap.freeipa auth.ldap.group_basedn auth.ldap.group_filter auth.ldap.anonymous",
+        "the directory is configured under `auth_ldap`",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "auth.ldap.no_verify",
+        "the directory's certificate is always verified; name its CA under `auth_ldap`",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "auth.ldap.auth_by_group_membership_only",
+        "a user's password is always checked; give programs an API token",
+    ),
+    row(
+        MASTER,
+        Unsupported,
+        "auth.ldap.minion_stripdomains",
+        "minions are not looked up in the directory; name them by globs in the access rules",
+    ),
+    row(MASTER, Rewritten, "auth.pam.service", "PAM is configured under `auth_pam`"),
+    row(MASTER, NotNeeded, "auth.pam.python", "masters reach PAM through saslauthd"),
+    row(
+        MASTER,
+        Unsupported,
+        "sharedsecret",
+        "there is no shared password; give each program a token from `saltern token create`",
     ),
     row(MINION, SaltOption, "username password", "modules and templates read it as in Salt"),
     row(
@@ -705,11 +767,17 @@ pub static ROWS: &[Row] = &[
     ),
     row(
         MASTER,
-        Unsupported,
-        "rest_cherrypy rest_tornado rest_wsgi rest_timeout netapi_allow_raw_shell \
-         netapi_enable_clients api_logfile api_pidfile",
-        "clients of salt-api stop working; every master serves Saltern's own API on `api_port`",
+        Rewritten,
+        "rest_cherrypy netapi_enable_clients",
+        "the masters serve salt-api themselves, as configured under `salt_api`",
     ),
+    row(
+        MASTER,
+        Unsupported,
+        "rest_tornado rest_wsgi rest_timeout netapi_allow_raw_shell",
+        "masters serve only the routes of `rest_cherrypy`, without its ssh client; set `salt_api`",
+    ),
+    row(MASTER, NotNeeded, "api_logfile api_pidfile", "salt-api is a part of the master's process"),
     // Other parts of Salt
     row(BOTH, NotNeeded, "cluster_*", "masters form a cluster with `saltern-master join`"),
     row(

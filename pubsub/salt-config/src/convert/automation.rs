@@ -245,7 +245,7 @@ impl Converter<'_> {
     }
 
     /// Returns the entries of Salt's `key`. Reports the key if its value is not a mapping.
-    fn mapping_of(&mut self, key: &str) -> Map {
+    pub(super) fn mapping_of(&mut self, key: &str) -> Map {
         let value = self.salt.get(key).clone();
         if is_true(&value) && !value.is_object() {
             self.report(key, Class::Unsupported, "it was left out, because it is not a mapping");

@@ -3,17 +3,22 @@
 //! The table of Salt's keys decides what becomes of a key. The submodules handle the keys whose
 //! values need rewriting, and add the keys that give Saltern one of Salt's defaults.
 
+mod access;
 mod automation;
 mod master;
 mod minion;
 mod reactor;
 mod roots;
 mod security;
+mod sign_in;
 
+pub(crate) use access::review_steps;
 pub use roots::TREES;
+pub(crate) use sign_in::{LDAP_PASSWORD_FILE, ldap_password};
 
 use crate::read::SaltConfig;
 use saltern_config_loader::salt::{self, Handling, Role};
+use saltern_wire::access::AccessRules;
 use saltern_wire::migration::{self, FindingKind};
 use saltern_wire::{Map, Value};
 use schemars::JsonSchema;
@@ -32,6 +37,8 @@ pub struct Conversion {
     pub keys: Map,
     /// The definitions of a master's automations, as `saltern automation push` takes them.
     pub automation: Map,
+    /// The permissions of a master's users, as `saltern access push` takes them.
+    pub access: AccessRules,
     /// What became of each of Salt's keys, sorted by class and name.
     pub findings: Vec<Finding>,
     /// The secrets to which `keys` refer by name.
@@ -127,6 +134,7 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     converter.convert_roots();
 
     let mut reactor = reactor::ConvertedReactor::default();
+    let mut access = AccessRules::default();
     if salt.role == Role::Master {
         reactor = converter.convert_reactor();
         let zone = automation::local_time_zone();
@@ -134,14 +142,17 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
         reactor.security_warnings.extend(warnings);
         converter.convert_returners(&mut reactor.config);
         converter.convert_peers(&mut reactor.config);
+        converter.convert_sign_in();
+        access = converter.convert_access();
     }
 
     let keys = converter.accepted_keys();
     let mut security_warnings = converter.security_warnings(&keys);
     security_warnings.extend(reactor.security_warnings);
+    security_warnings.extend(access::security_warnings(&access));
     let Converter { mut findings, secrets, .. } = converter;
     findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
-    Conversion { keys, automation: reactor.config, findings, secrets, security_warnings }
+    Conversion { keys, automation: reactor.config, access, findings, secrets, security_warnings }
 }
 
 impl Conversion {
@@ -306,6 +317,7 @@ impl Converter<'_> {
             }
             ("file_roots" | "pillar_roots" | "reactor" | "presence_events", _) => None,
             (_, Role::Master) if automation::KEYS.contains(&key) => None,
+            (_, Role::Master) if access::KEYS.contains(&key) || sign_in::converts(key) => None,
             // Each entry is set by itself, so that an invalid one does not take the others with it.
             ("schedule" | "beacons", Role::Minion) if value.is_object() => {
                 let section = if key == "schedule" { "schedule" } else { "beacons" };

@@ -18,8 +18,8 @@ const RESTRICTIONS: &str = "
     autoload_dynamic_modules autoreject_file disable_modules disable_states extmod_blacklist
     extmod_whitelist file_ignore_glob file_ignore_regex fileserver_followsymlinks
     fileserver_ignoresymlinks fips_mode gitfs_saltenv_blacklist gitfs_saltenv_whitelist
-    grains_blacklist lock_saltenv max_minions mine_get renderer_blacklist renderer_whitelist
-    sudo_user user whitelist_modules whitelist_state_modules";
+    grains_blacklist lock_saltenv max_minions mine_get publisher_acl_blacklist renderer_blacklist
+    renderer_whitelist sudo_acl sudo_user user whitelist_modules whitelist_state_modules";
 
 /// The keys of a master that are risky with the given value, each with its risk.
 const RISKS: [(&str, bool, &str); 6] = [
@@ -70,6 +70,21 @@ impl Converter<'_> {
             if has_option(keys, name, value) {
                 warnings.push(format!("With `{name}: {value}`, {risk}."));
             }
+        }
+        for (key, name) in [("auth_ldap", "insecure_clear_text"), ("salt_api", "disable_ssl")] {
+            if keys.get(key).is_some_and(|options| options[name] == true) {
+                warnings.push(format!("With `{name}` in `{key}`, passwords are sent unencrypted."));
+            }
+        }
+        if keys.contains_key("auth_ldap") || keys.contains_key("auth_pam") {
+            let warning = "Users can sign in from any host that reaches `api_port`. The `host` and \
+                           the `clients` of `salt_api` do not limit that.";
+            warnings.push(warning.into());
+        }
+        if keys.get("auth_pam").is_some_and(|pam| pam["service"] == "login") {
+            let warning = "The PAM service `login` may accept any password for an account that has \
+                           none. Prefer the service `saltern`; see how-to/pam.md.";
+            warnings.push(warning.into());
         }
         if keys.contains_key("file_link_targets") {
             let warning = "Every minion can read the paths in `file_link_targets`, through \

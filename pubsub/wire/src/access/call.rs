@@ -34,7 +34,7 @@ const COMPILE_WEIGHT: u64 = 8;
 /// A permission to run certain functions only with arguments that match regular expressions. An
 /// argument is checked in the same way whether it is passed by position or by name. A missing
 /// argument is matched as an empty string, and an argument that is not a string is matched as JSON.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CallPattern {
     /// A glob of the function names that this permission applies to.

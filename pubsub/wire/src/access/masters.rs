@@ -76,7 +76,8 @@ impl Grant {
     /// Returns the names of the machines that the holder of this grant may see: those of the
     /// minions that it may read, and those that it may create or destroy.
     pub fn machine_scope(&self) -> ReadScope {
-        let targets = [&self.targets[..], &self.create_machines, &self.destroy_machines].concat();
+        let targets =
+            [&self.all_targets()[..], &self.create_machines, &self.destroy_machines].concat();
         Self { targets, ..Self::from_role(self.role) }.read_scope()
     }
 

@@ -14,16 +14,25 @@
 //! without target patterns can run nothing, and no operator may submit a job that targets no
 //! minion. A job is authorized by checking each minion that it targets, never by comparing its
 //! target expression with a pattern.
+//!
+//! A user who signs in has an [`Identity`], to which the [`AccessRules`] give a grant. The user is
+//! then stored as a token without a key, so that all checks treat users and tokens alike.
 
 mod call;
+mod identity;
 mod masters;
 pub mod proof;
 mod push;
+mod rules;
+mod union;
 
 pub(crate) use call::compile_anchored;
 pub use call::{CallPattern, CallPatternError};
+pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;
 pub use masters::site_of;
+pub use rules::{AccessRule, AccessRules, RulesError};
+pub use union::JobPermissions;
 
 use crate::access::proof::public_key_of;
 use crate::crypto::PublicKey;
@@ -98,7 +107,7 @@ impl FromStr for Role {
     }
 }
 
-/// The reason why a role, token, token name or grant is invalid.
+/// The reason why a role, token, token name, identity or grant is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AccessError {
     /// The string is not the name of a role.
@@ -162,6 +171,22 @@ pub enum AccessError {
          https://example.com/, or use '*' to allow all"
     )]
     UrlPrefix(String),
+    /// The string is not the name of a provider.
+    #[error("invalid provider {0:?}; use ldap, pam, oidc or local")]
+    Provider(String),
+    /// The name of a user or a group is invalid. The fields are its kind, the name and the maximum
+    /// length in bytes.
+    #[error(
+        "invalid {0} name {1:?}; use 1 to {2} bytes without control characters, and without \
+         spaces at either end"
+    )]
+    IdentityName(&'static str, String, usize),
+    /// An access rule has a glob in place of the name of a group.
+    #[error("the group {0:?} is a glob; list each group by its name, or use a glob in `users`")]
+    GroupGlob(String),
+    /// A submitted grant has `sets`.
+    #[error("`sets` can only result from access rules; use `functions`, `calls` and `targets`")]
+    Sets,
 }
 
 /// Returns the first 80 characters of a client's input, for use in an error message.
@@ -184,6 +209,10 @@ pub struct Grant {
     /// A viewer may read data of the matching minions, or of all minions if the list is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
+    /// For a user with several access rules, the functions and the targets of each rule. They take
+    /// the place of `functions`, `calls` and `targets`. Only the cluster sets this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sets: Vec<JobPermissions>,
     /// For an operator, the environments that it may push to, such as `files/base` or
     /// `pillar/dev-*`. A leading `+` also allows force pushes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -326,6 +355,7 @@ impl Grant {
             functions: Vec::new(),
             calls: Vec::new(),
             targets: Vec::new(),
+            sets: Vec::new(),
             push: Vec::new(),
             events: Vec::new(),
             keys: Vec::new(),
@@ -353,6 +383,14 @@ impl Grant {
     /// the role does not use a kind of pattern that is given, or if an operator lacks function or
     /// target patterns. An operator that runs no jobs, but has other permissions, is valid.
     pub fn check(&self) -> Result<(), AccessError> {
+        self.check_within(&mut Budget::full())
+    }
+
+    /// Works like [`Self::check`], and charges `budget` for compiling the argument patterns.
+    fn check_within(&self, budget: &mut Budget) -> Result<(), AccessError> {
+        if !self.sets.is_empty() {
+            return Err(AccessError::Sets);
+        }
         self.check_push()?;
         self.check_master_patterns()?;
 
@@ -370,8 +408,7 @@ impl Grant {
             return Err(AccessError::TooManyPatterns(self.calls.len(), "calls"));
         }
 
-        let mut budget = Budget::full();
-        self.calls.iter().try_for_each(|pattern| pattern.check(&mut budget))?;
+        self.calls.iter().try_for_each(|pattern| pattern.check(budget))?;
 
         // Check the globs of functions and of targets.
         let lists = [
@@ -409,12 +446,19 @@ impl Grant {
             Role::Viewer => self.targets.is_empty(),
             Role::Operator => false,
         };
-        if role_reads_all || self.targets.iter().any(|pattern| pattern == "*") {
-            return ReadScope(None);
-        }
+        if role_reads_all { ReadScope(None) } else { ReadScope::of(&self.all_targets()) }
+    }
 
-        let compile = |pattern: &String| (pattern.clone(), Glob::new(pattern));
-        ReadScope(Some(self.targets.iter().map(compile).collect()))
+    /// Returns the set of minions on which this grant allows `call`. `caller` is the name of the
+    /// grant's holder, for the error message.
+    ///
+    /// Fails if the grant does not allow the function or its arguments anywhere.
+    pub fn call_scope(&self, caller: &str, call: &Invocation) -> Result<ReadScope, Denied> {
+        self.require(caller, Role::Operator)?;
+        if self.role == Role::Admin {
+            return Ok(ReadScope(None));
+        }
+        Ok(ReadScope::of(&self.targets_for(caller, call, &mut Budget::full())?))
     }
 
     /// Checks that this grant has at least the role `needs`. `caller` is the name of the grant's
@@ -449,10 +493,10 @@ impl Grant {
         }
 
         let mut budget = Budget::full();
-        self.may_call(caller, call, &mut budget)?;
+        let targets = self.targets_for(caller, call, &mut budget)?;
 
         // Every targeted minion must match at least one target pattern.
-        let globs: Vec<Glob> = self.targets.iter().map(|pattern| Glob::new(pattern)).collect();
+        let globs: Vec<Glob> = targets.iter().map(|pattern| Glob::new(pattern)).collect();
         let mut is_empty = true;
         for minion in minions {
             is_empty = false;
@@ -470,7 +514,7 @@ impl Grant {
                 return Err(Denied::Target {
                     who: caller.into(),
                     minion,
-                    allowed: format_patterns(&self.targets),
+                    allowed: format_patterns(&targets),
                 });
             }
         }
@@ -482,63 +526,38 @@ impl Grant {
         Ok(())
     }
 
-    /// Returns the functions that this grant allows, for display. The function globs come first,
-    /// followed by the functions with argument patterns.
+    /// Returns the functions that this grant allows on at least some minions, for display.
     pub fn allowed_functions(&self) -> Vec<String> {
-        self.functions.iter().cloned().chain(self.calls.iter().map(ToString::to_string)).collect()
+        let sets = self.job_permissions();
+        let all: Vec<String> = sets.iter().flat_map(JobPermissions::allowed_functions).collect();
+        union::distinct(&all)
     }
 
     /// Lists the functions that this grant may run, the environments that it may push to and its
-    /// permissions on the masters, for display.
+    /// permissions on the masters, for display. If functions differ in their targets, each set of
+    /// them is one item, such as `(test.* on web-*)`.
     pub fn permissions(&self) -> Vec<String> {
+        let jobs = if self.sets.is_empty() {
+            self.allowed_functions()
+        } else {
+            self.sets.iter().map(JobPermissions::describe).collect()
+        };
         let pushes = self.push.iter().map(|pattern| format!("push:{pattern}"));
-        self.allowed_functions()
-            .into_iter()
-            .chain(pushes)
-            .chain(self.master_permissions())
-            .collect()
+        jobs.into_iter().chain(pushes).chain(self.master_permissions()).collect()
     }
 
-    /// Returns whether this grant allows `cmd.run` with any arguments on its minions.
-    pub fn allows_any_command(&self) -> bool {
-        self.role == Role::Admin
-            || self.may_call("", &Invocation::any_command(), &mut Budget::full()).is_ok()
+    /// Returns whether this grant allows `cmd.run` with any arguments on all of `minions`. A `None`
+    /// stands for a minion whose id is unknown.
+    pub fn allows_any_command(&self, mut minions: impl Iterator<Item = Option<MinionId>>) -> bool {
+        let Ok(scope) = self.call_scope("", &Invocation::any_command()) else { return false };
+        scope.is_unrestricted() || minions.all(|id| id.is_some_and(|id| scope.contains(&id)))
     }
 
-    /// Checks that this grant allows the function and arguments of `call`.
-    ///
-    /// If the grant has argument patterns for the function, one of them must match, even if a
-    /// function glob also allows the function.
-    fn may_call(&self, caller: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
-        let caller = caller.to_owned();
-        let function = excerpt(&call.function);
-        let patterns: Vec<&CallPattern> =
-            self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
-        if patterns.is_empty()
-            && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function))
-        {
-            return Err(Denied::Function {
-                who: caller,
-                function,
-                allowed: format_patterns(&self.allowed_functions()),
-            });
-        }
-
-        if !patterns.is_empty()
-            && !any_match_within_budget(
-                &caller,
-                patterns.iter().map(|pattern| pattern.allows(call, budget)),
-            )?
-        {
-            let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
-            return Err(Denied::Arguments {
-                who: caller,
-                function,
-                allowed: format_patterns(&allowed),
-            });
-        }
-
-        Ok(())
+    /// Returns whether this grant is an admin's, or has the function `*` for the target `*`.
+    pub fn allows_any_job(&self) -> bool {
+        let is_wide = |patterns: &[String]| patterns.iter().any(|pattern| pattern == "*");
+        let allows_all = |set: &JobPermissions| is_wide(&set.functions) && is_wide(&set.targets);
+        self.role == Role::Admin || self.job_permissions().iter().any(allows_all)
     }
 }
 
@@ -562,8 +581,17 @@ fn check_globs(
         return Err(AccessError::Pattern(excerpt(invalid), kind, bytes_max));
     }
 
-    // Limit the worst-case cost of matching one name against all of these globs.
-    let steps: u64 = patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
+    check_glob_cost(kind, patterns.iter(), bytes_max)
+}
+
+/// Limits the worst-case cost of matching a text of `bytes_max` bytes against all of `patterns`,
+/// which are globs of the named `kind`.
+fn check_glob_cost<'a>(
+    kind: &'static str,
+    patterns: impl Iterator<Item = &'a String>,
+    bytes_max: usize,
+) -> Result<(), AccessError> {
+    let steps: u64 = patterns.map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
     if steps > GLOB_STEPS_MAX {
         return Err(AccessError::Cost(kind, OverBudget::Steps(GLOB_STEPS_MAX)));
     }
@@ -588,6 +616,16 @@ fn any_match_within_budget(
 pub struct ReadScope(Option<Arc<[(String, Glob)]>>);
 
 impl ReadScope {
+    /// Returns the set of the minions that match one of `globs`.
+    fn of(globs: &[String]) -> Self {
+        if globs.iter().any(|pattern| pattern == "*") {
+            return Self(None);
+        }
+
+        let compile = |pattern: &String| (pattern.clone(), Glob::new(pattern));
+        Self(Some(globs.iter().map(compile).collect()))
+    }
+
     /// Returns whether the client may read the data of all minions.
     pub fn is_unrestricted(&self) -> bool {
         self.0.is_none()
@@ -761,7 +799,12 @@ pub struct TokenRecord {
     pub created_by: String,
     /// The cluster time at which the token expires.
     pub expires: LogicalTime,
+    /// The user for whom the token stands, as of the last sign-in. Absent for an ordinary token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
+#[cfg(test)]
+mod rules_tests;
 #[cfg(test)]
 mod tests;

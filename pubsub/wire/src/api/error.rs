@@ -31,6 +31,9 @@ pub enum ApiErrorCode {
     Conflict,
     /// The master had an internal error. `saltern` exits with 70.
     Internal,
+    /// The master cannot reach the identity provider, so the user was not signed in. `saltern`
+    /// exits with 75.
+    Unavailable,
 }
 
 impl ApiErrorCode {
@@ -44,7 +47,7 @@ impl ApiErrorCode {
             Self::Conflict => 409,
             Self::Busy => 429,
             Self::Internal => 500,
-            Self::NoQuorum | Self::Unknown => 503,
+            Self::NoQuorum | Self::Unknown | Self::Unavailable => 503,
         }
     }
 
@@ -76,6 +79,7 @@ impl ApiErrorCode {
                 "check the current state, and retry only if the request still applies"
             }
             Self::Internal => "check this master's log, and use another master in the meantime",
+            Self::Unavailable => "try again later or on another master, or use an API token",
         }
     }
 
@@ -87,7 +91,7 @@ impl ApiErrorCode {
             Self::NoMatch => 2,
             Self::Invalid => 64,
             Self::Internal => 70,
-            Self::NoQuorum | Self::Unknown | Self::Busy => 75,
+            Self::NoQuorum | Self::Unknown | Self::Busy | Self::Unavailable => 75,
             Self::Denied | Self::Forbidden => 77,
         }
     }
@@ -129,7 +133,8 @@ impl From<IdError> for ApiError {
 #[cfg(test)]
 mod tests {
     use super::ApiErrorCode::{
-        Busy, Conflict, Denied, Forbidden, Internal, Invalid, NoMatch, NoQuorum, NotFound, Unknown,
+        Busy, Conflict, Denied, Forbidden, Internal, Invalid, NoMatch, NoQuorum, NotFound,
+        Unavailable, Unknown,
     };
     use super::*;
 
@@ -137,8 +142,17 @@ mod tests {
     fn every_error_code_has_an_error_status_and_a_distinct_remedy() {
         let mut remedies = std::collections::BTreeSet::new();
         for code in [
-            Invalid, NotFound, NoMatch, NoQuorum, Unknown, Busy, Denied, Forbidden, Conflict,
+            Invalid,
+            NotFound,
+            NoMatch,
+            NoQuorum,
+            Unknown,
+            Busy,
+            Denied,
+            Forbidden,
+            Conflict,
             Internal,
+            Unavailable,
         ] {
             let ApiError { remedy, .. } = ApiError::new(code, "what it was");
             assert!(

@@ -17,6 +17,7 @@ mod audit;
 pub mod automation;
 mod backup;
 pub mod changes;
+mod device_login;
 pub mod drill;
 pub mod drill_reports;
 mod error;
@@ -29,19 +30,23 @@ mod history;
 pub mod host;
 mod join;
 mod kill;
+pub mod login;
 pub mod member;
 pub mod moves;
 pub mod orchestration;
 pub mod reactor;
 mod region;
 pub mod runner;
+pub mod sse;
 pub mod statistics;
 mod token;
+pub mod web_request;
 pub mod wording;
 
 pub use crate::submission::SubmitJobRequest;
 pub use audit::AuditPage;
 pub use backup::BackupStatus;
+pub use device_login::{DeviceLogin, DevicePoll, DevicePollRequest};
 pub use error::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use gateway_ports::{GatewayPorts, GatewayState};
 pub use history::{HistoryStep, HistoryStepKind, JobHistory};
@@ -66,6 +71,10 @@ use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The ALPN name with which a TLS client asks for the certificate from the cluster's CA, even if
+/// the master has an operator's certificate. It is offered beside `http/1.1`, and never chosen.
+pub const ALPN_CLUSTER_CA: &[u8] = b"saltern-cluster-ca";
 
 /// The HTTP header that carries the idempotency key of a write, as 32 hexadecimal digits.
 pub const REQUEST_HEADER: &str = "saltern-request";

@@ -71,6 +71,7 @@ impl TokenRequest {
             runners: self.runners.clone(),
             create_machines: self.create_machines.clone(),
             destroy_machines: self.destroy_machines.clone(),
+            sets: Vec::new(),
         }
     }
 }
@@ -106,11 +107,14 @@ pub struct WhoAmI {
     /// The caller's permissions.
     #[serde(flatten)]
     pub grant: Grant,
-    /// The id of the token that the caller presented. Absent for a local user of the master's
-    /// machine and for the token in the master's `api_token_file`.
+    /// The id under which the list of tokens shows the caller. Absent for root and the master's
+    /// own user on the Unix socket, and for the token in the master's `api_token_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
-    /// The cluster time at which the token expires.
+    /// The cluster time at which the token or the login expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<LogicalTime>,
+    /// The groups of a signed-in user, as recorded at the user's latest sign-in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
 }

@@ -6,7 +6,7 @@
 use super::orchestration::Form;
 use super::runner::{Client, KeyChange, RunnerCall};
 use crate::access::masked_url;
-use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, value};
+use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, usage, value};
 use crate::function::{ArgumentParseError, Invocation};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::value::MASK;
@@ -39,6 +39,8 @@ pub enum Work {
     ListFiles(FileList),
     /// Renders a minion's pillar.
     ShowPillar,
+    /// Renders the pillar of each targeted minion.
+    ShowPillars,
     /// Changes minion keys, in one log entry.
     Keys(KeyChange),
     /// Sends an event, in one log entry.
@@ -80,6 +82,9 @@ pub enum Read {
     Mine,
     Members,
     Ring,
+    Configuration,
+    RunnerDocumentation,
+    WheelDocumentation,
     Environments,
     ActiveJobs,
     JobSuccess,
@@ -157,7 +162,9 @@ const PAGED_JID: &[Parameter] = &[text("jid"), value("after").or("None")];
 const MATCH: &[Parameter] = &[value("match")];
 const ACCEPT: &[Parameter] =
     &[value("match"), value("include_rejected").or("False"), value("include_denied").or("False")];
-const REJECT: &[Parameter] = &[value("match"), value("include_accepted").or("False")];
+const REJECT: &[Parameter] =
+    &[value("match"), value("include_accepted").or("False"), value("include_denied").or("False")];
+const FINGER: &[Parameter] = &[value("match"), text("hash_type").or("sha256")];
 const JOB_SEARCH: &[Parameter] = &[
     text("search_function").or("None"),
     text("search_target").or("None"),
@@ -247,11 +254,12 @@ const UP: &str = "list the connected minions";
 const DOWN: &str = "list the disconnected minions";
 const SYNC: &str = "do nothing, because each Python runner loads the tree's current modules";
 
-/// Every built-in function, sorted by name. Those of the modules `key` and `minions` are also wheel
-/// functions.
+/// Every built-in function, sorted by name. Those of the modules `config`, `key` and `minions` are
+/// also wheel functions.
 pub const RUNNERS: &[Runner] = &[
     read("cache.grains", Read::Grains, TARGET, "show the grains that minions last reported"),
     read("cache.mine", Read::AllMine, TARGET, "show everything that minions published to the mine"),
+    row("cache.pillar", Work::ShowPillars, TARGET, "show minions' pillar, with secrets masked"),
     row("cloud.action", Work::Cloud(Cloud::Action), CLOUD_ACTION, "start or stop machines")
         .with_positional(1),
     row(
@@ -282,6 +290,14 @@ pub const RUNNERS: &[Runner] = &[
     ),
     read("cluster.members", Read::Members, &[], "show the leader and the voters"),
     read("cluster.ring_info", Read::Ring, &[], "list the masters (Saltern has no hash ring)"),
+    read(
+        "config.values",
+        Read::Configuration,
+        &[],
+        "show the few settings that clients of salt-api read, such as the node groups",
+    ),
+    read("doc.runner", Read::RunnerDocumentation, &[], "describe the built-in runners"),
+    read("doc.wheel", Read::WheelDocumentation, &[], "describe the wheel functions"),
     row("event.send", Work::SendEvent, &[text("tag"), value("data").or("{}")], "send an event"),
     files("fileserver.dir_list", FileList::Directories, "list the directories of an environment"),
     files(
@@ -331,7 +347,7 @@ pub const RUNNERS: &[Runner] = &[
         .with_positional(1),
     row("key.accept", Work::Keys(KeyChange::Accept), ACCEPT, "accept the matching pending keys"),
     row("key.delete", Work::Keys(KeyChange::Delete), MATCH, "delete the matching keys"),
-    read("key.finger", Read::Fingerprints, MATCH, "show the fingerprints of the matching keys"),
+    read("key.finger", Read::Fingerprints, FINGER, "show the fingerprints of the matching keys"),
     read("key.glob_match", Read::Keys, MATCH, "list the matching keys by state"),
     read(
         "key.list",
@@ -493,7 +509,7 @@ const fn files(name: &'static str, list: FileList, summary: &'static str) -> Run
 impl Work {
     /// Returns whether the function only reads, so that a template may call it.
     pub fn only_reads(self) -> bool {
-        matches!(self, Self::Read(_) | Self::ListFiles(_) | Self::ShowPillar)
+        matches!(self, Self::Read(_) | Self::ListFiles(_) | Self::ShowPillar | Self::ShowPillars)
     }
 }
 
@@ -505,7 +521,12 @@ impl Runner {
 
     /// Returns whether the function is also a wheel function.
     pub fn is_wheel(&self) -> bool {
-        self.name.starts_with("key.") || self.name.starts_with("minions.")
+        ["config.", "key.", "minions."].iter().any(|module| self.name.starts_with(module))
+    }
+
+    /// Returns the function's summary and signature, indented like a Python docstring.
+    pub fn documentation(&self) -> String {
+        format!("    {}\n\n    {}", self.summary, usage(self.name, self.parameters))
     }
 
     const fn with_positional(self, positional: usize) -> Self {

@@ -333,7 +333,9 @@ impl Callees {
 /// only read, and it must not show another minion's pillar.
 pub fn is_runner_for_peers(function: &str) -> bool {
     let runner = RUNNERS.iter().find(|runner| runner.name == function);
-    runner.is_some_and(|runner| runner.work.only_reads() && runner.work != Work::ShowPillar)
+    runner.is_some_and(|runner| {
+        runner.work.only_reads() && !matches!(runner.work, Work::ShowPillar | Work::ShowPillars)
+    })
 }
 
 /// Parses the keys `peer` and `peer_run` among the top-level `keys` of a definitions file. Returns

@@ -7,7 +7,7 @@
 mod parse;
 mod python;
 
-pub use parse::{TooComplex, from_word, from_yaml};
+pub use parse::{TooComplex, from_untrusted_yaml, from_word, from_yaml};
 pub use python::{quoted, repr};
 
 use crate::Value;

@@ -35,20 +35,13 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
         b"true" | b"True" => true.into(),
         b"false" | b"False" => false.into(),
         b"null" | b"None" => Value::Null,
-        [b'[', .., b']'] | [b'{', .., b'}'] => {
-            // Masters parse any operator's arguments, and aliases can expand exponentially.
-            let budget = serde_saphyr::budget! { max_depth: VALUE_DEPTH_MAX, max_aliases: 0 };
-            match parse_yaml(word, serde_saphyr::options! { strict_booleans: true, budget: budget })
-            {
-                Ok(value) => value,
-                Err(error)
-                    if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) =>
-                {
-                    return Err(TooComplex);
-                }
-                Err(_) => word.into(),
+        [b'[', .., b']'] | [b'{', .., b'}'] => match from_untrusted_yaml(word) {
+            Ok(value) => value,
+            Err(error) if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) => {
+                return Err(TooComplex);
             }
-        }
+            Err(_) => word.into(),
+        },
         [b'"', .., b'"'] => serde_json::from_str(word).unwrap_or_else(|_| word.into()),
         [b'\'', inner @ .., b'\''] if !inner.contains(&b'\'') => word[1..word.len() - 1].into(),
         _ => number_or_text(word),
@@ -60,6 +53,15 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
 /// Fails if `text` is not valid YAML or exceeds the parser's default limits.
 pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
     parse_yaml(text, serde_saphyr::options! { strict_booleans: true })
+}
+
+/// Parses a YAML document from a client like [`from_yaml`].
+///
+/// Also fails if it nests deeper than [`VALUE_DEPTH_MAX`] or uses aliases, which can expand
+/// exponentially.
+pub fn from_untrusted_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
+    let budget = serde_saphyr::budget! { max_depth: VALUE_DEPTH_MAX, max_aliases: 0 };
+    parse_yaml(text, serde_saphyr::options! { strict_booleans: true, budget: budget })
 }
 
 /// Parses YAML, keeping a number as a string if it would print differently than it was written.

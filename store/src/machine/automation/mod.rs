@@ -34,7 +34,7 @@ pub(crate) mod window;
 pub(crate) mod workflow;
 
 pub(super) use history::expire as expire_history;
-pub(super) use runner::cancel_unclaimed;
+pub(super) use runner::{cancel_disallowed, cancel_unclaimed};
 pub(crate) use step::refusal;
 
 use super::{ApplyError, Transaction};

@@ -21,6 +21,7 @@ use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionK
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{Cause, Origin, SentEvent, check_custom_tag};
 use saltern_wire::{JobId, Map, MinionId, Value};
+use std::collections::BTreeMap;
 
 /// The runner that needs a permission for its URL instead of its name.
 const HTTP_QUERY: &str = "http.query";
@@ -37,6 +38,10 @@ const UNKNOWN_AFTER_RESTORE: &str = "the result is unknown, because the cluster 
 /// The result of a call whose token ended before a master had claimed the call.
 const TOKEN_ENDED: &str =
     "the runner was not called, because its token expired or was revoked; use a new token";
+
+/// The result of a call whose user lost the permission before a master had claimed the call.
+const PERMISSION_LOST: &str = "the runner was not called, because its user's permissions have \
+                               changed; check them with `saltern token whoami`";
 
 /// The result of a call whose orchestration ended before a master had claimed the call.
 const ORCHESTRATION_ENDED: &str = "the runner was not called, because its orchestration has ended";
@@ -64,14 +69,23 @@ pub(super) fn authorize(
             urls.try_for_each(|url| may_request(Some(url)))
         }
         RunnerWork::Machines(request) => cloud::authorize(granted, caller, request),
-        // One permission covers `state.orchestrate` under all its names.
-        RunnerWork::Orchestrate(start) if start.form == Form::Sls => {
-            granted.may_start_runner(caller, ORCHESTRATE)
+        RunnerWork::Orchestrate(start) => {
+            may_orchestrate(granted, caller, start.form, &action.call.function)
         }
-        RunnerWork::Start | RunnerWork::Orchestrate(_) => {
-            granted.may_start_runner(caller, &action.call.function)
-        }
+        RunnerWork::Start => granted.may_start_runner(caller, &action.call.function),
     }
+}
+
+/// Checks whether `granted`, the permissions of `caller`, allow the runner `function`, which starts
+/// an orchestration of this `form`.
+pub(super) fn may_orchestrate(
+    granted: &Grant,
+    caller: &str,
+    form: Form,
+    function: &str,
+) -> Result<(), Denied> {
+    // One permission covers `state.orchestrate` under all its names.
+    granted.may_start_runner(caller, if form == Form::Sls { ORCHESTRATE } else { function })
 }
 
 /// Returns whether `action` starts a function that only reads.
@@ -266,6 +280,27 @@ pub(in crate::machine) fn cancel_unclaimed(
     fail_calls(tx, TOKEN_ENDED, |automation, started| {
         is_unclaimed(automation)
             && started.actor.as_ref().is_some_and(|actor| actor.token == Some(id))
+    })
+}
+
+/// Ends the unclaimed calls that `grants`, the new permissions of some tokens, do not allow to
+/// those tokens. An operation on machines is left alone, because each of its steps checks this.
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn cancel_disallowed(
+    tx: &mut Transaction<'_>,
+    grants: &BTreeMap<TokenId, Grant>,
+) -> Result<(), StoreError> {
+    let operations: Vec<JobId> = tx.index.automations.cloud.operations.keys().copied().collect();
+    fail_calls(tx, PERMISSION_LOST, |automation, started| {
+        let Some(grant) = started.actor.as_ref().and_then(|actor| grants.get(&actor.token?)) else {
+            return false;
+        };
+        let action =
+            RunnerAction { jid: started.jid, call: started.call.clone(), work: RunnerWork::Start };
+        is_unclaimed(automation)
+            && !operations.contains(&started.jid)
+            && authorize(grant, started.user(), &action).is_err()
     })
 }
 

@@ -18,7 +18,7 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, audit, batch};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, job};
-use saltern_wire::access::{Actor, Grant, Role, TokenId};
+use saltern_wire::access::{Actor, Grant, TokenId};
 use saltern_wire::audit::DONE;
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_wire::automation::rollout::RolloutControl;
@@ -27,8 +27,10 @@ use saltern_wire::automation::workflow::{
     Interruption, Starter, WORKFLOWS_MAX, Workflow, WorkflowChange, WorkflowKind,
 };
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
+use saltern_wire::function::{KILL_JOB, TERM_JOB};
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime};
+use std::collections::BTreeMap;
 
 /// The name under which the cluster itself ends the jobs of a workflow.
 pub(crate) const CLUSTER_USER: &str = "the cluster";
@@ -212,6 +214,39 @@ pub(in crate::machine) fn interrupt_denied(tx: &mut Transaction<'_>) -> Result<(
     Ok(())
 }
 
+/// Stops the workflows that their starters could not start with `grants`, the new permissions of
+/// some tokens. The other workflows go on, and each of their steps is checked as usual.
+pub(in crate::machine) fn interrupt_disallowed(
+    tx: &mut Transaction<'_>,
+    grants: &BTreeMap<TokenId, Grant>,
+) -> Result<(), StoreError> {
+    let open: Vec<Workflow> = all(tx.index).cloned().collect();
+    for workflow in &open {
+        let Starter::Operator(actor) = &workflow.starter else { continue };
+        let Some(grant) = actor.token.and_then(|id| grants.get(&id)) else { continue };
+
+        let is_allowed = match workflow.kind {
+            WorkflowKind::Rollout => {
+                rollout::may_control(tx.index, grant, actor, workflow.jid).is_ok()
+            }
+            WorkflowKind::Orchestration => table::orchestration::record(&tx.overlay, workflow.jid)?
+                .is_some_and(|record| {
+                    let function = &record.summary.function;
+                    runner::may_orchestrate(grant, &actor.name, record.form, function).is_ok()
+                }),
+        };
+        if !is_allowed {
+            let reason = format!(
+                "{} has lost the permissions under which it ran; ask an admin to check the access \
+                 rules",
+                actor.name
+            );
+            interrupt(tx, workflow, &Interruption::Denied(reason))?;
+        }
+    }
+    Ok(())
+}
+
 /// Stops all workflows after a restore or a recovery. The former masters may have run any step.
 pub(super) fn interrupt_all(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let open: Vec<Workflow> = all(tx.index).cloned().collect();
@@ -247,9 +282,7 @@ pub(crate) fn may_control(
     workflow: &Workflow,
 ) -> Result<(), CommandError> {
     let is_starter = actor.token.is_some() && actor.token == workflow.starter.token();
-    let is_wide = |patterns: &[String]| patterns.iter().any(|pattern| pattern == "*");
-    let runs_any_job = is_wide(&granted.functions) && is_wide(&granted.targets);
-    if granted.role == Role::Admin || is_starter || runs_any_job {
+    if is_starter || granted.allows_any_job() {
         return Ok(());
     }
 
@@ -393,7 +426,7 @@ pub(in crate::machine) fn retain_jobs(
 /// Refuses a job that asks minions to kill a workflow. No minion knows that id, so the job would
 /// report success and stop nothing.
 pub(crate) fn refuse_kill_on_minions(index: &Index, job: &Job) -> Result<(), CommandError> {
-    if job.function != saltern_wire::function::KILL_JOB {
+    if !matches!(job.function.as_str(), KILL_JOB | TERM_JOB) {
         return Ok(());
     }
 

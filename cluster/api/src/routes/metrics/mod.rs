@@ -10,6 +10,7 @@
 
 mod automations;
 mod backup;
+mod certificates;
 mod drift;
 mod events;
 mod files;
@@ -60,6 +61,18 @@ struct StatusClassLabel {
     class: &'static str,
 }
 
+impl StatusClassLabel {
+    fn of(status: StatusCode) -> Self {
+        let class = match status.as_u16() {
+            200..=299 => "2xx",
+            400..=499 => "4xx",
+            500..=599 => "5xx",
+            _ => "other",
+        };
+        Self { class }
+    }
+}
+
 /// The metric label for another master's name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PeerLabel {
@@ -71,6 +84,7 @@ struct PeerLabel {
 pub struct Metrics {
     requests: Family<StatusClassLabel, Counter>,
     request_seconds: Histogram,
+    salt_api_requests: Family<StatusClassLabel, Counter>,
     drift: drift::ScheduledDrift,
 }
 
@@ -83,8 +97,14 @@ impl Default for Metrics {
 impl Metrics {
     /// Creates the request metrics, with all counts at zero.
     pub fn new() -> Self {
+        let salt_api_requests = Family::<StatusClassLabel, Counter>::default();
+        for class in ["2xx", "4xx", "5xx"] {
+            salt_api_requests.get_or_create(&StatusClassLabel { class }).inc_by(0);
+        }
+
         Self {
             requests: Family::default(),
+            salt_api_requests,
             request_seconds: Histogram::new(REQUEST_SECONDS),
             drift: drift::ScheduledDrift::default(),
         }
@@ -93,15 +113,13 @@ impl Metrics {
     /// Records the status and duration of a finished API request. For a stream, `duration` is the
     /// time until the response headers were sent.
     pub fn record_response(&self, status: StatusCode, duration: Duration) {
-        let class = match status.as_u16() {
-            200..=299 => "2xx",
-            400..=499 => "4xx",
-            500..=599 => "5xx",
-            _ => "other",
-        };
-
-        self.requests.get_or_create(&StatusClassLabel { class }).inc();
+        self.requests.get_or_create(&StatusClassLabel::of(status)).inc();
         self.request_seconds.observe(duration.as_secs_f64());
+    }
+
+    /// Records the status of a finished request to salt-api.
+    pub fn record_salt_api_response(&self, status: StatusCode) {
+        self.salt_api_requests.get_or_create(&StatusClassLabel::of(status)).inc();
     }
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
@@ -131,6 +149,21 @@ impl Metrics {
             self.request_seconds.clone(),
         );
 
+        registry.register(
+            "login_attempts",
+            "The number of attempts to sign in at this master. The label `result` is `accepted`, \
+             `refused` (wrong credentials), `no_rule`, `limited` (too many attempts) or \
+             `unavailable`",
+            api.logins.reports.attempts.clone(),
+        );
+
+        registry.register(
+            "salt_api_requests",
+            "The number of salt-api requests that this master has completed. The label `class` is \
+             the class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`",
+            self.salt_api_requests.clone(),
+        );
+
         // All other metrics are read from their owners now.
         register_raft(&mut registry, api);
         register_fleet(&mut registry, api);
@@ -138,6 +171,7 @@ impl Metrics {
         regions::register(&mut registry, api);
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
+        certificates::register(&mut registry, api);
         gateway::register(&mut registry, api);
         remote_write::register(&mut registry, api);
         files::register(&mut registry, api);

@@ -9,7 +9,6 @@ use crate::cli::runner::Waiting;
 use crate::cli::{CliError, Session, files, runner};
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::automation::catalog::{Callee, RUNNERS, Runner, Work};
-use saltern_wire::catalog::usage;
 use saltern_wire::{Map, Value};
 
 /// The flags of Salt's `salt-run` that are not supported, each with a hint for the user.
@@ -131,10 +130,7 @@ fn print_documentation(prefix: &str, session: &mut Session) -> Result<u8, CliErr
         )));
     }
 
-    let document = |runner: &&Runner| {
-        let signature = usage(runner.name, runner.parameters);
-        (runner.name, format!("    {}\n\n    {signature}", runner.summary))
-    };
+    let document = |runner: &&Runner| (runner.name, runner.documentation());
     let texts: Value = selected.iter().map(document).collect();
     session.screen.write_data(&super::form::documentation([&texts]))?;
     Ok(0)

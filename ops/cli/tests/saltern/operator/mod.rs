@@ -154,6 +154,9 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     let event = cause_a_failed_reaction(env, &rules)?;
     let (plan, rollout) = finish_a_rollout(env)?;
 
+    let access = env.cluster.fleet.masters[0].dir.join("access.yaml").display().to_string();
+    std::fs::write(&access, "rules: [{provider: ldap, users: [a], role: viewer}]")?;
+
     // The orchestration fails, because there is no such file.
     let started = run_expecting(env, 1, &["orchestration", "start", "absent", "-o", "json"])?;
     let orchestration = parse_stdout(&started)?["jid"].as_str().context("a jid")?.to_owned();
@@ -206,6 +209,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("config-get", vec!["config", "get"]),
         ("pillar-explain", vec!["pillar", "explain", "minion-1", "port"]),
         ("secret-list", vec!["secret", "list"]),
+        ("access-export", vec!["access", "export"]),
+        ("access-check", vec!["access", "check", "ldap", "a", "--file", &access]),
         ("token-list", vec!["token", "list"]),
         ("token-whoami", vec!["token", "whoami"]),
         ("audit", vec!["audit"]),

@@ -16,7 +16,7 @@ use std::process::Command;
 const SUPPRESSED_TAG: &str = "custom-library-search-path";
 
 /// The paths that must exist after installing the packages, each with its file mode.
-const INSTALLED_PATHS: [(&str, u32); 28] = [
+const INSTALLED_PATHS: [(&str, u32); 30] = [
     ("usr/bin/saltern", 0o755),
     ("usr/bin/saltern-master", 0o755),
     ("usr/bin/saltern-minion", 0o755),
@@ -34,6 +34,8 @@ const INSTALLED_PATHS: [(&str, u32); 28] = [
     ("usr/share/doc/saltern/runbook/quorum-lost.md", 0o644),
     ("lib/systemd/system/saltern-master.service", 0o644),
     ("lib/systemd/system/saltern-minion.service", 0o644),
+    ("lib/systemd/system/saltern-pam.service", 0o644),
+    ("etc/pam.d/saltern", 0o644),
     ("usr/lib/sysusers.d/saltern-master.conf", 0o644),
     ("usr/lib/tmpfiles.d/saltern-master.conf", 0o644),
     ("usr/lib/tmpfiles.d/saltern-minion.conf", 0o644),

@@ -41,4 +41,10 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::Pure],
     },
     Entry { name: "saltutil.term_all_jobs", parameters: &[], runner: Runner::Agent, flags: &[] },
+    Entry {
+        name: "saltutil.term_job",
+        parameters: &[text("jid")],
+        runner: Runner::Agent,
+        flags: &[],
+    },
 ];

@@ -1,6 +1,7 @@
 //! The rule for how long a command waits for a job, and the messages that say what it waits for.
 //!
-//! Every command that follows a job uses this rule. It does no I/O and reads no clock.
+//! Every command that follows a job uses this rule, and so does salt-api. It does no I/O and reads
+//! no clock.
 //!
 //! | a minion that has not returned                   | the command waits                        |
 //! |--------------------------------------------------|------------------------------------------|
@@ -11,13 +12,16 @@
 //! | reboots for the job                              | for the announced time, and one timeout  |
 //! | is in any other state                            | one timeout after the last return        |
 
-use crate::output::style;
+use crate::style;
 use saltern_wire::api::{MissingMinion, Presence};
 use saltern_wire::batch::BatchView;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, MinionId, catalog};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The time without a new return after which a master is asked what the minions are doing.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The maximum number of minions that one message names.
 const NAMES_MAX: usize = 3;
@@ -267,6 +271,36 @@ impl Wait {
                     .then(|| format!("not connected; waiting up to {seconds} s")),
             },
         }
+    }
+}
+
+/// Returns Salt's message for a minion that did not return, followed by the reason. If the minion
+/// may still return, adds a hint on how to look the job up later.
+pub fn missing_text(jid: JobId, missing: &MissingMinion) -> String {
+    let label = if missing.presence == Some(Presence::Disconnected) {
+        "Not connected"
+    } else {
+        "No response"
+    };
+
+    let message = format!("Minion did not return. [{label}]\nWhy: {}", missing.reason);
+    match missing.state {
+        Progress::Waiting | Progress::Accepted | Progress::Held => format!(
+            "{message}\n\
+             The minions may not have all finished running and any remaining minions will return \
+             upon completion. To look up the return data for this job later, \
+             run the following command:\n\n\
+             salt-run jobs.lookup_jid {jid}"
+        ),
+        Progress::Returned
+        | Progress::Failed
+        | Progress::Interrupted
+        | Progress::Expired
+        | Progress::Unreachable
+        | Progress::Cancelled
+        | Progress::Skipped
+        | Progress::Superseded
+        | Progress::Killed => message,
     }
 }
 

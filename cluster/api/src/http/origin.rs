@@ -1,0 +1,38 @@
+//! Recognises requests that a page of another site has made a browser send.
+//!
+//! Browsers add an `Origin` header to every POST, and scripts cannot forge it (Fetch standard,
+//! section 3.2). Other clients send none.
+
+use super::error::HttpError;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
+use saltern_wire::api::ApiErrorCode;
+
+/// An extractor that refuses cross-site requests. Routes without a token need it, or any web page
+/// could use its visitors' browsers to reach them from inside a private network.
+pub struct SameSite;
+
+impl<S: Send + Sync> FromRequestParts<S> for SameSite {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
+        if is_cross_site(&parts.headers) {
+            let message = "a page of another site sent this request; sign in on this master's own \
+                           web UI, or use a client that sends no Origin header";
+            return Err(HttpError::new(ApiErrorCode::Forbidden, message));
+        }
+        Ok(Self)
+    }
+}
+
+/// Returns whether a request has an `Origin` header that names anything but the host and port to
+/// which the request was sent.
+pub fn is_cross_site(headers: &HeaderMap) -> bool {
+    let Some(origin) = headers.get(header::ORIGIN) else { return false };
+    let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+    let (Some((_scheme, origin)), Some(host)) = (origin, headers.get(header::HOST)) else {
+        return true;
+    };
+    !origin.as_bytes().eq_ignore_ascii_case(host.as_bytes())
+}

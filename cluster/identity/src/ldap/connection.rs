@@ -1,0 +1,155 @@
+//! Connects to an LDAP server, and contains the failures of that connection.
+//!
+//! The LDAP library panics on some malformed responses, and does not limit their size or depth. So
+//! this module negotiates StartTLS itself, and the library's connection begins with the TLS
+//! handshake. The library also gets no task of its own, so that its panics can be caught.
+
+use crate::LoginError;
+use ldap3::asn1::{StructureTag, parse_tag};
+use ldap3::{LdapConnAsync, LdapConnSettings, LdapError, StdStream};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use saltern_config::auth::{LdapConfig, LdapUrl};
+use saltern_pubsub::panic;
+use saltern_wire::io::Disk;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// The StartTLS request with the message id 1, in BER (RFC 4511, section 4.14.1).
+const START_TLS_REQUEST: &[u8] = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.1.1466.20037";
+
+/// The maximum size of the response to StartTLS, which has a code and a line of text.
+const START_TLS_RESPONSE_BYTES_MAX: usize = 512;
+
+/// The maximum size of `ca_file`. A system's whole list of authorities has about 250 KiB.
+const CA_FILE_BYTES_MAX: u64 = 8 << 20;
+
+/// The authorities that the system trusts. They are read once, because they are hundreds of files.
+static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> =
+    LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
+
+/// Returns the TLS settings for the servers of `config`, or `None` if it asks for clear text.
+///
+/// Fails if there is no authority to trust.
+pub(super) fn tls_config(
+    config: &LdapConfig,
+    disk: &dyn Disk,
+) -> Result<Option<Arc<ClientConfig>>, LoginError> {
+    if config.insecure_clear_text {
+        return Ok(None);
+    }
+
+    let (source, authorities) = match &config.ca_file {
+        Some(file) => (file.display().to_string(), read_certificates(disk, file)),
+        None => ("the system's store".into(), Ok(SYSTEM_AUTHORITIES.clone())),
+    };
+    match authorities.and_then(trusting) {
+        Ok(tls) => Ok(Some(Arc::new(tls))),
+        Err(error) => Err(LoginError::Unavailable(format!(
+            "cannot use the certificates in {source}: {error}; set `ca_file` to a PEM file that \
+             the master can read"
+        ))),
+    }
+}
+
+/// Connects to `url`, runs `operations` with the client, and closes the connection.
+///
+/// Fails if the operations or the connection fail, or if all of this takes longer than `timeout`.
+pub(super) async fn run<T, F: Future<Output = Result<T, LoginError>>>(
+    url: &LdapUrl,
+    tls: Option<Arc<ClientConfig>>,
+    timeout: Duration,
+    operations: impl FnOnce(ldap3::Ldap) -> F,
+) -> Result<T, LoginError> {
+    let exchange = async {
+        let (connection, client) = connect(url, tls)
+            .await
+            .map_err(|error| LoginError::Unavailable(format!("cannot connect: {error}")))?;
+
+        // The connection ends when the client is dropped. If it ends earlier, an operation fails.
+        match tokio::join!(operations(client), connection.drive()) {
+            (Err(LoginError::Unavailable(cause)), Err(error)) => {
+                Err(LoginError::Unavailable(format!("{cause} ({error})")))
+            }
+            (result, _) => result,
+        }
+    };
+
+    match tokio::time::timeout(timeout, panic::catch_async(Box::pin(exchange))).await {
+        Ok(Some(result)) => result,
+        Ok(None) => Err(LoginError::Unavailable("the response is malformed".into())),
+        Err(_) => Err(LoginError::Unavailable(format!("no response within {timeout:?}"))),
+    }
+}
+
+/// Opens a connection. With `tls`, it is encrypted and the server's certificate is verified.
+async fn connect(
+    url: &LdapUrl,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<(LdapConnAsync, ldap3::Ldap), LdapError> {
+    let mut stream = TcpStream::connect((url.address.host(), url.address.port())).await?;
+    stream.set_nodelay(true)?;
+    if tls.is_some() && !url.is_ldaps {
+        start_tls(&mut stream).await?;
+    }
+
+    let url = LdapUrl { is_ldaps: tls.is_some(), address: url.address.clone() };
+    let mut settings = LdapConnSettings::new().set_std_stream(StdStream::Tcp(stream.into_std()?));
+    if let Some(tls) = tls {
+        settings = settings.set_config(tls);
+    }
+    LdapConnAsync::with_settings(settings, &url.to_string()).await
+}
+
+/// Asks the server to expect a TLS handshake. Fails unless it agrees.
+async fn start_tls(stream: &mut TcpStream) -> io::Result<()> {
+    stream.write_all(START_TLS_REQUEST).await?;
+
+    // Read single bytes, so that everything after the response is left to TLS.
+    let mut response = Vec::new();
+    while response.len() < START_TLS_RESPONSE_BYTES_MAX {
+        response.push(stream.read_u8().await?);
+        match parse_tag(&response).map(|(_, message)| result_code(message)) {
+            Ok(Some(code)) if code == [0] => return Ok(()),
+            Err(error) if error.is_incomplete() => {}
+            Ok(_) | Err(_) => break,
+        }
+    }
+    Err(io::Error::other("the server does not accept StartTLS"))
+}
+
+/// Returns the bytes of the result code in `message`, or `None` if it is not an LDAP response.
+fn result_code(message: StructureTag) -> Option<Vec<u8>> {
+    let response = message.expect_constructed()?.into_iter().nth(1)?;
+    response.expect_constructed()?.into_iter().next()?.expect_primitive()
+}
+
+/// Reads the certificates of a PEM file.
+pub(crate) fn read_certificates(
+    disk: &dyn Disk,
+    file: &Path,
+) -> io::Result<Vec<CertificateDer<'static>>> {
+    let bytes = disk.read(file, CA_FILE_BYTES_MAX)?;
+    let bytes = bytes.ok_or_else(|| io::Error::other("the file does not exist"))?;
+    CertificateDer::pem_slice_iter(&bytes).map(|entry| entry.map_err(io::Error::other)).collect()
+}
+
+/// Returns TLS settings that trust only `authorities`. Fails if none of them is valid.
+fn trusting(authorities: Vec<CertificateDer<'static>>) -> io::Result<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities);
+    if roots.is_empty() {
+        return Err(io::Error::other("there is no valid certificate"));
+    }
+
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}

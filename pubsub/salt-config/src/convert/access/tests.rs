@@ -1,0 +1,186 @@
+//! Tests of what imported users may do, and of what is reported instead.
+
+use crate::tests::convert_files;
+use crate::{Conversion, Role};
+use saltern_wire::MinionId;
+use saltern_wire::access::{AccessRules, Grant, Identity, Provider};
+use saltern_wire::function::Invocation;
+use serde_json::json;
+
+fn convert(master: &str) -> Conversion {
+    convert_files(Role::Master, &[("master", master)])
+}
+
+/// Converts a configuration in which the PAM user `a` has the permissions `list`.
+fn convert_list(list: &str) -> Conversion {
+    convert(&format!("external_auth: {{pam: {{a: [{list}]}}}}"))
+}
+
+/// Returns the grant that the written file gives to a member of the group `web`.
+fn grant_of(conversion: &Conversion, provider: Provider, user: &str) -> Option<Grant> {
+    let rules = AccessRules::from_yaml(&conversion.access.to_yaml()).unwrap();
+    rules.grant_for(&Identity { provider, user: user.into(), groups: ["web".into()].into() })
+}
+
+/// Returns whether the PAM user `user` may run `job`: a minion, a function and its arguments.
+fn may_run(conversion: &Conversion, user: &str, job: &str) -> bool {
+    let words: Vec<String> = job.split(' ').map(Into::into).collect();
+    let minion = MinionId::new(&words[0]).unwrap();
+    let call = Invocation::from_words(&words[1], &words[2..]).unwrap();
+    grant_of(conversion, Provider::Pam, user)
+        .is_some_and(|grant| grant.may_run(user, &call, [Some(&minion)].into_iter()).is_ok())
+}
+
+fn losses(conversion: &Conversion) -> String {
+    conversion.unsupported().map(|finding| finding.to_string() + "\n").collect()
+}
+
+#[test]
+fn functions_targets_and_arguments_keep_their_limits() {
+    let pair = "{'web*': [test.*]}, {'db*': cmd.run}";
+    let dry_run = "'*': [state.apply: {args: [null], kwargs: {test: 'True'}}]";
+    for (list, allowed, refused) in [
+        ("cmd.run", "web cmd.run_all id", "web cmd.shell id"),
+        (r"'^cmd\.run$'", "web cmd.run id", "web cmd.run_all id"),
+        (pair, "db cmd.run id", "web cmd.run id"),
+        (pair, "web test.ping", "db test.ping"),
+        ("'L@a,b or E@db.+': ['.*']", "db1 test.ping", "ab test.ping"),
+        ("'*': [cmd.run: [args: [id], args: [df]]]", "web cmd.run df", "web cmd.run ls"),
+        ("'*': [test.*, test.echo: {args: [a]}]", "web test.echo b", "web cmd.run a"),
+        (dry_run, "web state.apply a test=True", "web state.apply a"),
+        (dry_run, "web state.apply b test=True", "web state.apply test=True"),
+    ] {
+        let conversion = convert_list(list);
+
+        assert_eq!(losses(&conversion), "", "{list}");
+        assert!(may_run(&conversion, "a", allowed), "{list}: {allowed}");
+        assert!(!may_run(&conversion, "a", refused), "{list}: {refused}");
+    }
+}
+
+#[test]
+fn an_entry_that_rules_cannot_express_gives_nothing_and_is_named() {
+    for (list, expected) in [
+        ("'*'", "\"*\" has no glob"),
+        ("'(?!cmd).*'", "\"(?!cmd).*\" has no glob"),
+        ("'G@os:Debian': [test.ping]", "pam:a:G@os:Debian:test.ping`: it was left out"),
+        ("'* and not db': [test.ping]", "is not a list of globs"),
+        ("'L@*': [test.ping]", "is not a list of globs"),
+        ("{a: [test.ping], b: [test.ping]}", "it is malformed"),
+        ("cmd.run: {args: [id]}", "its arguments are malformed"),
+        ("'*': [state.apply: {args: ['[a-z]*']}]", "would allow more than in Salt"),
+        ("'*': [cmd.run: {args: ['[^;&&|]+']}]", "would allow more than in Salt"),
+        ("'*': [cmd.run: {args: ['(?!rm).+']}]", "look-ahead"),
+        ("'@*'", "the name of a module"),
+        ("'@runner': [state.orch: {args: [web]}]", "arguments of a runner cannot be limited"),
+        ("'@wheel': [key.accept]", "can only be allowed together; add `keys`"),
+        ("'@manage'", "add a rule with `role: viewer`"),
+    ] {
+        let conversion = convert_list(list);
+
+        assert_eq!(conversion.access.rules, [], "{list}");
+        assert!(losses(&conversion).contains(expected), "{list}: {}", losses(&conversion));
+    }
+}
+
+#[test]
+fn runners_wheel_functions_and_jobs_are_separate_permissions() {
+    let grant = |list| grant_of(&convert_list(list), Provider::Pam, "a").unwrap();
+
+    assert!(grant("'.*'").master_permissions().is_empty());
+    assert_eq!(grant("'@wheel'").master_permissions(), ["keys:*"]);
+    assert_eq!(grant("'@state': [orch]").master_permissions(), ["runners:state.orch*"]);
+    assert!(grant("'@runner'").keys.is_empty() && grant("'@runner'").runners == ["*"]);
+    assert!(!may_run(&convert_list("'@runner', '@wheel', '@test'"), "a", "web test.ping"));
+
+    assert_eq!(grant("'@jobs'"), Grant::viewer());
+    assert!(convert_list("'@jobs'").security_warnings.concat().contains("the audit log: pam:a."));
+}
+
+#[test]
+fn the_list_for_all_users_does_not_widen_that_of_a_named_user() {
+    let master = "external_auth: {pam: {'*': [test.ping, cmd.run], a: [test.ping], web%: [pkg.*]}}";
+
+    let strict = convert(master);
+    let permissive = convert(&format!("{master}\npermissive_acl: true"));
+
+    assert!(may_run(&strict, "b", "web test.ping") && may_run(&strict, "a", "web pkg.upgrade"));
+    assert!(!may_run(&strict, "a", "web cmd.run id"));
+    assert!(losses(&strict).contains("Salt withholds it from \"a\""));
+    assert!(may_run(&permissive, "a", "web cmd.run id"));
+}
+
+#[test]
+fn nothing_on_the_blacklist_is_allowed() {
+    for entry in ["cmd.run", "cmd.*", "'*.run'", "'pkg.*|cmd.*'", "'cmdx?.run'", "'(?i)CMD.RUN'"] {
+        let conversion = convert(&format!(
+            "external_auth: {{pam: {{a: ['.*', cm, cmd.run$, test.ping$]}}}}\n\
+             publisher_acl: {{'dev.*': [test.ping], 'ops.*': ['@jobs']}}\n\
+             publisher_acl_blacklist: {{modules: [{entry}], users: [dev2]}}"
+        ));
+
+        assert!(!may_run(&conversion, "a", "web cmd.run id"), "{entry}");
+        assert!(may_run(&conversion, "a", "web test.ping") || !entry.starts_with("cmd"));
+        assert_eq!(grant_of(&conversion, Provider::Local, "dev2"), None);
+        assert!(grant_of(&conversion, Provider::Local, "ops1").is_some());
+    }
+}
+
+#[test]
+fn a_directory_is_searched_as_in_salt() {
+    let common = "external_auth: {ldap: {a: [test.ping]}}\nauth.ldap.basedn: dc=a\n";
+    let search = "auth.ldap.binddn: cn=s\nauth.ldap.bindpw: not-a-real-password\n\
+                  auth.ldap.filter: cn={{ username }}\n";
+    let direct = "auth.ldap.binddn: '{{username}}@a'\nauth.ldap.activedirectory: true\n\
+                  auth.ldap.groupclass: group\nauth.ldap.uri: ldaps://a ldaps://b";
+
+    let conversion = convert(&format!("{common}{search}"));
+    assert_eq!(
+        conversion.keys["auth_ldap"],
+        json!({
+            "urls": ["ldap://localhost:389"],
+            "insecure_clear_text": true,
+            "base_dn": "dc=a",
+            "bind_dn": "cn=s",
+            "bind_password_file": "/etc/saltern/ldap-password",
+            "user_attribute": "cn",
+            "user_filter": "(cn={user})",
+            "group_base_dn": "ou=Groups,dc=a",
+            "group_filter": "(&(memberUid={user})(objectClass=posixGroup))",
+        })
+    );
+    assert!(conversion.security_warnings.concat().contains("insecure_clear_text"));
+    assert!(!format!("{conversion:?}").contains("not-a-real"));
+
+    assert_eq!(
+        convert(&format!("{common}{direct}")).keys["auth_ldap"],
+        json!({
+            "urls": ["ldaps://a", "ldaps://b"],
+            "base_dn": "dc=a",
+            "user_attribute": "sAMAccountName",
+            "user_bind_dn": "{user}@a",
+            "group_base_dn": "dc=a",
+            "group_filter": "(&(member={dn})(objectClass=group))",
+        })
+    );
+    assert!(
+        !convert(&format!("{common}{search}auth.ldap.scope: 1")).keys.contains_key("auth_ldap")
+    );
+}
+
+#[test]
+fn salt_api_serves_only_the_enabled_clients_and_known_providers() {
+    let api = "rest_cherrypy: {port: 8001, thread_pool: 5, root_prefix: /a}\ntoken_expire: 600\n\
+               external_auth: {auto: {a: ['.*']}, pam: {'a*': ['.*']}}\n";
+
+    let conversion = convert(&format!("{api}netapi_enable_clients: [local, ssh]"));
+
+    let expected = json!({"host": "0.0.0.0", "port": 8001, "clients": ["local"]});
+    assert_eq!(conversion.keys["salt_api"], expected);
+    assert_eq!(conversion.keys["auth_pam"], json!({"service": "login"}));
+    assert_eq!(conversion.access, AccessRules { token_expire_ms: 600_000, rules: Vec::new() });
+    for name in ["auth:auto`", "pam:a*`", "clients:ssh`", "cherrypy:root_prefix`"] {
+        assert!(losses(&conversion).contains(name), "{name}");
+    }
+    assert!(!convert(api).keys.contains_key("salt_api"));
+}
