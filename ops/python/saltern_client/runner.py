@@ -1,0 +1,102 @@
+"""`salt.runner.RunnerClient`, which calls runners on the masters."""
+import json
+import logging
+import re
+import time
+import uuid
+
+from . import config
+from ._api import PAUSE_SECONDS, Api
+from ._arguments import WRITTEN_KEYWORD, refuse, split
+from .exceptions import SaltClientTimeout, SaltInvocationError, SaltRunnerError
+
+log = logging.getLogger(__name__)
+
+CONSTANTS = {
+    "true": True, "yes": True, "on": True, "false": False, "no": False, "off": False,
+    "none": None, "null": None,
+}
+# A job id has 20 digits, and stays text.
+NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]+)?")
+# The keys of a call with which Salt authenticates or dispatches it.
+RESERVED_KEYS = ("eauth", "username", "password", "token", "client")
+
+
+class RunnerClient:
+    """A client of the masters in SALTERN_SERVER, or else of the master on this machine."""
+
+    def __init__(self, opts=None):
+        self.opts = config.with_defaults(opts)
+        self._api = Api()
+
+    def cmd(self, fun, arg=None, pub_data=None, kwarg=None, print_event=False, full_return=False):
+        """Calls the runner `fun`, waits for it, and returns its result."""
+        refuse({"pub_data": pub_data or None}, pub_data=None)
+        refuse({"print_event": print_event}, print_event=False)
+        result = self._run(_call(fun, arg, kwarg), None)
+        return result if full_return else result["return"]
+
+    def cmd_sync(self, low, timeout=None):
+        """Works like `cmd` for a dict with `fun`, and with `arg`, `kwarg` or plain keywords."""
+        keywords = dict(low)
+        refuse({key: low[key] for key in RESERVED_KEYS if key in low})
+        fun = keywords.pop("fun")
+        arg = keywords.pop("arg", None)
+        keywords.update(keywords.pop("kwarg", None) or {})
+        return self._run(_call(fun, arg, keywords), timeout)["return"]
+
+    def _run(self, call, timeout):
+        # Repeating the request with its id waits for the call that it has started.
+        request_id = uuid.uuid4().hex
+        started = time.monotonic()
+        while (response := self._api.post("/v1/runners", call, request_id))["running"]:
+            if timeout is not None and time.monotonic() - started >= timeout:
+                raise SaltClientTimeout(
+                    f"{call['function']} is still running after {timeout} s; get its result with "
+                    f"`salt-run jobs.lookup_jid {response['jid']}`"
+                )
+            time.sleep(PAUSE_SECONDS)
+
+        result = {"fun": f"runner.{call['function']}", "jid": response.get("jid"), "success": True}
+        while True:
+            if response.get("errors") and response["value"] is None:
+                raise SaltRunnerError("\n".join(response["errors"]))
+            for message in response.get("warnings", []) + response.get("errors", []):
+                log.warning("%s", message)
+
+            result["return"] = _merge(result.get("return"), response["value"])
+            result["success"] &= response["retcode"] == 0
+            if not response.get("next"):
+                return result
+            response = self._api.post("/v1/runners", response["next"])
+
+
+def _call(fun, arg, kwarg):
+    """Builds the body of `POST /v1/runners`. As in Salt, the texts in `arg` are parsed."""
+    items, keywords = split(arg, kwarg)
+    arguments = []
+    for item in items:
+        if not isinstance(item, str):
+            arguments.append(item)
+        elif written := WRITTEN_KEYWORD.match(item):
+            keywords.setdefault(written[1], _parse(written[2]))
+        else:
+            arguments.append(_parse(item))
+    return {"function": fun, "arguments": arguments, "keywords": keywords}
+
+
+def _parse(text):
+    """Parses a constant, a number or JSON, and keeps plain text. Raises for other YAML."""
+    if not NUMBER.fullmatch(text) and not text.startswith(("{", "[", '"', "'")):
+        return CONSTANTS.get(text.lower(), text)
+    try:
+        return json.loads(text)
+    except ValueError:
+        raise SaltInvocationError(f"{text!r} in `arg` is not JSON; pass it in `kwarg`") from None
+
+
+def _merge(value, page):
+    """Returns `value` with the next `page` of a job's returns merged into it."""
+    if not (isinstance(value, dict) and isinstance(page, dict)):
+        return page
+    return {**value, **{key: _merge(value.get(key), entry) for key, entry in page.items()}}
