@@ -1,0 +1,4 @@
+//! The tests that are too slow for every commit.
+
+mod pam;
+mod recording;
