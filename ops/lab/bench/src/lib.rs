@@ -10,11 +10,13 @@
 //!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
 //!   automation ── `ops/bench automation`: the reactor, schedules, orchestrations and more
 //!   ssh    ── `ops/bench ssh`: a host without an agent
+//!   api    ── `ops/bench api`: requests through salt-api
 //! ```
 //!
 //! Every figure is measured in the current run and printed with the machine's load average. The
 //! benchmarks are not tests: a slow machine produces large numbers, not failures.
 
+pub mod api;
 pub mod automation;
 pub mod figure;
 pub mod fleet;
@@ -72,6 +74,8 @@ pub enum Benchmark {
     Automation(automation::Arguments),
     /// The processor time of salt-ssh on a host without an agent; needs root
     Ssh(ssh::Arguments),
+    /// The rate and latency of test.ping requests through salt-api
+    Api(api::Arguments),
 }
 
 /// The output format of measurements.
@@ -100,6 +104,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(Benchmark::Links(arguments)) => return links::run(arguments).await,
         Some(Benchmark::Automation(arguments)) => return automation::run(arguments).await,
         Some(Benchmark::Ssh(arguments)) => return ssh::run(arguments).await,
+        Some(Benchmark::Api(arguments)) => return api::run(arguments).await,
         None => {}
     }
 
