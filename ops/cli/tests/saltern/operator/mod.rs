@@ -305,11 +305,11 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         run_in("table")?;
     }
 
-    // Every published schema must have been used.
+    // Every published schema must have been used, except for those that need a cloud minion.
     for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
-        let is_covered =
-            commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
+        let is_covered = name.starts_with("machine-")
+            || commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
         anyhow::ensure!(is_covered, "no command's output was validated against {name}");
     }
 
