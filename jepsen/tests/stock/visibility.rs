@@ -76,7 +76,8 @@ async fn check_the_commands(fleet: &StockFleet) -> anyhow::Result<()> {
 
     let findings = doctor(fleet)?;
     let about_web: Vec<&str> = findings.lines().filter(|line| line.contains(" web")).collect();
-    let expected = "warn   web: stock minions: the configuration lacks the recommended cache_jobs";
+    let expected = "warn   web: stock minions: the configuration lacks the recommended \
+                    cache_jobs, state_queue";
     ensure!(about_web == [expected], "{findings}");
     Ok(())
 }
