@@ -115,7 +115,7 @@ impl Delivery {
         let bytes_of = |item: &QueuedOutcome| match &item.source {
             OutcomeLocation::Disk => 0,
             OutcomeLocation::Memory(parts) => {
-                parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum()
+                parts.iter().map(|part| part.weight() + RETURN_PART_OVERHEAD_BYTES).sum()
             }
         };
         self.items.values().map(bytes_of).sum()
@@ -179,7 +179,7 @@ impl Delivery {
             let total_parts = outcome_parts[0].parts;
             let mut parts_taken = 0;
             for part in outcome_parts.into_iter().skip(usize::from(item.next_part)) {
-                let bytes = part.body.len() + RETURN_PART_OVERHEAD_BYTES;
+                let bytes = part.weight() + RETURN_PART_OVERHEAD_BYTES;
                 if flight.bytes + bytes > bytes_max || parts.len() >= CALL_PARTS_MAX {
                     self.has_backlog = true;
                     break;
@@ -364,7 +364,7 @@ mod tests {
         let (parts, flight) = delivery.next_call(200_000, load_nothing).expect("now it fits");
         assert_eq!(
             flight.bytes,
-            parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum::<usize>()
+            parts.iter().map(|part| part.weight() + RETURN_PART_OVERHEAD_BYTES).sum::<usize>()
         );
         assert!(!delivery.has_backlog(), "an unreadable outcome is not a backlog");
     }

@@ -108,7 +108,7 @@ fn fuzz_outbox_file() {
         let mut outbox = Outbox::open(disk.clone(), "/outbox".into()).expect("opens");
         let parts = outbox.load(jid(1)).expect("read");
         let body: Vec<u8> = parts.iter().flat_map(|part| part.body.clone()).collect();
-        let outcome: Outcome = decode(&body).expect("whatever is sent is an outcome");
+        let outcome = Outcome::from_body(&body).expect("whatever is sent is an outcome");
         assert_eq!(outbox.load(jid(1)).expect("read"), parts, "the same each time");
         let aside = disk.read(&path.with_extension("aside"), 1 << 20).expect("read");
         assert!(aside.as_deref().is_none_or(|aside| aside == bytes), "kept as it was");

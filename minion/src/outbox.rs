@@ -10,9 +10,9 @@
 //! An outcome that the masters reject permanently, or that is corrupt on disk, is renamed to
 //! `JID.aside` for an operator and never deleted.
 
-use saltern_wire::codec::{decode, encode};
+use saltern_wire::codec::encode;
 use saltern_wire::io::Disk;
-use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, Unexpanded, body_weight};
 use saltern_wire::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
 use saltern_wire::{JobId, Value, fault_point};
 use std::collections::BTreeMap;
@@ -47,10 +47,7 @@ pub fn write(
     jid: JobId,
     outcome: &Outcome,
 ) -> Result<(), OutboxError> {
-    let mut body = encode(outcome);
-    if body.len() > RETURN_BYTES_MAX {
-        body = encode(&outcome.reduced(body.len()));
-    }
+    let body = outcome.to_body().unwrap_or_else(|error| encode(&outcome.reduced(error.len)));
 
     let mut bytes = blake3::hash(&body).as_bytes().to_vec();
     bytes.extend_from_slice(&body);
@@ -69,7 +66,8 @@ pub fn write(
 pub struct Outbox {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// The length of each job's outcome file, in bytes.
+    /// The length of each job's outcome file, in bytes. A packed state run counts with its
+    /// [`body_weight`], as it does for flow control.
     files: BTreeMap<JobId, u64>,
     /// The sum of the lengths in `files`.
     bytes: u64,
@@ -101,8 +99,11 @@ impl Outbox {
         let read =
             self.disk.read(&path, FILE_BYTES_MAX).map_err(|source| OutboxError { path, source })?;
         let Some(bytes) = read else { return Ok(false) };
-        self.files.insert(jid, bytes.len() as u64);
-        self.bytes += bytes.len() as u64;
+
+        let (digest, body) = bytes.split_at(bytes.len().min(DIGEST_BYTES as usize));
+        let weight = (digest.len() + body_weight(body)) as u64;
+        self.files.insert(jid, weight);
+        self.bytes += weight;
         Ok(true)
     }
 
@@ -225,7 +226,10 @@ fn parts_of(jid: JobId, bytes: &[u8]) -> Option<Vec<ReturnPart>> {
     if blake3::hash(body).as_bytes() != digest {
         return None;
     }
-    ReturnPart::split(jid, &decode::<Outcome>(body).ok()?).ok()
+
+    // The stored bytes are sent as they are, so the digest survives an upgrade of the compressor.
+    Unexpanded::decode(body).ok()?;
+    Some(ReturnPart::split_body(jid, body))
 }
 
 #[cfg(test)]
@@ -250,7 +254,7 @@ mod tests {
 
     fn join_parts(parts: &[ReturnPart]) -> Outcome {
         let body: Vec<u8> = parts.iter().flat_map(|part| part.body.clone()).collect();
-        decode(&body).expect("an outcome")
+        Outcome::from_body(&body).expect("an outcome")
     }
 
     #[test]
@@ -273,6 +277,21 @@ mod tests {
             (again.jobs().collect::<Vec<_>>(), again.bytes()),
             (vec![jid(2)], outbox.bytes())
         );
+    }
+
+    #[test]
+    fn a_packed_state_run_asks_for_as_much_credit_as_it_is_charged() {
+        let entry = serde_json::json!({"result": true, "comment": "x".repeat(999), "changes": {}});
+        let results = (0..20).map(|n| (format!("test_|-{n}_|-{n}_|-nop"), entry.clone()));
+        let run = Outcome { value: results.collect(), ..outcome("") };
+        let mut outbox = Outbox::open(Arc::new(MemoryDisk::default()), "/o".into()).expect("opens");
+
+        outbox.put(jid(1), &run).expect("written");
+
+        let parts = outbox.load(jid(1)).expect("read");
+        assert_eq!(join_parts(&parts), run);
+        assert!(parts[0].weight() > parts[0].body.len());
+        assert_eq!(outbox.bytes(), parts[0].weight() as u64 + DIGEST_BYTES);
     }
 
     #[test]

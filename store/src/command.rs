@@ -25,7 +25,7 @@ use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
-use saltern_wire::settings::Settings;
+use saltern_wire::settings::{ChangedSettings, Settings};
 use saltern_wire::{
     ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
 };
@@ -207,6 +207,13 @@ pub enum MinionCommand {
         run: JobId,
         /// The job, signed by the master that received the report.
         job: Signed<Job>,
+    },
+    /// Replaces the answers that a host gave to the templates of its last highstate.
+    TemplateAnswers {
+        /// The minion that recorded the answers.
+        minion: Ordinal,
+        /// The complete record.
+        answers: Box<saltern_wire::template_answers::TemplateAnswers>,
     },
 }
 
@@ -709,7 +716,7 @@ impl LoginOwner {
     }
 }
 
-/// The public part of the secret of a new login.
+/// The id and the public key of a new login. Its secret never enters the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginKey {
     /// The id of the login.
@@ -839,8 +846,12 @@ pub enum Effect {
     /// A complete return was recorded for the first time, or replaced the status `expired` or
     /// `unreachable`.
     Returned {
-        /// The recorded return.
-        record: Box<saltern_wire::job::ReturnRecord>,
+        /// The job's id.
+        jid: JobId,
+        /// The minion's ordinal.
+        ordinal: Ordinal,
+        /// The recorded return, or `None` for a packed state run, which is read from the tables.
+        record: Option<Box<saltern_wire::job::ReturnRecord>>,
     },
     /// A minion's part in a job ended without a return, for example because the job expired.
     Settled {
@@ -893,8 +904,8 @@ pub enum Effect {
     },
     /// A setting changed.
     Settings {
-        /// All settings, after the change.
-        settings: Box<Settings>,
+        /// The settings that changed, with their new values.
+        changed: ChangedSettings,
     },
     /// An environment of files or pillar changed.
     Files {

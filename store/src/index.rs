@@ -171,7 +171,7 @@ pub(crate) struct Index {
     /// The last applied Raft membership, as the caller encoded it.
     pub(crate) membership: Option<Vec<u8>>,
     pub(crate) time: LogicalTime,
-    pub(crate) settings: Settings,
+    pub(crate) settings: Arc<Settings>,
     pub(crate) ca: Option<CaRow>,
     pub(crate) master_list: Option<Signed<MasterList>>,
     pub(crate) next_ordinal: u32,
@@ -246,7 +246,7 @@ impl Index {
             position: meta::bytes(kv, meta::POSITION)?,
             membership: meta::bytes(kv, meta::MEMBERSHIP)?,
             time: LogicalTime::from_unix_micros(number_or(meta::TIME, 0)?),
-            settings: meta::settings(kv)?,
+            settings: Arc::new(meta::settings(kv)?),
             ca: meta::ca(kv)?,
             master_list: meta::master_list(kv)?,
             next_ordinal,

@@ -48,6 +48,7 @@ mod fuzz;
 pub mod gateway;
 mod health;
 mod index;
+mod job_catalog;
 pub mod kv;
 pub mod log;
 mod machine;

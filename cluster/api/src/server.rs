@@ -2,10 +2,11 @@
 
 use crate::download;
 use crate::http::serve::serve_tcp;
-use crate::http::{ConnectionContext, serve_plain, serve_tls, serve_unix};
+use crate::http::{Caller, ConnectionContext, HttpError, serve_plain, serve_tls, serve_unix};
 use crate::routes::statistics::refresh_summaries;
 use crate::routes::{Api, router};
 use axum::Router;
+use axum::http::Extensions;
 use axum::middleware::map_response;
 use axum::response::Response;
 use saltern_consensus::pki::browser::WebCertificate;
@@ -14,6 +15,7 @@ use saltern_consensus::replica::Replica;
 use saltern_node::Node;
 use saltern_pubsub::congestion::Congestion;
 use saltern_pubsub::zmq::{HttpConnection, Violations};
+use saltern_wire::api::ApiErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
@@ -100,6 +102,14 @@ pub fn serve_salt_api(
     let context = ConnectionContext::new(counted, rejections, node.stopping().clone());
     let tasks = node.tasks();
     tasks.spawn(serve_tcp(tcp, congestion, tls.map(Arc::new), context, tasks.clone()));
+}
+
+/// Counts a request without a token on `connection` like a failed authentication. Returns whether
+/// the client's address is still within the limit on those.
+pub fn admit_anonymous(api: &Api, connection: &Extensions) -> bool {
+    let anonymous = Err(HttpError::new(ApiErrorCode::Denied, String::new()));
+    let counted = api.authenticator().limit_rate(connection.get::<Caller>().copied(), anonymous);
+    !counted.is_err_and(|error| error.0.code == ApiErrorCode::Busy)
 }
 
 /// Passes the ZMTP proxy's violations to the rejection log: which peers it refused or disconnected,

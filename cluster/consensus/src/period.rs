@@ -10,7 +10,12 @@ pub const IDLE: Duration = Duration::from_millis(500);
 /// Returns the time until the monotonic `clock` reaches the next multiple of `period`. The result
 /// is at most `period`.
 pub fn until_next(clock: &dyn Clock, period: Duration) -> Duration {
-    let elapsed_micros = clock.monotonic().as_micros() % period.as_micros().max(1);
+    until_multiple(clock.monotonic(), period)
+}
+
+/// Returns the time from `time` to the next multiple of `period`. The result is at most `period`.
+pub fn until_multiple(time: Duration, period: Duration) -> Duration {
+    let elapsed_micros = time.as_micros() % period.as_micros().max(1);
     period - Duration::from_micros(elapsed_micros as u64)
 }
 

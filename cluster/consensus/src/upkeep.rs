@@ -36,9 +36,13 @@ pub async fn run_log_compaction(consensus: Consensus) {
 }
 
 /// Runs the background task that frees disk space which the tables, the log and the snapshots no
-/// longer need. Never returns.
+/// longer need. It also fills the catalog of jobs. Never returns.
 pub async fn run_space_reclamation(consensus: Consensus) {
     loop {
+        if let Err(error) = fill_job_catalog(&consensus).await {
+            tracing::debug!(%error, "cannot read the stored jobs to speed up searches; retrying");
+        }
+
         tokio::time::sleep(RECLAIM_INTERVAL).await;
         if let Err(error) = reclaim(&consensus).await {
             tracing::warn!(%error, "cannot reclaim unused disk space in the data directory; \
@@ -46,6 +50,20 @@ pub async fn run_space_reclamation(consensus: Consensus) {
                                     space");
         }
     }
+}
+
+/// Reads the stored jobs into the catalog that speeds up searches. There is work only after a start
+/// and after a snapshot was installed. Log entries are applied between two pages.
+async fn fill_job_catalog(consensus: &Consensus) -> Result<(), StoreError> {
+    let machine = consensus.group().machine();
+    while machine.tables().can_fill_job_catalog() {
+        let tables = std::sync::Arc::clone(machine.tables());
+        let Ok(filled) = machine.disk_work().run(move || tables.fill_job_catalog()).await else {
+            break;
+        };
+        filled?;
+    }
+    Ok(())
 }
 
 /// Frees the disk space of deleted jobs and purged log entries. Takes a new snapshot if the stored

@@ -5,10 +5,15 @@ use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::inbox::to_call_result;
 use saltern_store::command::{Command, Reply};
 use saltern_store::gateway::{Claim, GatewayCommand};
+use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 /// The maximum number of claims in one log entry.
 const BATCH_MAX: usize = 1024;
+
+/// The time for which a claim waits for others. A job is offered to its minions at the same moment,
+/// so their claims can share one log entry.
+const LINGER: Duration = Duration::from_millis(2);
 
 /// A claim, and the channel that gets whether it has won.
 type Waiting = (Claim, oneshot::Sender<bool>);
@@ -41,7 +46,9 @@ impl Claims {
         loop {
             batch.retain(|(_, sender): &Waiting| !sender.is_closed());
             if batch.is_empty() {
-                receiver.recv_many(&mut batch, BATCH_MAX).await;
+                batch.extend(receiver.recv().await);
+                tokio::time::sleep(LINGER).await;
+                batch.extend(std::iter::from_fn(|| receiver.try_recv().ok()).take(BATCH_MAX - 1));
                 continue;
             }
 

@@ -85,13 +85,16 @@ pub fn plan_change(
     };
     let mut commands = vec![set(name, value.clone())];
 
+    // Only these settings must also fit the current masters.
+    if !matches!(name, "timing" | "profile" | "preferred_region") {
+        return Ok(commands);
+    }
     let Some(master_list) =
         consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok())
     else {
         return Ok(commands);
     };
 
-    // Some settings must also fit the current masters.
     match name {
         // `timing` is the set of Raft timeouts in effect. It is derived from `profile`.
         "timing" => {

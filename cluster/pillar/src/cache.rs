@@ -5,6 +5,8 @@
 
 use crate::error::RenderError;
 use crate::snapshot::{Revisions, Snapshot};
+use lru::LruCache;
+use parking_lot::Mutex;
 use saltern_wire::MinionId;
 use saltern_wire::files::ObjectId;
 use std::collections::{BTreeMap, VecDeque};
@@ -20,8 +22,8 @@ const CACHE_BYTES_MAX: usize = 256 << 20;
 /// revisions of the pillar tree.
 const ENTRIES_PER_MINION_MAX: usize = 8;
 
-/// The age at which a cached pillar is dropped when a newer one is added for the same minion. It is
-/// longer than the transfer of a pillar to the minion takes.
+/// The age at which a cached pillar is dropped when a newer one supersedes it. It is longer than
+/// the transfer of a pillar to the minion takes.
 const SUPERSEDED_RETENTION: Duration = Duration::from_secs(300);
 
 /// The estimated memory for recording that a cached pillar read one file, in bytes, not counting
@@ -37,9 +39,13 @@ pub(crate) struct Reads {
     pub files: BTreeMap<(String, String), Option<ObjectId>>,
     /// The digest of each environment's file list, if the rendering has listed its files.
     pub lists: BTreeMap<String, blake3::Hash>,
+    /// Whether any environment had `git_pillar` repositories. The first one adds a top file.
+    pub has_repositories: bool,
     /// Whether the rendering used a source whose changes cannot be tracked: a clock, a command, a
     /// server or the mine.
     pub volatile: bool,
+    /// Whether the rendering decrypted a value or a file.
+    pub has_decrypted: bool,
 }
 
 /// Returns a digest of a list of file paths.
@@ -62,8 +68,11 @@ pub(crate) struct CacheEntry {
     pub result: Result<Arc<EncodedPillar>, RenderError>,
     /// A digest of the rendering's inputs, such as the minion's grains.
     pub inputs: blake3::Hash,
-    /// The revision of each pillar environment that was rendered.
-    pub revisions: Revisions,
+    /// A digest of the inputs that a call chooses, such as `pillarenv`. A call with other arguments
+    /// does not supersede the pillar of the minion's regular highstate.
+    pub arguments: blake3::Hash,
+    /// The revision of each pillar environment for which the entry was last found to be valid.
+    pub revisions: Mutex<Revisions>,
     pub reads: Reads,
     /// The id of the minion's request that caused the rendering, if any.
     pub request_id: Option<u64>,
@@ -78,18 +87,37 @@ impl CacheEntry {
     /// valid for other revisions of the same environments, if every file and file list that it read
     /// is unchanged.
     pub(crate) fn is_valid_for(&self, snapshot: &Snapshot) -> bool {
-        let Reads { files, lists, .. } = &self.reads;
-        self.revisions == snapshot.revisions
-            || self.result.is_ok()
-                && self.revisions.keys().eq(snapshot.revisions.keys())
-                && files.iter().all(|((environment, path), id)| {
-                    snapshot.fingerprint(environment, path).is_ok_and(|current| current == *id)
-                })
-                && lists.iter().all(|(environment, digest)| {
-                    snapshot
-                        .all_paths(environment)
-                        .is_ok_and(|current| digest_of(&current) == *digest)
-                })
+        if self.is_known_valid_for(snapshot) {
+            return true;
+        }
+
+        let Reads { files, lists, has_repositories, .. } = &self.reads;
+        let has_same_environments = self.revisions.lock().keys().eq(snapshot.revisions.keys());
+        let is_valid = self.result.is_ok()
+            && has_same_environments
+            && *has_repositories == snapshot.parts().next().is_some()
+            && files.iter().all(|((environment, path), id)| {
+                snapshot.fingerprint(environment, path).is_ok_and(|current| current == *id)
+            })
+            && lists.iter().all(|(environment, digest)| {
+                snapshot.all_paths(environment).is_ok_and(|current| digest_of(&current) == *digest)
+            });
+        if is_valid {
+            self.revisions.lock().clone_from(&snapshot.revisions);
+        }
+        is_valid
+    }
+
+    /// Returns whether [`Self::is_valid_for`] holds without reading any file.
+    pub(crate) fn is_known_valid_for(&self, snapshot: &Snapshot) -> bool {
+        *self.revisions.lock() == snapshot.revisions
+    }
+
+    /// Returns whether this entry is no longer needed once the `newer` one is cached.
+    fn is_superseded_by(&self, newer: &Self) -> bool {
+        let is_single_use = self.result.is_err() || self.reads.volatile;
+        (is_single_use || self.arguments == newer.arguments)
+            && newer.created_at >= self.created_at + SUPERSEDED_RETENTION
     }
 
     /// Estimates the memory that this entry uses, in bytes.
@@ -106,46 +134,47 @@ impl CacheEntry {
     }
 }
 
-/// A size-limited cache of rendered pillars. When it is full, the oldest entry is evicted first.
-#[derive(Default)]
+/// A size-limited cache of rendered pillars. When it is full, it evicts the entries of the minion
+/// that has not used it for the longest time.
 pub(crate) struct Cache {
-    /// The entries of each minion, newest first. No list is empty.
-    entries: BTreeMap<MinionId, VecDeque<Arc<CacheEntry>>>,
+    /// The entries of each minion, newest first.
+    entries: LruCache<MinionId, VecDeque<Arc<CacheEntry>>>,
     bytes: usize,
+    bytes_max: usize,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        Self { entries: LruCache::unbounded(), bytes: 0, bytes_max: CACHE_BYTES_MAX }
+    }
 }
 
 impl Cache {
     /// Returns the cached entries of `minion`, newest first.
-    pub(crate) fn get(&self, minion: &MinionId) -> VecDeque<Arc<CacheEntry>> {
+    pub(crate) fn get(&mut self, minion: &MinionId) -> VecDeque<Arc<CacheEntry>> {
         self.entries.get(minion).cloned().unwrap_or_default()
     }
 
     /// Adds `entry` as the newest of `minion`, and evicts old entries to stay within the limits.
     pub(crate) fn put(&mut self, minion: &MinionId, entry: CacheEntry) {
-        let minion_entries = self.entries.entry(minion.clone()).or_default();
-        let retained = minion_entries
-            .iter()
-            .take(ENTRIES_PER_MINION_MAX - 1)
-            .take_while(|old| entry.created_at < old.created_at + SUPERSEDED_RETENTION)
-            .count();
-        self.bytes -= minion_entries.drain(retained..).map(|old| old.bytes()).sum::<usize>();
-        self.bytes += entry.bytes();
+        let minion_entries = self.entries.get_or_insert_mut(minion.clone(), VecDeque::new);
+        self.bytes -= bytes_of(minion_entries);
+        minion_entries.retain(|old| !old.is_superseded_by(&entry));
         minion_entries.push_front(Arc::new(entry));
+        minion_entries.truncate(ENTRIES_PER_MINION_MAX);
+        self.bytes += bytes_of(minion_entries);
 
-        // Evict the oldest entries of all minions until the cache fits.
-        while self.bytes > CACHE_BYTES_MAX
-            && let Some((minion, minion_entries)) =
-                self.entries.iter_mut().min_by_key(|(_, minion_entries)| {
-                    minion_entries.back().map(|entry| entry.created_at)
-                })
+        while self.bytes > self.bytes_max
+            && let Some((_, evicted)) = self.entries.pop_lru()
         {
-            self.bytes -= minion_entries.pop_back().map_or(0, |entry| entry.bytes());
-            if minion_entries.is_empty() {
-                let minion = minion.clone();
-                self.entries.remove(&minion);
-            }
+            self.bytes -= bytes_of(&evicted);
         }
     }
+}
+
+/// Estimates the memory that `entries` use, in bytes.
+fn bytes_of(entries: &VecDeque<Arc<CacheEntry>>) -> usize {
+    entries.iter().map(|entry| entry.bytes()).sum()
 }
 
 #[cfg(test)]
@@ -163,7 +192,8 @@ mod tests {
         CacheEntry {
             result: Ok(Arc::new(rendered)),
             inputs: blake3::hash(b""),
-            revisions: Revisions::new(),
+            arguments: blake3::hash(b""),
+            revisions: Mutex::default(),
             reads: Reads::default(),
             request_id: None,
             created_at,
@@ -171,7 +201,7 @@ mod tests {
     }
 
     fn times(cache: &Cache, minion: &MinionId) -> Vec<Duration> {
-        cache.get(minion).iter().map(|entry| entry.created_at).collect()
+        cache.entries.peek(minion).into_iter().flatten().map(|entry| entry.created_at).collect()
     }
 
     #[test]
@@ -187,6 +217,19 @@ mod tests {
         let newest: Vec<_> = made.into_iter().rev().take(ENTRIES_PER_MINION_MAX).collect();
         assert_eq!(times(&cache, &minion), newest);
         assert_eq!(cache.bytes, 10 * ENTRIES_PER_MINION_MAX);
+    }
+
+    #[test]
+    fn a_full_cache_evicts_the_minion_that_has_not_used_it_for_longest() {
+        let minions = ["a", "b", "c"].map(|name| MinionId::new(name).unwrap());
+        let mut cache = Cache { bytes_max: 20, ..Cache::default() };
+        cache.put(&minions[0], entry(Duration::ZERO));
+        cache.put(&minions[1], entry(Duration::ZERO));
+        cache.get(&minions[0]);
+
+        cache.put(&minions[2], entry(Duration::ZERO));
+
+        assert_eq!(minions.map(|minion| times(&cache, &minion).len()), [1, 0, 1]);
     }
 
     #[test]

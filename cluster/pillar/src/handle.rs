@@ -5,7 +5,7 @@
 //! rendering holds its permits until it finishes, even if its caller has given up. The caller's
 //! next attempt then finds the result in the cache.
 
-use crate::cache::EncodedPillar;
+use crate::cache::{CacheEntry, EncodedPillar};
 use crate::error::RenderError;
 use crate::master::{PillarMaster, RENDER_THREAD, STACK_BYTES};
 use crate::permit::RenderPermit;
@@ -41,6 +41,9 @@ pub(crate) const ACTIVE_RENDERINGS_MAX: usize = 8;
 /// the other half of the workers free for minions.
 pub(crate) const CHECKS_MAX: usize = ACTIVE_RENDERINGS_MAX / 2;
 
+/// The maximum number of concurrent previews. Each has worker processes of its own.
+const PREVIEWS_MAX: usize = 2;
+
 /// The handle for rendering pillars on this master. It is cheap to clone, and starts no thread or
 /// process until a pillar is requested.
 #[derive(Clone)]
@@ -51,11 +54,21 @@ pub struct Pillars {
     /// The permits for rendering threads.
     threads: Arc<Semaphore>,
     /// The permits for renderings that are computing rather than waiting.
-    active: Arc<Semaphore>,
+    pub(crate) active: Arc<Semaphore>,
+    /// The permits for previews.
+    pub(crate) previews: Arc<Semaphore>,
     /// The permits for cache lookups.
     lookups: Arc<Semaphore>,
     /// A semaphore with one permit for each minion whose pillar is currently requested.
-    minion_locks: Arc<Mutex<BTreeMap<MinionId, Arc<Semaphore>>>>,
+    minion_locks: Arc<Mutex<MinionLocks>>,
+}
+
+/// The semaphores that limit each minion to one rendering at a time.
+#[derive(Default)]
+struct MinionLocks {
+    by_minion: BTreeMap<MinionId, Arc<Semaphore>>,
+    /// The number of semaphores that were in use when the others were last removed.
+    last_in_use: usize,
 }
 
 impl Pillars {
@@ -70,6 +83,7 @@ impl Pillars {
         Self {
             master,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+            previews: Arc::new(Semaphore::new(PREVIEWS_MAX)),
             threads,
             active,
             lookups,
@@ -166,6 +180,16 @@ impl Pillars {
         request: RenderRequest,
         request_id: u64,
     ) -> Result<Arc<EncodedPillar>, RenderError> {
+        // The usual hit reads no file, and takes less time than waking another thread.
+        if self.master.is_prepared_for(&request.revisions) {
+            let cached =
+                Rendering::prepare(&self.master, request.clone(), RenderPermit::new(None))?
+                    .look_up(Some(request_id), CacheEntry::is_known_valid_for)?;
+            if let Some(cached) = cached {
+                return Ok(cached);
+            }
+        }
+
         let minion_permit = self.minion_lock(&request.minion).acquire_owned().await.ok();
         match self.look_up(request.clone(), request_id).await? {
             Some(cached) => Ok(cached),
@@ -189,7 +213,7 @@ impl Pillars {
         let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
         let look_up = move || {
             Rendering::prepare(&master, request, RenderPermit::new(lookup))?
-                .look_up(Some(request_id))
+                .look_up(Some(request_id), CacheEntry::is_valid_for)
         };
         self.master
             .files
@@ -286,8 +310,14 @@ impl Pillars {
     /// semaphores that are no longer in use.
     fn minion_lock(&self, minion: &MinionId) -> Arc<Semaphore> {
         let mut locks = self.minion_locks.lock();
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        Arc::clone(locks.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
+        let MinionLocks { by_minion, last_in_use } = &mut *locks;
+
+        // A whole fleet may be waiting, so look for unused ones only when their number has doubled.
+        if by_minion.len() > 2 * *last_in_use {
+            by_minion.retain(|_, lock| Arc::strong_count(lock) > 1);
+            *last_in_use = by_minion.len();
+        }
+        Arc::clone(by_minion.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
     }
 }
 

@@ -9,6 +9,7 @@ use crate::master::PillarMaster;
 use crate::permit::RenderPermit;
 use crate::programs::{Programs, shell};
 use crate::runners::is_for_pillar;
+use crate::sandbox::Sandbox;
 use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
@@ -89,6 +90,8 @@ pub(crate) struct RenderHost {
     /// The budget for target matching that all `mine.get` calls of this rendering share. It is
     /// needed because their targets may come from the minion's grains.
     pub target_budget: Mutex<Budget>,
+    /// The restrictions of a rendering whose result a preview may show.
+    pub sandbox: Option<Sandbox>,
 }
 
 impl RenderHost {
@@ -157,7 +160,7 @@ impl RenderHost {
         let Self { master, inputs, .. } = self;
 
         // `salt_options` may hold passwords, so only templates that can read its file see it.
-        let mut options = if master.config.host_access {
+        let mut options = if master.config.host_access && self.sandbox.is_none() {
             master.config.bridge.options.clone()
         } else {
             Map::new()
@@ -218,8 +221,14 @@ impl RenderHost {
         !lacks.is_ok_and(|reason| reason.is_string())
     }
 
-    /// Runs `mine.get`. `first` is the index of its first positional argument in `call`.
-    fn mine_get(&self, call: &Invocation, first: usize) -> Result<Value, String> {
+    /// Runs `mine.get` over the minions in `scope`. `first` is the index of its first positional
+    /// argument in `call`.
+    pub(crate) fn mine_get(
+        &self,
+        call: &Invocation,
+        first: usize,
+        scope: &ReadScope,
+    ) -> Result<Value, String> {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
         let kind = TargetKind::from_name(kind).ok_or_else(|| {
             format!("mine.get does not support tgt_type '{kind}' in pillar templates")
@@ -243,8 +252,7 @@ impl RenderHost {
         // steps but not its memory.
         let matcher =
             target.stored_matcher(&self.inputs.nodegroups, budget).map_err(error_message)?;
-        let owners =
-            tables.select(&matcher, &ReadScope::default(), budget).map_err(error_message)?;
+        let owners = tables.select(&matcher, scope, budget).map_err(error_message)?;
 
         // Collect the mine entries of these minions that this minion may read.
         let reader =
@@ -300,9 +308,9 @@ impl RenderHost {
         match call.function.as_str() {
             // The number is the position of `mine.get`'s first argument. With `saltutil.runner`,
             // the runner's name comes before it.
-            "mine.get" => self.mine_get(&call, 0),
+            "mine.get" => self.mine_get(&call, 0, &ReadScope::default()),
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
-                self.mine_get(&call, 1)
+                self.mine_get(&call, 1, &ReadScope::default())
             }
             _ if is_for_pillar(&call) => {
                 let read = self.master.read_runner(call.clone(), Grant::viewer());
@@ -346,7 +354,18 @@ impl RenderHost {
 impl MasterAccess for RenderHost {
     /// Answers one request from the worker that renders a minion's pillar templates.
     fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
+        if matches!(request, WorkerRequest::Gpg(_) | WorkerRequest::Sops(_)) {
+            self.reads.lock().has_decrypted = true;
+        }
+
+        if let Some(sandbox) = &self.sandbox
+            && !matches!(request, WorkerRequest::Read { .. } | WorkerRequest::List { .. })
+        {
+            return sandbox.handle(request, |call, first, scope| self.mine_get(call, first, scope));
+        }
+
         Ok(match request {
+            WorkerRequest::Preview(_) => MasterResponse::Value(Value::Null),
             WorkerRequest::Read { environment, path } => {
                 let pass = self.pass.lock().clone();
                 match self.find(&pass, &environment, &path).map_err(error_message)? {

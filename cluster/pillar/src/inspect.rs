@@ -199,7 +199,7 @@ impl Pillars {
         let master = self.master.clone();
         let revisions = revisions.clone();
         let find_ignored = move || {
-            let state_top = master.tables().settings().state_top;
+            let state_top = master.tables().settings().state_top.clone();
             let top_file = top_file_path(Some(&state_top));
             let snapshot = master.snapshot(&revisions).ok()?;
             environments.retain(|environment| {

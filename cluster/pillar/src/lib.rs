@@ -1,5 +1,5 @@
-//! Renders templates on a master: the pillar of a minion, the [`reactions`] of the reactor, and
-//! [`orchestrations`].
+//! Renders templates on a master: the pillar of a minion, the [`reactions`] of the reactor,
+//! [`orchestrations`], and the [`preview`] of a branch.
 //!
 //! ```text
 //!   tables: grains, labels, secrets ─┐                    ┌─▶ serve: the minion's session
@@ -32,10 +32,13 @@ mod matching;
 pub mod orchestrations;
 mod passes;
 mod permit;
+mod placeholder;
+pub mod preview;
 mod programs;
 pub mod reactions;
 mod render;
 mod runners;
+mod sandbox;
 mod serve;
 mod snapshot;
 mod worker;

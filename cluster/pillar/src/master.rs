@@ -220,6 +220,15 @@ impl PillarMaster {
         Ok(runners::wrap_result(client, &function, value))
     }
 
+    /// Returns whether the pillar files at `revisions` are open and the secrets are decrypted, so
+    /// that the inputs of a rendering can be collected at once. This method does not block.
+    pub(crate) fn is_prepared_for(&self, revisions: &Revisions) -> bool {
+        let key = (TreeKind::Pillar, revisions.clone());
+        let is_open = self.snapshots.lock().get(&key).is_some_and(|open| !open.is_damaged());
+        let decrypted_at = self.secrets.try_lock().map(|decrypted| decrypted.changed);
+        is_open && self.tables().secrets_changed().is_ok_and(|time| decrypted_at == Some(time))
+    }
+
     /// Returns the pillar files at `revisions`.
     pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, RenderError> {
         self.cached_snapshot(&self.snapshots, TreeKind::Pillar, revisions)
@@ -243,17 +252,17 @@ impl PillarMaster {
         revisions: &Revisions,
     ) -> Result<Arc<Snapshot>, RenderError> {
         let key = (tree, revisions.clone());
-        let mut snapshots = cache.lock();
-        if let Some(cached) = snapshots.get(&key)
+        if let Some(cached) = cache.lock().get(&key)
             && !cached.is_damaged()
         {
             return Ok(Arc::clone(cached));
         }
 
+        // The cache is not locked meanwhile, because the threads of sessions use it too.
         let snapshot = Snapshot::open(&self.files, tree, revisions)
             .map_err(|error| RenderError::Later(error.to_string()))?;
         let snapshot = Arc::new(snapshot);
-        snapshots.put(key, Arc::clone(&snapshot));
+        cache.lock().put(key, Arc::clone(&snapshot));
         Ok(snapshot)
     }
 

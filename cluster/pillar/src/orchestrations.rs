@@ -325,6 +325,7 @@ impl MasterAccess for OrchestrationHost {
             | WorkerRequest::Now
             | WorkerRequest::Random
             | WorkerRequest::Log { .. }
+            | WorkerRequest::Preview(_)
             | WorkerRequest::Hide(_) => self.0.handle(request),
         }
     }

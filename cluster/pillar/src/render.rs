@@ -9,7 +9,7 @@ use crate::large::SMALL_WEIGHT_BYTES;
 use crate::master::PillarMaster;
 use crate::passes;
 use crate::permit::RenderPermit;
-use crate::snapshot::Revisions;
+use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::{TaskOutput, WorkerTask};
 use parking_lot::Mutex;
 use saltern_repository::passes::Pass;
@@ -182,6 +182,7 @@ impl Rendering {
             render_permit: permit,
             large_permit: Mutex::default(),
             target_budget: Mutex::default(),
+            sandbox: None,
         };
 
         Ok(Self { host: Arc::new(host) })
@@ -192,10 +193,11 @@ impl Rendering {
     ///
     /// `request_id` identifies a minion's request, and is `None` for targeting and checks. A minion
     /// gets a cached error, or a pillar from untracked sources, only if it was rendered for the
-    /// same request.
+    /// same request. `is_valid` decides whether an entry fits the files.
     pub(crate) fn look_up(
         &self,
         request_id: Option<u64>,
+        is_valid: fn(&CacheEntry, &Snapshot) -> bool,
     ) -> Result<Option<Arc<EncodedPillar>>, RenderError> {
         let RenderHost { master, snapshot, inputs, .. } = &*self.host;
         let digest = self.digest_of_inputs();
@@ -211,7 +213,7 @@ impl Rendering {
         };
         let entries = master.cache.lock().get(&inputs.minion);
         let cached = entries.iter().find(|entry| {
-            entry.inputs == digest && is_reusable(entry) && entry.is_valid_for(snapshot)
+            entry.inputs == digest && is_reusable(entry) && is_valid(entry, snapshot)
         });
         cached.map(|entry| entry.result.clone()).transpose()
     }
@@ -222,7 +224,7 @@ impl Rendering {
         &self,
         request_id: Option<u64>,
     ) -> Result<Arc<EncodedPillar>, RenderError> {
-        if let Some(cached) = self.look_up(request_id)? {
+        if let Some(cached) = self.look_up(request_id, CacheEntry::is_valid_for)? {
             return Ok(cached);
         }
 
@@ -248,7 +250,8 @@ impl Rendering {
             let entry = CacheEntry {
                 result: result.clone(),
                 inputs: self.digest_of_inputs(),
-                revisions: snapshot.revisions.clone(),
+                arguments: self.digest_of_arguments(),
+                revisions: snapshot.revisions.clone().into(),
                 reads: std::mem::take(&mut reads.lock()),
                 request_id,
                 created_at: master.io.clock.monotonic(),
@@ -335,11 +338,19 @@ impl Rendering {
 
     /// Runs `task` in a worker process.
     fn perform(&self, task: WorkerTask) -> Result<TaskOutput, RenderError> {
-        self.host.master.workers.perform(task, self.host.clone())
+        let RenderHost { master, sandbox, .. } = &*self.host;
+        let workers = sandbox.as_ref().map_or(&master.workers, |sandbox| &sandbox.workers);
+        workers.perform(task, self.host.clone())
     }
 
     fn digest_of_inputs(&self) -> blake3::Hash {
         blake3::hash(&serde_json::to_vec(&self.host.inputs).unwrap_or_default())
+    }
+
+    fn digest_of_arguments(&self) -> blake3::Hash {
+        let RenderInputs { environment, saltenv, only_narrows, job_pillar, .. } = &self.host.inputs;
+        let arguments = (environment, saltenv, only_narrows, job_pillar);
+        blake3::hash(&serde_json::to_vec(&arguments).unwrap_or_default())
     }
 
     /// Records the object id of each file in `files` (paths by environment), so that the cache can
@@ -350,6 +361,7 @@ impl Rendering {
     ) -> Result<(), RenderError> {
         let RenderHost { snapshot, reads, .. } = &*self.host;
         let has_repositories = snapshot.parts().next().is_some();
+        reads.lock().has_repositories = has_repositories;
 
         // Reads in environments that do not exist need no record, because a new environment
         // invalidates every cache entry anyway.
@@ -394,6 +406,8 @@ impl Rendering {
         let mut derived = self.host.secrets.hidden();
         derived.retain(|text| secrets.values().all(|value| value != text));
 
+        let config = &self.host.master.config;
+        let has_decrypted = self.host.reads.lock().has_decrypted;
         let pillar = Pillar {
             tops: self.tops(&data)?,
             environments,
@@ -401,6 +415,7 @@ impl Rendering {
             labels: labels.clone(),
             secrets: secrets.clone(),
             derived,
+            is_confidential: has_decrypted || config.host_access || !config.external.is_empty(),
         };
 
         check_depth([&pillar.data])
@@ -420,7 +435,7 @@ impl Rendering {
 
     /// Returns the SLS names that `master_tops` assigns to the minion, by environment. `packed` is
     /// the minion's pillar.
-    fn tops(&self, packed: &Json) -> Result<BTreeMap<String, Vec<String>>, RenderError> {
+    pub(crate) fn tops(&self, packed: &Json) -> Result<BTreeMap<String, Vec<String>>, RenderError> {
         let host = &*self.host;
         if host.master.config.bridge.tops.is_empty() {
             return Ok(BTreeMap::new());
@@ -440,7 +455,9 @@ pub(crate) struct PillarBuilder<'a> {
     /// The locations that have set `key` so far.
     pub origins: Vec<PillarOrigin>,
     /// The paths that templates have read or looked for, by environment.
-    files: BTreeMap<String, BTreeSet<String>>,
+    pub files: BTreeMap<String, BTreeSet<String>>,
+    /// The data of each external source that has been read.
+    pub external: Vec<Value>,
     /// The environments in which templates have found a file.
     environments: BTreeSet<String>,
     /// The packed pillar of all environments. If `pillarenv` narrows the pillar, external sources
@@ -464,6 +481,7 @@ impl<'a> PillarBuilder<'a> {
             data: Map::new().into(),
             origins: Vec::new(),
             files: BTreeMap::new(),
+            external: Vec::new(),
             environments: BTreeSet::new(),
         }
     }
@@ -590,6 +608,13 @@ impl<'a> PillarBuilder<'a> {
     /// into both.
     fn add_external(&mut self) -> Result<(), RenderError> {
         let host = &self.rendering.host;
+        if let Some(sandbox) = &host.sandbox {
+            for placeholders in &sandbox.external {
+                self.data = self.merged(&unpack(&self.data), &unpack(placeholders))?;
+            }
+            return Ok(());
+        }
+
         for (number, source) in (1..).zip(&host.master.config.external) {
             // An external source may change at any time, which limits caching. `unpack` turns the
             // stored form of the pillar into a template value.
@@ -623,6 +648,7 @@ impl<'a> PillarBuilder<'a> {
             }
 
             self.data = self.merged(&current, &data)?;
+            self.external.push(data);
         }
 
         Ok(())

@@ -349,7 +349,7 @@ fn part_of(encoded: &[u8], digest: blake3::Hash, offset: u64) -> PillarPart {
     let rest =
         usize::try_from(offset).ok().and_then(|offset| encoded.get(offset..)).unwrap_or_default();
     let bytes = rest[..rest.len().min(PILLAR_PART_BYTES_MAX)].to_vec();
-    PillarPart { digest: digest.into(), len: encoded.len() as u64, bytes }
+    PillarPart { digest: digest.into(), len: encoded.len() as u64, bytes, is_unrestricted: false }
 }
 
 /// Returns the part of the encoded `controls` that starts at `offset`.

@@ -6,9 +6,11 @@ use saltern_config::pillar::PillarConfig;
 use saltern_fileserver::Files;
 use saltern_repository::manifest::{self, Part};
 use saltern_repository::passes::Pass;
-use saltern_repository::{RepositoryError, View};
+use saltern_repository::{Listing, Repository, RepositoryError, View};
 use saltern_sls::Tree;
-use saltern_wire::files::{EntryKind, Environment, ObjectId, ObjectKind, TreeKind, split_path};
+use saltern_wire::files::{
+    EntryKind, Environment, Modes, ObjectId, ObjectKind, TreeKind, split_path,
+};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,7 +28,10 @@ pub(crate) type Revisions = BTreeMap<Environment, ObjectId>;
 pub(crate) struct Snapshot {
     pub revisions: Revisions,
     tree: TreeKind,
-    files: Files,
+    repository: Arc<dyn Repository>,
+    /// The file store that is told about damage. `None` for a previewed branch, whose errors say
+    /// nothing about the master's copy.
+    files: Option<Files>,
     views: BTreeMap<String, View>,
     /// The layers of the environments that have `git_pillar` repositories, and a view of each.
     layers: BTreeMap<String, (Vec<Part>, Vec<View>)>,
@@ -41,11 +46,25 @@ impl Snapshot {
         tree: TreeKind,
         revisions: &Revisions,
     ) -> Result<Self, RepositoryError> {
-        let repository = files.repository(tree);
-        let report = |error: &RepositoryError| files.report(tree, error);
+        Self::open_in(files.repository(tree), Some(files), tree, revisions)
+    }
+
+    /// Opens `revisions` in `repository`. `files` is the file store that owns the repository, if
+    /// one does.
+    pub(crate) fn open_in(
+        repository: &Arc<dyn Repository>,
+        files: Option<&Files>,
+        tree: TreeKind,
+        revisions: &Revisions,
+    ) -> Result<Self, RepositoryError> {
+        let report = |error: &RepositoryError| {
+            if let Some(files) = files {
+                files.report(tree, error);
+            }
+        };
+        let cache = files.map(|files| files.tree_cache(tree)).unwrap_or_default();
         let open = |commit: ObjectId| {
-            let cache = files.tree_cache(tree);
-            View::open_with(Arc::clone(repository), commit, cache).inspect_err(report)
+            View::open_with(Arc::clone(repository), commit, Arc::clone(&cache)).inspect_err(report)
         };
 
         let mut views = BTreeMap::new();
@@ -61,10 +80,11 @@ impl Snapshot {
         }
 
         let revisions = revisions.clone();
-        let files = files.clone();
+        let files = files.cloned();
         Ok(Self {
             revisions,
             tree,
+            repository: Arc::clone(repository),
             files,
             views,
             layers,
@@ -156,6 +176,13 @@ impl Snapshot {
         Ok(paths)
     }
 
+    /// Returns all entries of `environment`, with their modes and links. An environment that does
+    /// not exist has none.
+    pub(crate) fn entries(&self, environment: &str) -> io::Result<(Listing, Modes)> {
+        let Some(view) = self.views.get(environment) else { return Ok(Default::default()) };
+        Ok((self.checked(view.list(""))?, self.checked(view.modes())?))
+    }
+
     /// Returns the content of the file `id`. Errors name it by its `path`.
     pub(crate) fn content(&self, id: ObjectId, path: &str) -> io::Result<Vec<u8>> {
         if let Some(content) = self.contents.read().get(&id) {
@@ -163,7 +190,7 @@ impl Snapshot {
         }
 
         // Check the size first, so that a huge file is never loaded.
-        let repository = self.files.repository(self.tree);
+        let repository = &self.repository;
         let infos = self.checked(repository.infos(&[id]))?;
         if infos.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
             return Err(io::Error::other(format!(
@@ -208,7 +235,9 @@ impl Snapshot {
     fn checked<T>(&self, result: Result<T, RepositoryError>) -> io::Result<T> {
         result.map_err(|error| {
             self.damaged.store(true, Ordering::Relaxed);
-            self.files.report(self.tree, &error);
+            if let Some(files) = &self.files {
+                files.report(self.tree, &error);
+            }
             io::Error::other(error.to_string())
         })
     }

@@ -57,7 +57,7 @@ pub(crate) enum Action {
 #[derive(Clone, Copy)]
 pub(crate) struct Mode {
     pub client: SaltClient,
-    /// The time to wait, or `None` for the client's default.
+    /// The time to wait, or `None` for the client's default. The asynchronous clients do not wait.
     pub timeout: Option<Duration>,
     /// Whether the result includes details such as the job id.
     pub full_return: bool,

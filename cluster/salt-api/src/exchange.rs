@@ -92,7 +92,8 @@ impl Exchange {
         Ok(self.anonymous.with_token(token))
     }
 
-    /// Reads `body`. If it may be large, the token is checked first.
+    /// Reads `body`. If it may exceed the limit for anonymous clients, the token is checked first.
+    /// Any other body that is not small counts towards the rate limits before it can be parsed.
     pub async fn read(&self, body: Body) -> Result<Bytes, Failure> {
         let length = body.size_hint().upper();
         if length.is_none_or(|length| length > body::ANONYMOUS_BYTES_MAX as u64)
@@ -101,7 +102,12 @@ impl Exchange {
             caller.get::<Value>("/v1/whoami").await?;
             return body::read(body, API_BODY_BYTES_MAX).await;
         }
-        body::read(body, body::ANONYMOUS_BYTES_MAX).await
+
+        let bytes = body::read(body, body::ANONYMOUS_BYTES_MAX).await;
+        if !bytes.as_ref().is_ok_and(|bytes| bytes.len() <= SMALL_BODY_BYTES_MAX) {
+            self.count_request().await?;
+        }
+        bytes
     }
 
     /// Reads `body`, and parses it into one mapping per command.
@@ -118,7 +124,7 @@ impl Exchange {
     pub async fn login_request(&mut self, body: Body) -> Result<LoginRequest, Failure> {
         let mappings = self.mappings(body).await?;
         self.permit = None;
-        parse_login(mappings)
+        self.count_failure(parse_login(mappings)).await
     }
 
     /// Runs the commands in `mappings` in order, and returns their results. None of them runs if
@@ -165,13 +171,27 @@ impl Exchange {
         response
     }
 
-    /// Runs `work`, which parses the body. No rate limit has applied yet, so large bodies take
-    /// turns on one blocking thread, where they cannot delay the master's other requests.
+    /// Passes on the `result` of parsing. A request that fails there never reaches the API, so it
+    /// is counted towards the rate limits here.
+    async fn count_failure<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+        if result.is_err() {
+            self.count_request().await?;
+        }
+        result
+    }
+
+    async fn count_request(&self) -> Result<(), Failure> {
+        let caller = self.caller().unwrap_or_else(|_| self.anonymous.clone());
+        Ok(caller.count_request().await?)
+    }
+
+    /// Runs `work`, which parses the body. Large bodies take turns on one blocking thread, where
+    /// they cannot delay the master's other requests.
     async fn parse<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let Some(permit) = self.permit.take() else { return work() };
+        let Some(permit) = self.permit.take() else { return self.count_failure(work()).await };
         let task = tokio::task::spawn_blocking(move || (work(), permit));
         let (result, permit) = task.await.map_err(internal)?;
         self.permit = Some(permit);
@@ -185,7 +205,7 @@ impl Exchange {
     /// Runs one command. If it has a password, the user is signed in only for this command.
     async fn run_with_credentials(&mut self, command: Command) -> Result<Vec<Value>, Failure> {
         let caller = match &command.credentials {
-            None => self.caller()?,
+            None => self.count_failure(self.caller()).await?,
             Some(Credentials::Token(token)) => self.anonymous.with_token(token),
             Some(Credentials::Password(request)) => {
                 let login = self.anonymous.log_in(request).await?;

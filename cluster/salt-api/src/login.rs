@@ -12,7 +12,7 @@ use saltern_wire::{LogicalTime, Map, Value};
 use serde_json::json;
 use std::time::Duration;
 
-/// The beginning of the cookie that holds the token, up to its value.
+/// The text that precedes the token in Salt's session cookie.
 const COOKIE_PREFIX: &str = "session_id=";
 
 /// Handles `GET /login`.

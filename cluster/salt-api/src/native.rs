@@ -37,6 +37,9 @@ pub struct NativeApi {
     pub connection_of: fn(&Extensions) -> Extensions,
     /// The function that tells whether a browser has sent a request for another site.
     pub is_cross_site: fn(&HeaderMap) -> bool,
+    /// The function that counts a request without a token against the address of its connection,
+    /// and returns whether that address is within its rate limit.
+    pub admit_anonymous: Box<dyn Fn(&Extensions) -> bool + Send + Sync>,
     /// The master's clock.
     pub clock: Arc<dyn Clock>,
     /// The source of request ids.
@@ -68,6 +71,24 @@ impl Native {
 
     pub fn new_request_id(&self) -> RequestId {
         RequestId::from_bytes(draw(&*self.api.entropy))
+    }
+
+    /// Counts work that calls no route of the API towards the client's rate limits. Fails only with
+    /// `Busy`, because a command may have other credentials than this token.
+    pub async fn count_request(&self) -> Result<(), ApiError> {
+        if self.token.is_some() {
+            return match self.send(Request::get("/v1/whoami"), Body::empty()).await {
+                Err(error) if error.code == ApiErrorCode::Busy => Err(error),
+                Ok(_) | Err(_) => Ok(()),
+            };
+        }
+        if (self.api.admit_anonymous)(&self.connection) {
+            return Ok(());
+        }
+
+        let message = "too many invalid or large requests without a token from this address; wait, \
+                       or send a token in X-Auth-Token";
+        Err(ApiError::new(ApiErrorCode::Busy, message))
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Answer<T>, ApiError> {

@@ -50,6 +50,7 @@ async fn post_with_faults(
         router: Router::new().route("/v1/jobs", post(submit)),
         connection_of: |_| Extensions::new(),
         is_cross_site: |_| false,
+        admit_anonymous: Box::new(|_| true),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
     };

@@ -32,8 +32,9 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) struct Candidate {
     /// All file sources of the new revision. If several have the same path, the earliest wins.
     pub(crate) sources: Vec<Source>,
-    /// The kind of the file sources that changed, such as a git push or `file_roots`.
-    pub(crate) changed: SourceKind,
+    /// The kind of the file sources that changed, such as a git push or `file_roots`. `None` if
+    /// a previewed branch has the published files.
+    pub(crate) changed: Option<SourceKind>,
     /// The environment's current revision, if this master holds it.
     pub(crate) current: Option<ObjectId>,
     /// Globs of SLS files whose syntax is not checked.
@@ -50,7 +51,7 @@ pub(crate) struct Candidate {
 /// has not been checked yet.
 pub(crate) struct BuiltRevision {
     candidate: Candidate,
-    revision: ObjectId,
+    pub(crate) revision: ObjectId,
     to_check: Vec<ChangedFile>,
     warnings: Vec<String>,
     /// The files that one source hides from another.
@@ -116,7 +117,7 @@ impl Candidate {
     ) -> Result<BuiltRevision, RepositoryError> {
         let open = |commit| View::open(Arc::clone(repository), commit);
         let all_layers: Vec<_> = self.sources.iter().map(|source| source.layer).collect();
-        let changed_layers = self.sources.iter().filter(|source| source.kind == self.changed);
+        let changed_layers = self.sources.iter().filter(|source| Some(source.kind) == self.changed);
         let changed_layers: Vec<_> = changed_layers.map(|source| source.layer).collect();
 
         // Each source's files are one commit, called a layer. Check the new layers first, because
@@ -143,7 +144,8 @@ impl Candidate {
         // Warn about files of the changed sources that another source overrides.
         let hidden = hidden_files(repository, &self.sources)?;
         for HiddenFile { path, source, by } in &hidden {
-            if self.sources.iter().any(|own| own.kind == self.changed && own.name == *source) {
+            if self.sources.iter().any(|own| Some(own.kind) == self.changed && own.name == *source)
+            {
                 warnings.push(format!(
                     "{path} is not served, because a source with higher priority has a file with \
                      the same path: {by} hides {source}"

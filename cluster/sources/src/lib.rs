@@ -20,6 +20,7 @@
 
 mod accounts;
 pub mod binaries;
+pub mod branch;
 pub mod browse;
 mod check;
 mod follow;

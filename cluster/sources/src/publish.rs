@@ -43,17 +43,25 @@ const WALKS_MAX: usize = 2;
 /// master itself may need one for each watched environment of the file tree and the pillar tree.
 const WALKS_WAITING_MAX: usize = 4 * ENVIRONMENTS_MAX;
 
+/// The maximum number of previewed branches in memory. Receiving one may take about 60 MiB.
+const PREVIEWS_MAX: usize = 2;
+
+/// The longest time that a preview waits for others to end. One token serves many pull requests,
+/// and their CI jobs should queue instead of failing.
+const PREVIEW_WAIT_MAX: Duration = Duration::from_secs(600);
+
 /// The state that all file sources of a master share: the repositories, the configuration, and the
 /// limits on space and concurrency.
 pub struct Sources {
     pub(crate) files: Files,
     pub(crate) config: SourcesConfig,
     pub(crate) data_dir: PathBuf,
-    pillars: Pillars,
+    pub(crate) pillars: Pillars,
     pub(crate) accounts: Accounts,
     pushes: WorkSlots,
     reads: WorkSlots,
     walks: WorkSlots,
+    previews: WorkSlots,
 }
 
 /// An operator who pushes or reads files, with their permissions. The permissions are checked early
@@ -107,6 +115,7 @@ impl Sources {
             pushes,
             reads,
             walks,
+            previews: WorkSlots::new(PREVIEWS_MAX, WAITING_MAX.0),
         })
     }
 
@@ -294,7 +303,7 @@ impl Sources {
         let actor = change.actor.as_ref();
         let candidate = Candidate {
             sources,
-            changed: change.kind,
+            changed: Some(change.kind),
             current,
             unchecked: self.config.sls_check_ignore.clone(),
             is_confidential: tree.is_confidential() && actor.is_none(),
@@ -367,30 +376,51 @@ impl Sources {
         acquire_transfer_slot(&self.pushes, pusher).await
     }
 
+    /// Waits until the limit on concurrent previews allows one more. Fails with `Busy` if the wait
+    /// is too long or `reader` has too many previews waiting.
+    pub(crate) async fn acquire_preview_slot(&self, reader: &Pusher) -> Result<WorkSlot, ApiError> {
+        let entered =
+            tokio::time::timeout(PREVIEW_WAIT_MAX, self.previews.enter(&reader.actor.name));
+        let message =
+            "too many previews are waiting on this master; try again, or use another master";
+        entered.await.ok().flatten().ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
+    }
+
     /// Checks that `reader` may read `tree`, and waits for a slot for one read.
     ///
-    /// Reading is allowed to operators who may push to the tree. The file tree is also open to
-    /// those who may read all minions. The permission covers an entire tree, because environments
-    /// share objects and include each other.
-    ///
-    /// Fails with `Forbidden`, which is recorded in the audit log, or with `Busy` if no slot
-    /// becomes free.
+    /// Fails with `Forbidden`, or with `Busy` if no slot becomes free.
     pub(crate) async fn acquire_read_slot(
         &self,
         reader: &Pusher,
         tree: TreeKind,
     ) -> Result<WorkSlot, ApiError> {
+        self.require_read_permission(reader, tree).await?;
+        acquire_transfer_slot(&self.reads, reader).await
+    }
+
+    /// Checks that `reader` may read `tree`.
+    ///
+    /// Reading is allowed to operators who may push to the tree. The file tree is also open to
+    /// those who may read all minions. The permission covers an entire tree, because environments
+    /// share objects and include each other.
+    ///
+    /// Fails with `Forbidden`, which is recorded in the audit log.
+    pub(crate) async fn require_read_permission(
+        &self,
+        reader: &Pusher,
+        tree: TreeKind,
+    ) -> Result<(), ApiError> {
         if reader.grant.can_push_to_tree(tree)
             || (tree == TreeKind::Files && reader.grant.read_scope().is_unrestricted())
         {
-            return acquire_transfer_slot(&self.reads, reader).await;
+            return Ok(());
         }
 
         let who = &reader.actor.name;
         let remedy = match tree {
             TreeKind::Files => {
-                "it contains the states of all minions, so ask an admin for a viewer token without \
-                 --target"
+                "it contains the states of all minions, so ask an admin for the role viewer on all \
+                 minions"
             }
             TreeKind::Pillar => {
                 "only admins and those who publish pillar can read it, so ask one of them for the \

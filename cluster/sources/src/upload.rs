@@ -15,7 +15,7 @@ use tokio::io::AsyncRead;
 
 /// The maximum number of git objects in one push: one for each file and directory, plus the root
 /// directory and the list of modes.
-const OBJECTS_MAX: usize = 2 * TREE_FILES_MAX + 2;
+pub(crate) const OBJECTS_MAX: usize = 2 * TREE_FILES_MAX + 2;
 
 /// The metadata that accompanies the git objects of a pushed directory.
 #[derive(Debug, Clone)]

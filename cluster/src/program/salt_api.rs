@@ -61,10 +61,14 @@ impl Listener {
             None => Some(tls::api_and_browser_server(credentials, web_certificate)?),
         };
 
+        let limits = Arc::clone(api);
         let native = NativeApi {
             router: server::router_without_pages(api),
             connection_of: serve::connection_of,
             is_cross_site: origin::is_cross_site,
+            admit_anonymous: Box::new(move |connection| {
+                server::admit_anonymous(&limits, connection)
+            }),
             clock: Arc::clone(&node.io.clock),
             entropy: Arc::clone(&node.io.entropy),
         };

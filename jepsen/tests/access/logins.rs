@@ -220,20 +220,20 @@ async fn guesses_are_limited_and_reported_and_reveal_nothing() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_viewers_are_limited_in_how_often_they_sign_in() -> anyhow::Result<()> {
+async fn viewers_and_admins_are_limited_in_how_often_they_sign_in() -> anyhow::Result<()> {
     let fixture = Fixture::start(1, 0, "").await?;
     let socket = fixture.real.cluster.fleet.masters[0].socket();
-    for (role, expected) in [("viewer", 300..400), ("admin", 400..401)] {
+    for role in ["viewer", "admin"] {
         let token = fixture.create_token(&format!("{role} --role {role}"))?;
         let body = json!({ "provider": "token", "user": role, "password": token });
         let responses = fixture.shell.run(&format!(
-            "curl -qs --unix-socket {} --json '{body}' 'http://master/v1/login?[1-400]'",
+            "curl -qs --unix-socket {} --json '{body}' 'http://master/v1/login?[1-500]'",
             socket.display()
         ))?;
 
         let accepted = responses.matches("slt_").count();
-        ensure!(expected.contains(&accepted), "{role}: {accepted}");
-        assert_eq!(responses.matches("this viewer signs in too often").count(), 400 - accepted);
+        ensure!((300..500).contains(&accepted), "{role}: {accepted}");
+        assert_eq!(responses.matches("you sign in too often").count(), 500 - accepted);
     }
     Ok(())
 }

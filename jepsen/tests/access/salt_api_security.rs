@@ -300,6 +300,14 @@ async fn salt_api_gives_nothing_to_other_sites_or_to_callers_without_a_token() -
     setup.signed_in("/stats", &[])?.expect_status(401)?;
     setup.anonymous("/events", &["-b", &cookie])?.expect_status(401)?;
 
+    // Requests that cannot be parsed are limited, but that does not lock their address out.
+    for body in ["[".to_owned(), "[".repeat(2000)] {
+        let arguments = ["--no-globoff", "--json", &body];
+        let responses = setup.anonymous("/run#[1-200]", &arguments)?.body;
+        ensure!(responses.contains("too many invalid or large requests"), "{responses}");
+    }
+    setup.anonymous("/run", &["-d", &run])?.expect_status(200)?;
+
     let metrics = setup.fixture.get(0, &password, "/metrics")?.body;
     let refused = metrics.split("saltern_salt_api_requests_total{class=\"4xx\"} ").nth(1);
     ensure!(refused.is_some_and(|count| !count.starts_with('0')), "{metrics}");

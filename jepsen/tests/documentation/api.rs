@@ -192,6 +192,10 @@ fn render_route(route: &Route<'_>, common: &[&Value], schemas: &Value) -> String
     if let Some(body) = body_type(&operation["responses"]["200"], schemas) {
         text += &format!("- Response: {body}\n");
     }
+    if let Some(schema) = operation["responses"]["200"].get("x-saltern-events") {
+        let event = serde_json::json!({"content": {"application/json": {"schema": schema}}});
+        text.extend(body_type(&event, schemas).map(|body| format!("- Each event: {body}\n")));
+    }
     if !shared.is_empty() {
         let names = shared.iter().map(|parameter| text_of(&parameter["name"]));
         text += &format!("- [Common parameters](#common-parameters): {}\n", code_list(names));

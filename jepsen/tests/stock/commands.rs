@@ -156,6 +156,7 @@ async fn the_masters_key_comes_last_and_a_repetition_writes_nothing(
     assert_eq!(config["master_port"], address.port());
     assert_eq!(config["publish_port"], fleet.publish_address(0).port());
     assert_eq!(config["master_finger"], finger);
+    assert_eq!(config["sign_pub_messages"], true);
     Ok(())
 }
 

@@ -138,6 +138,7 @@ impl StockFleet {
             "master_port": self.request_address(0).port(),
             "master_tries": -1,
             "publish_port": self.publish_address(0).port(),
+            "sign_pub_messages": true,
             "cache_jobs": true,
             "zmq_monitor": masters == Masters::Failover,
             "rejected_retry": true,

@@ -106,7 +106,6 @@ pub async fn check_interruptions(release: Release) -> anyhow::Result<()> {
     push_pillar(&fleet)?;
     let settings = json!({
         "zmq_filtering": true,
-        "sign_pub_messages": true,
         "encryption_algorithm": "OAEP-SHA224",
         "signing_algorithm": "PKCS1v15-SHA224",
     });

@@ -19,7 +19,7 @@ async fn operators_see_why_a_gateway_is_closed_and_how_a_stock_minion_is_attache
 
     let mut minion = fleet.prepare_minion("web", Release::V3008, Masters::All)?;
     minion.configure(json!({"cache_jobs": false, "zmq_filtering": true, "recon_max": 1000}))?;
-    minion.configure(json!({"state_queue": true}))?;
+    minion.configure(json!({"sign_pub_messages": false, "state_queue": true}))?;
     minion.start()?;
     fleet.accept("web").await?;
     wait_for_masters(&fleet, &["master-1", "master-2"]).await?;
@@ -65,7 +65,8 @@ async fn check_the_commands(fleet: &StockFleet) -> anyhow::Result<()> {
         ensure!(loss.minions_moved == 0, "{loss:?}");
     }
 
-    let listed = "web: stock (lacks the recommended cache_jobs, state_queue), master-1, master-2";
+    let listed = "web: stock (lacks the recommended cache_jobs, sign_pub_messages, state_queue), \
+                  master-1, master-2";
     shell.check_output("saltern minion list", 0, &[listed, "version salt 3008"])?;
     shell.check_output("saltern minion move web", 1, &["cannot be told to move"])?;
     shell.check_output("saltern key list", 0, &["web (stock)"])?;
@@ -77,7 +78,7 @@ async fn check_the_commands(fleet: &StockFleet) -> anyhow::Result<()> {
     let findings = doctor(fleet)?;
     let about_web: Vec<&str> = findings.lines().filter(|line| line.contains(" web")).collect();
     let expected = "warn   web: stock minions: the configuration lacks the recommended \
-                    cache_jobs, state_queue";
+                    cache_jobs, sign_pub_messages, state_queue";
     ensure!(about_web == [expected], "{findings}");
     Ok(())
 }

@@ -37,7 +37,7 @@ mod tree;
 
 pub use error::{Error, ErrorKind, Feature, SourceLocation, USE_BRIDGE};
 pub use jinja::{
-    Decrypt, Document, FOREIGN_FILTERS, Host, Minion, Renderer, SlsSource, TemplateCache,
-    check_sops_keys, check_syntax,
+    DataReads, Decrypt, Document, FOREIGN_FILTERS, Host, Minion, Renderer, SlsSource,
+    TemplateCache, check_sops_keys, check_syntax,
 };
 pub use tree::{BASE, Tree};

@@ -7,6 +7,7 @@
 
 use super::core::AgentCore;
 use super::relay::{RelayQueue, RelayedCall};
+use super::template_answers::AnswerReports;
 use crate::attach::jittered;
 use crate::credit::{Credit, CreditCharge};
 use crate::delivery::{LoadedOutcome, ReturnsInFlight};
@@ -106,6 +107,8 @@ pub(super) struct Calls {
     credit: Credit,
     /// The calls of running functions that have not been sent yet.
     pub(super) relayed: RelayQueue,
+    /// The filter for reports of the host's answers to templates.
+    pub(super) answers: AnswerReports,
     /// The end of the current backoff. No call is sent before this time.
     not_before: Duration,
     /// The earliest time at which the minion may ask again for permission to start batched jobs.
@@ -432,6 +435,7 @@ impl AgentCore {
             self.handle_unanswered(call.purpose);
         }
 
+        self.calls.answers.handle_session_over();
         self.events.handle_session_over();
         if let Some(sampling) = &mut self.sampling {
             sampling.handle_session_over(self.io.clock.monotonic());
@@ -626,7 +630,12 @@ impl AgentCore {
                 self.handle_run_verdict(run, verdict);
             }
             // A running function made this call and waits for the response.
-            (CallPurpose::Relayed(relayed), response) => relayed.answer(Ok(response)),
+            (CallPurpose::Relayed(relayed), response) => {
+                if let Call::TemplateAnswers(answers) = &relayed.call {
+                    self.calls.answers.handle_committed(answers);
+                }
+                relayed.answer(Ok(response));
+            }
             // The response does not fit the type of the call.
             (purpose, _) => {
                 tracing::error!(

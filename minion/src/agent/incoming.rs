@@ -444,6 +444,12 @@ impl AgentCore {
             ));
         }
 
+        let is_unrestricted = matches!(
+            self.key_status,
+            Some(KeyStatus::Accepted { ordinal }) if keepalive.unrestricted.contains(ordinal)
+        );
+        self.calls.relayed.handle_keepalive(is_unrestricted && keepalive.quorum, now);
+
         connection.vitals.handle_keepalive(keepalive, now);
         let actions = self.rules.handle_time(keepalive.time);
         self.perform(actions);

@@ -6,7 +6,7 @@ use super::loop_handle::LoopRequest;
 use crate::executor::JobSpec;
 use saltern_states::definitions;
 use saltern_wire::JobId;
-use saltern_wire::session::Call;
+use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::testing::planted::{self, Planted};
 
 impl AgentCore {
@@ -33,7 +33,14 @@ impl AgentCore {
             }
             LoopRequest::MineNames(reply) => drop(reply.send(self.mine.names())),
             // Queue a call to the master on the function's behalf.
-            LoopRequest::Master(call, reply) => {
+            LoopRequest::Master(mut call, reply) => {
+                if let Call::TemplateAnswers(answers) = &mut call
+                    && !self.calls.answers.handle_run(answers)
+                {
+                    drop(reply.send(Ok(CallResponse::Done)));
+                    return;
+                }
+
                 // The host may shut down after this call. A changed report is sent before it.
                 if matches!(&call, Call::Pillar(request) if request.reboot_key_only) {
                     self.report_reboot();

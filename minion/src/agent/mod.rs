@@ -49,6 +49,7 @@ mod standby;
 mod startup;
 mod statistics;
 mod subscription;
+mod template_answers;
 
 pub use scheduler::ScheduleHandle;
 

@@ -1,9 +1,9 @@
 //! The queue of calls that the agent relays to a master for running functions, such as file reads
 //! and `mine.get`.
 
-use saltern_states::masters::{MASTER_CALL_TIMEOUT, MasterResult};
+use saltern_states::masters::{MASTER_CALL_TIMEOUT, MasterResult, is_optional};
 use saltern_wire::fetch::FileRequest;
-use saltern_wire::session::Call;
+use saltern_wire::session::{Call, CallResponse};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -14,9 +14,13 @@ const WAITING_MAX: usize = 256;
 /// The time for which a `mine.get` call waits for a master, long enough for several Raft elections.
 const MINE_GET_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The time for which a run in progress waits to hear whether the minion has been frozen. The run
-/// continues without an answer.
-const FREEZE_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which a run in progress waits with a call that it can do without, such as the
+/// question whether the minion has been frozen.
+const OPTIONAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time for which a keepalive answers whether the minion is frozen. It is a little more than
+/// the default interval of keepalives, and bounds the delay if the one about a freeze is lost.
+const UNRESTRICTED_FOR: Duration = Duration::from_secs(6);
 
 /// A call that the agent relays to a master for a running function.
 pub(super) struct RelayedCall {
@@ -45,11 +49,16 @@ impl RelayedCall {
 
 /// The queue of calls from running functions that have not been sent to the master yet.
 #[derive(Default)]
-pub(super) struct RelayQueue(VecDeque<RelayedCall>);
+pub(super) struct RelayQueue {
+    waiting: VecDeque<RelayedCall>,
+    /// The time until which the last keepalive shows that the minion is neither frozen nor held.
+    unrestricted_until: Duration,
+}
 
 impl RelayQueue {
     /// Queues a call from a running function. Replies with an error instead if the queue is full,
-    /// or if only the agent itself may make this kind of call.
+    /// or if only the agent itself may make this kind of call. A question that the last keepalive
+    /// has answered is not sent.
     pub(super) fn enqueue(
         &mut self,
         call: Call,
@@ -73,20 +82,30 @@ impl RelayQueue {
                  send to masters; this is a bug, please report it"
                     .into(),
             ));
-        } else if self.0.len() >= WAITING_MAX {
+        } else if relayed.call == (Call::Freeze { at_start: false })
+            && now < self.unrestricted_until
+        {
+            relayed.answer(Ok(CallResponse::Freezes(Vec::new())));
+        } else if self.waiting.len() >= WAITING_MAX {
             relayed.answer(Err(
                 "too many requests are waiting for a master; check that the minion is connected, \
                  then try again"
                     .into(),
             ));
         } else {
-            self.0.push_back(relayed);
+            self.waiting.push_back(relayed);
         }
+    }
+
+    /// Records whether a keepalive that arrived at `now` names the minion as neither frozen nor
+    /// held.
+    pub(super) fn handle_keepalive(&mut self, is_unrestricted: bool, now: Duration) {
+        self.unrestricted_until = if is_unrestricted { now + UNRESTRICTED_FOR } else { now };
     }
 
     /// Puts a call back at the front of the queue, after it timed out or was refused temporarily.
     pub(super) fn handle_unanswered(&mut self, relayed: RelayedCall) {
-        self.0.push_front(relayed);
+        self.waiting.push_front(relayed);
     }
 
     /// Removes and returns the first queued call that satisfies `may_send`.
@@ -94,20 +113,20 @@ impl RelayQueue {
         &mut self,
         may_send: impl Fn(&RelayedCall) -> bool,
     ) -> Option<RelayedCall> {
-        let position = self.0.iter().position(may_send)?;
-        self.0.remove(position)
+        let position = self.waiting.iter().position(may_send)?;
+        self.waiting.remove(position)
     }
 
     /// Restarts the timeout of every queued call from `now`.
     pub(super) fn renew(&mut self, now: Duration) {
-        for relayed in &mut self.0 {
+        for relayed in &mut self.waiting {
             relayed.renew(now);
         }
     }
 
     /// Fails the queued calls whose timeout has passed.
     pub(super) fn poll(&mut self, now: Duration) {
-        for relayed in std::mem::take(&mut self.0) {
+        for relayed in std::mem::take(&mut self.waiting) {
             if now >= relayed.deadline {
                 relayed.answer(Err(
                     "timed out waiting for a master to respond; check that the minion is connected \
@@ -115,20 +134,46 @@ impl RelayQueue {
                         .into(),
                 ));
             } else {
-                self.0.push_back(relayed);
+                self.waiting.push_back(relayed);
             }
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.0.iter().map(|relayed| relayed.deadline).min()
+        self.waiting.iter().map(|relayed| relayed.deadline).min()
     }
 }
 
 /// Returns the time for which `call` may wait for a master.
 fn timeout_for(call: &Call) -> Duration {
-    if matches!(call, Call::Freeze { at_start: false }) {
-        return FREEZE_POLL_TIMEOUT;
+    if is_optional(call) {
+        return OPTIONAL_CALL_TIMEOUT;
     }
     if matches!(call, Call::MineGet { .. }) { MINE_GET_TIMEOUT } else { MASTER_CALL_TIMEOUT }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether `queue` passes a question about freezes on to the master.
+    fn asks_master(queue: &mut RelayQueue, at_start: bool, now: Duration) -> bool {
+        queue.enqueue(Call::Freeze { at_start }, oneshot::channel().0, now);
+        queue.next_call(|_| true).is_some()
+    }
+
+    #[test]
+    fn only_a_recent_keepalive_spares_a_run_in_progress_its_question() {
+        let mut queue = RelayQueue::default();
+        let now = Duration::from_secs(100);
+        assert!(asks_master(&mut queue, false, now));
+
+        queue.handle_keepalive(true, now);
+        assert!(!asks_master(&mut queue, false, now));
+        assert!(asks_master(&mut queue, true, now), "a run that starts always asks");
+        assert!(asks_master(&mut queue, false, now + UNRESTRICTED_FOR));
+
+        queue.handle_keepalive(false, now);
+        assert!(asks_master(&mut queue, false, now));
+    }
 }

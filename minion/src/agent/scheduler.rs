@@ -10,6 +10,7 @@ use super::loop_handle::{LoopHandle, LoopRequest};
 use crate::definitions::Schedules;
 use crate::delivery::OutcomeLocation;
 use crate::executor::JobSpec;
+use crate::job_rules::PILLAR_VERSION_AGE_MS_MAX;
 use crate::job_rules::refused_outcome;
 use crate::ledger::LedgerStatus;
 use crate::modules::{FunctionError, Invocation};
@@ -609,10 +610,16 @@ impl AgentCore {
         if self.rules.ledger().get(jid).is_some() || self.outbox.contains(jid) {
             return;
         }
-        let Some(WaitingRun { spec, .. }) = waiting else {
+        let Some(WaitingRun { mut spec, deadline }) = waiting else {
             self.scheduled.scheduler.miss(name, 1, NO_MASTER);
             return self.store_outcome(jid, refused_outcome(NO_MASTER));
         };
+
+        // The job was opened while the run waited, so its revisions are no older than that.
+        let waited = (self.io.clock.monotonic() + STATE_RUN_WAIT).saturating_sub(deadline);
+        if revisions.is_some() && waited <= Duration::from_millis(PILLAR_VERSION_AGE_MS_MAX) {
+            spec.pillar_version = Some(PillarVersion::PINNED);
+        }
 
         // If the journal cannot be written, the job is refused with the reason.
         let now = LogicalTime::from_unix_micros(self.io.clock.wall_unix_micros());

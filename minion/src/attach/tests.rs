@@ -41,6 +41,7 @@ fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
         quorum,
         reconnect_window_ms: 0,
         next_ms,
+        unrestricted: Default::default(),
         level: saltern_wire::feature_level::LEVEL,
     }
 }

@@ -373,6 +373,13 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "true")]
             state_remember_reactions: bool,
 
+            /// Whether a highstate sends the masters what its templates have learned from this
+            /// host, such as the output of `cmd.run`, for `saltern preview`. With `false`, the next
+            /// highstate deletes these answers, and a preview that needs one lists the host as
+            /// unknown.
+            #[key(Boolean, default = "true")]
+            record_template_answers: bool,
+
             /// The absolute path of a directory that file states treat as `/`, for running several
             /// minions on one machine. Commands, packages and services are not confined to it.
             #[key(

@@ -48,7 +48,7 @@ const PURE_RUNNING_MAX: usize = 256;
 
 /// The age of a job, in milliseconds, above which the minion no longer assumes that the job names
 /// the current version of the pillar. It is far more than a normal delivery takes.
-const PILLAR_VERSION_AGE_MS_MAX: u64 = 5_000;
+pub(crate) const PILLAR_VERSION_AGE_MS_MAX: u64 = 5_000;
 
 /// A step that the agent's loop must perform for a job. The steps of a list are performed in order.
 #[derive(Debug, Clone, PartialEq)]

@@ -381,3 +381,32 @@ async fn a_state_run_continues_through_kill_9_and_restart_of_the_minion() {
         "a pillar error must give only its location: {output}"
     );
 }
+
+#[tokio::test]
+async fn equal_highstates_report_the_answers_to_their_templates_once() {
+    let mut cluster = FakeCluster::on_loopback(&[1]);
+    let master = cluster.master(1).await;
+    let root = tempfile::tempdir().expect("a directory");
+    let roots = json!({"base": [root.path()]});
+    let config = json!({"file_client": "local", "file_roots": roots, "pillar_roots": roots});
+    std::fs::create_dir(root.path().join("minion.d")).expect("made");
+    for (name, text) in [
+        ("minion.d/a.yaml", config.to_string().as_str()),
+        ("top.sls", "base: {'*': [a]}"),
+        ("a.sls", "nothing: test.nop"),
+    ] {
+        std::fs::write(root.path().join(name), text).expect("written");
+    }
+    let _minion = MinionProcess::start(&cluster, root.path());
+    wait_until_responsive(&mut cluster, &master).await;
+
+    for _ in 0..3 {
+        let job = cluster.job("state.apply", Vec::new());
+        master.offer(&job, &master.identity);
+        assert_eq!(cluster.outcome(job.jid).await.retcode, 0);
+    }
+
+    // A session that is lost on a busy machine allows one more report.
+    let state = cluster.state();
+    assert!((1..=state.attaches).contains(&state.answer_reports), "{}", state.answer_reports);
+}

@@ -23,3 +23,4 @@ mod standby;
 mod states;
 mod statistics;
 mod supervised;
+mod template_answers;

@@ -45,8 +45,12 @@ impl Masters for UntilFirstChange {
             data: pack(&from_json(&json!({"port": 80}), false)),
             ..Pillar::default()
         });
-        let part =
-            PillarPart { digest: blake3::hash(&bytes).into(), len: bytes.len() as u64, bytes };
+        let part = PillarPart {
+            digest: blake3::hash(&bytes).into(),
+            len: bytes.len() as u64,
+            bytes,
+            is_unrestricted: false,
+        };
         Box::new(|| Ok(Response::Master(Ok(CallResponse::Pillar(part)))))
     }
 }

@@ -2,9 +2,13 @@
 //! fetching Git remotes.
 
 use crate::connect::{self, ApiRequest};
-use crate::{AttemptError, Client, ClientError, Server, decode_response, summarize_errors};
+use crate::sse::Events;
+use crate::{
+    AttemptError, Client, ClientError, Server, decode_response, encode_body, read_error_response,
+    summarize_errors,
+};
 use futures::TryStreamExt;
-use http_body_util::{BodyExt, StreamBody};
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::Method;
 use hyper::body::Frame;
 use saltern_wire::api::{Answer, ApiError, ApiErrorCode};
@@ -34,6 +38,37 @@ impl Client {
             ..plain_request(Method::POST, path)
         })
         .await
+    }
+
+    /// Sends a large read-only query to the server that responded last, and returns the stream of
+    /// events that answers it. Waits for the stream for as long as that master responds to liveness
+    /// probes, and never asks a second master, which would do the same expensive work.
+    ///
+    /// Fails if the master is unreachable or returns an error.
+    pub async fn query_events(
+        &mut self,
+        path: &str,
+        body: &impl serde::Serialize,
+    ) -> Result<Events, ClientError> {
+        let server =
+            self.servers.get(self.current).ok_or_else(|| summarize_errors(Vec::new(), None))?;
+        let request = plain_request(Method::POST, &self.read_target(path, ""));
+        let body = Full::new(bytes::Bytes::from(encode_body(body)?));
+        let body = body.map_err(std::io::Error::other).boxed_unsync();
+
+        let send = async {
+            let reply = connect::send_stream(server, &request, Some(body)).await?;
+            if reply.is_success() {
+                Ok(Events::new(reply))
+            } else {
+                Err(read_error_response(reply).await)
+            }
+        };
+        let result = tokio::select! {
+            result = send => result,
+            silence = until_silent(server) => Err(silence),
+        };
+        result.map_err(|error| summarize_errors(vec![(server.to_string(), error)], None))
     }
 
     /// Streams `body` in a POST request to the server that responded last, without failover. Waits

@@ -6,7 +6,8 @@
 //! during a fault, and [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML
 //! reports share. [`net`] gives each process its own virtual host, within the Linux namespaces that
 //! [`namespaces`] creates. [`postgres`] starts a database for returners, and [`ssh`] starts
-//! hosts with an OpenSSH server. [`stock`] runs Salt's own minion and master.
+//! hosts with an OpenSSH server. [`stock`] runs Salt's own minion and master. [`schema`] validates
+//! the output of commands.
 //!
 //! This crate does not link the master or the minion. It runs their programs and uses the API.
 
@@ -18,6 +19,7 @@ pub mod net;
 pub mod postgres;
 pub mod probe;
 pub mod relay;
+pub mod schema;
 pub mod ssh;
 pub mod stock;
 pub mod timeline;

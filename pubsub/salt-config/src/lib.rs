@@ -17,6 +17,7 @@ mod glob;
 mod import;
 pub mod pki;
 mod read;
+mod takeover;
 
 pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, TREES, convert};
 pub use glob::expand as expand_glob;

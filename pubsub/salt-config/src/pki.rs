@@ -4,6 +4,7 @@
 
 use crate::import::ImportError;
 use crate::read::{SaltConfig, read};
+use crate::takeover::obstacles;
 use saltern_config_loader::salt::{self, Role};
 use saltern_wire::MinionId;
 use saltern_wire::api::gateway::SaltMinionKey;
@@ -30,21 +31,6 @@ const KEY_DIRS: [(&str, KeyState); 3] = [
     ("minions_rejected", KeyState::Rejected),
     ("minions", KeyState::Accepted),
     ("minions_pre", KeyState::Pending),
-];
-
-/// The options of a Salt master that must have their defaults, each with the reason and the remedy.
-const OBSTACLES: [(&str, &str); 4] = [
-    ("transport", "the gateway speaks only ZeroMQ; give the minions `transport: zeromq`"),
-    (
-        "master_sign_pubkey",
-        "the gateway does not sign its key; give the minions `master_finger` instead of \
-         `verify_master_pubkey_sign` and `always_verify_signature`",
-    ),
-    (
-        "order_masters",
-        "the minions behind syndics would be unreachable; attach them to this master",
-    ),
-    ("keys.cache_driver", "only key files can be read; move the keys to `localfs_key`"),
 ];
 
 /// The keys of a Salt master.
@@ -77,11 +63,8 @@ impl SaltKeys {
     /// private key or a whole directory cannot be read.
     pub fn read(dir: &Path) -> Result<Self, ImportError> {
         let salt = read(dir, Role::Master)?;
-        for (option, advice) in OBSTACLES {
-            let value = salt.get(option);
-            if !value.is_null() && !salt::is_default(Role::Master, option, value) {
-                return Err(ImportError::Obstacle { option, advice });
-            }
+        if let Some((option, advice)) = obstacles(&salt).next() {
+            return Err(ImportError::Obstacle { option, advice });
         }
 
         // The masters of a Salt cluster present a shared key to the minions, not their own keys.

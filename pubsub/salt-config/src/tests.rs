@@ -450,3 +450,18 @@ fn the_cloud_file_of_an_unused_package_is_not_imported() {
     let salt = directory(&[("cloud", "# log_level: info\n")]);
     assert_eq!(import_cloud(&salt, &directory(&[])), None);
 }
+
+#[test]
+fn options_that_the_import_of_keys_refuses_are_obstacles() {
+    for (option, count) in [
+        ("transport: tcp", 1),
+        ("master_sign_pubkey: true", 1),
+        ("keys.cache_driver: redis", 1),
+        ("transport: zeromq\nmaster_sign_pubkey: false", 0),
+    ] {
+        let obstacles = convert_files(Role::Master, &[("master", option)]).obstacles();
+
+        assert_eq!(obstacles.len(), count, "{option}: {obstacles:?}");
+        assert!(obstacles.iter().all(|obstacle| obstacle.message.contains("stock minions")));
+    }
+}

@@ -10,10 +10,9 @@ use crate::error::ProtocolError;
 use crate::fields::Nonce;
 use crate::packed::{self, Packed};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use openssl::hash::MessageDigest;
-use openssl::pkey::PKey;
-use openssl::sign::Signer;
+use hmac::{Hmac, KeyInit, Mac};
 use openssl::symm::{self, Cipher};
+use sha2::Sha256;
 use zeroize::Zeroizing;
 
 const PREFIX: &[u8] = b"pickle::";
@@ -62,7 +61,7 @@ impl Crypticle {
         // The MAC is checked first, so an error of the padding reveals nothing.
         let (covered, mac) = sealed.split_last_chunk::<MAC_BYTES>().ok_or(FORGED)?;
         let (iv, ciphertext) = covered.split_first_chunk::<IV_BYTES>().ok_or(FORGED)?;
-        if !openssl::memcmp::eq(&self.mac(covered)?, mac) {
+        if !openssl::memcmp::eq(&self.mac(covered), mac) {
             return Err(FORGED);
         }
 
@@ -79,15 +78,16 @@ impl Crypticle {
         let mut sealed = Vec::with_capacity(IV_BYTES + ciphertext.len() + MAC_BYTES);
         sealed.extend_from_slice(&iv);
         sealed.extend_from_slice(&ciphertext);
-        sealed.extend_from_slice(&self.mac(&sealed)?);
+        sealed.extend_from_slice(&self.mac(&sealed));
         Ok(sealed)
     }
 
-    fn mac(&self, bytes: &[u8]) -> Result<Vec<u8>, ProtocolError> {
-        let key = PKey::hmac(&self.0[AES_KEY_BYTES..])?;
-        let mut signer = Signer::new(MessageDigest::sha256(), &key)?;
-        signer.update(bytes)?;
-        Ok(signer.sign_to_vec()?)
+    /// Returns the HMAC of `bytes`. OpenSSL is not used, because it would look up its algorithms
+    /// and build a key object for every message.
+    fn mac(&self, bytes: &[u8]) -> [u8; MAC_BYTES] {
+        let key = &self.0[AES_KEY_BYTES..];
+        let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes any length");
+        mac.chain_update(bytes).finalize().into_bytes().into()
     }
 }
 

@@ -245,6 +245,7 @@ fn keepalive(sequence: u64) -> Broadcast {
         quorum: true,
         reconnect_window_ms: 1000,
         next_ms: 5000,
+        unrestricted: Default::default(),
         level: saltern_wire::feature_level::LEVEL,
     })
 }

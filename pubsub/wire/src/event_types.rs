@@ -552,7 +552,7 @@ pub const EVENT_TYPES: &[EventType] = &[
         salt_tag: None,
         source: Source::Log,
         description: "A cluster setting changed.",
-        fields: &[("settings", "All cluster settings, with their values after the change.")],
+        fields: &[("settings", "The settings that changed, with their new values.")],
     },
     EventType {
         tag: "salt/netapi/hook/<name>",

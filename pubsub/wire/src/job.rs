@@ -1,11 +1,13 @@
 //! Jobs, and the results that minions return for them.
 
 use crate::cast;
-use crate::codec::Encoded;
+use crate::codec::{CodecError, Encoded};
 use crate::crypto::identity::Statement;
 use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal};
+use crate::limits::{PACKED_RETURN_DISCOUNT, RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
+use crate::state_table::{self, StateTable};
 use crate::target::Target;
 use crate::time::LogicalTime;
 use crate::trace::TraceParent;
@@ -201,6 +203,27 @@ impl Encoded for Outcome {
 }
 
 impl Outcome {
+    /// Encodes this outcome as the body of a return. A state run of a suitable size is packed.
+    ///
+    /// Fails if the plain encoding is longer than [`RETURN_BYTES_MAX`].
+    pub fn to_body(&self) -> Result<Vec<u8>, ReturnTooLarge> {
+        let plain = crate::encode(self);
+        if plain.len() > RETURN_BYTES_MAX {
+            return Err(ReturnTooLarge { len: plain.len(), max: RETURN_BYTES_MAX });
+        }
+        if self.kind == OutcomeKind::Refused {
+            return Ok(plain);
+        }
+
+        let head = Self { value: Value::Null, ..*self };
+        Ok(state_table::pack(head, &self.value, plain.len()).unwrap_or(plain))
+    }
+
+    /// Decodes the complete body of a return. Fails if it is malformed.
+    pub fn from_body(body: &[u8]) -> Result<Self, CodecError> {
+        Unexpanded::decode(body).map(Unexpanded::<Self>::expand)
+    }
+
     /// Returns the replacement for this outcome, whose encoded size of `len` bytes is over the
     /// limit for returns.
     ///
@@ -208,8 +231,6 @@ impl Outcome {
     /// that names the limit.
     #[must_use]
     pub fn reduced(&self, len: usize) -> Self {
-        use crate::limits::RETURN_BYTES_MAX;
-
         for bytes_max in DETAIL_LIMITS_BYTES {
             let mut shortened = self.clone();
             if !crate::shorten_details(&mut shortened.value, bytes_max) {
@@ -228,6 +249,61 @@ impl Outcome {
         );
         Self { success: false, retcode: self.retcode.max(1), value: text.into(), ..*self }
     }
+}
+
+/// A return whose state results, if they were packed, have not been expanded into a [`Value`].
+#[derive(Debug)]
+pub struct Unexpanded<T> {
+    /// The return. Its value is null if there are `states`.
+    pub head: T,
+    /// The results of a packed state run.
+    pub states: Option<StateTable>,
+}
+
+impl Unexpanded<Outcome> {
+    /// Decodes the complete body of a return. Fails if it is malformed.
+    pub fn decode(body: &[u8]) -> Result<Self, CodecError> {
+        if state_table::stated_bytes(body).is_none() {
+            return Ok(Self { head: crate::decode(body)?, states: None });
+        }
+
+        match state_table::unpack::<Outcome>(body) {
+            Some((head, states)) if head.value.is_null() && head.kind != OutcomeKind::Refused => {
+                Ok(Self { head, states: Some(states) })
+            }
+            Some(_) | None => Err(CodecError::Body {
+                kind: Outcome::KIND,
+                cause: "the packed state results are malformed".into(),
+            }),
+        }
+    }
+
+    /// Returns the complete outcome.
+    pub fn expand(self) -> Outcome {
+        match self.states {
+            Some(states) => Outcome { value: states.to_value(), ..self.head },
+            None => self.head,
+        }
+    }
+}
+
+impl Unexpanded<ReturnRecord> {
+    /// Returns the complete record.
+    pub fn expand(self) -> ReturnRecord {
+        let outcome = Unexpanded { head: self.head.outcome, states: self.states }.expand();
+        ReturnRecord { outcome, ..self.head }
+    }
+}
+
+/// Returns the size in bytes that the return `body` has in the plain encoding, without decoding it.
+pub fn expanded_bytes(body: &[u8]) -> usize {
+    body.len().max(state_table::stated_bytes(body).unwrap_or(0))
+}
+
+/// Returns the number of bytes that the return `body` counts towards a window, a queue or a log
+/// entry. It exceeds the length only for a state run that was packed very tightly.
+pub fn body_weight(body: &[u8]) -> usize {
+    body.len().max(expanded_bytes(body) / PACKED_RETURN_DISCOUNT)
 }
 
 /// One part of an encoded job result ([`Outcome`]). Results are sent and written to the Raft log in
@@ -268,14 +344,12 @@ impl ReturnPart {
     ///
     /// Fails if the encoded outcome is longer than [`crate::limits::RETURN_BYTES_MAX`].
     pub fn split(jid: JobId, outcome: &Outcome) -> Result<Vec<Self>, ReturnTooLarge> {
-        use crate::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
+        Ok(Self::split_body(jid, &outcome.to_body()?))
+    }
 
-        let bytes = crate::encode(outcome);
-        if bytes.len() > RETURN_BYTES_MAX {
-            return Err(ReturnTooLarge { len: bytes.len(), max: RETURN_BYTES_MAX });
-        }
-
-        let digest = *blake3::hash(&bytes).as_bytes();
+    /// Splits the result of [`Outcome::to_body`] into parts. A packed state run has only one.
+    pub fn split_body(jid: JobId, bytes: &[u8]) -> Vec<Self> {
+        let digest = *blake3::hash(bytes).as_bytes();
         let chunks: Vec<&[u8]> = bytes.chunks(RETURN_PART_BYTES_MAX).collect();
         let parts = cast::saturating::<u16>(chunks.len());
         let to_part = |(part, body): (usize, &&[u8])| Self {
@@ -285,7 +359,17 @@ impl ReturnPart {
             digest,
             body: body.to_vec(),
         };
-        Ok(chunks.iter().enumerate().map(to_part).collect())
+        chunks.iter().enumerate().map(to_part).collect()
+    }
+
+    /// Returns the [`expanded_bytes`] of this part.
+    pub fn expanded_bytes(&self) -> usize {
+        if self.parts == 1 { expanded_bytes(&self.body) } else { self.body.len() }
+    }
+
+    /// Returns the [`body_weight`] of this part.
+    pub fn weight(&self) -> usize {
+        if self.parts == 1 { body_weight(&self.body) } else { self.body.len() }
     }
 }
 
@@ -363,7 +447,6 @@ pub struct ReturnRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
 
     /// Returns a successful outcome whose value is a string of `len` bytes.
     fn outcome(len: usize) -> Outcome {

@@ -24,6 +24,7 @@
 //!   api                 requests and responses between an operator and a master
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
+//!   template_answers    the answers of a host to its templates, for previews
 //!   binary              the minion binaries that admins upload for upgrades
 //!   cloud               the machines that the cluster creates at providers
 //!   freeze              bans on state runs, for maintenance
@@ -34,6 +35,7 @@
 //!   profile             timing profiles for the latency between masters
 //!   batch               jobs that run on a limited number of minions at a time
 //!   schedule            the due times of schedules
+//!   state_table         the packed results of a state run
 //!   live                the output of a job while it runs
 //!   cast                saturating integer conversions
 //!   text                wording shared by the command line and the web UI
@@ -116,10 +118,12 @@ pub mod shadow;
 pub mod stale;
 mod state_result;
 pub mod state_run;
+pub mod state_table;
 pub mod statistics;
 pub mod stock;
 mod submission;
 pub mod target;
+pub mod template_answers;
 pub mod test_states;
 pub mod testing;
 pub mod text;

@@ -25,6 +25,13 @@ pub const RETURN_PART_BYTES_MAX: usize = 256 * 1024;
 /// The maximum total size of one minion's return for one job, in bytes.
 pub const RETURN_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// The factor by which the expanded size of a packed state run is divided, when it is counted
+/// towards a window, a queue or a log entry. It bounds the work that these can hold.
+pub const PACKED_RETURN_DISCOUNT: usize = 16;
+
+/// The maximum expanded size of a packed state run, in bytes. It counts as one full part.
+pub const PACKED_RETURN_BYTES_MAX: usize = PACKED_RETURN_DISCOUNT * RETURN_PART_BYTES_MAX;
+
 /// The maximum size of an encoded command in the Raft log, in bytes.
 pub const LOG_ENTRY_BYTES_MAX: usize = 512 * 1024;
 
@@ -56,6 +63,10 @@ pub const JOB_BYTES_MAX: usize = 256 * 1024;
 
 /// The maximum encoded size of the grains that one minion may report, in bytes.
 pub const FACTS_BYTES_MAX: usize = 256 * 1024;
+
+/// The maximum encoded size of one host's recorded answers to its templates, in bytes. It is enough
+/// for more than a thousand short answers.
+pub const TEMPLATE_ANSWERS_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum encoded size of one minion's mine value for one function, in bytes.
 pub const MINE_VALUE_BYTES_MAX: usize = 256 * 1024;

@@ -156,6 +156,10 @@ impl PillarVersion {
     /// The version for a job that starts long after its submission. It matches no stored controls.
     pub const UNKNOWN: Self = Self(0);
 
+    /// The version for a scheduled run whose job has just pinned the current revisions. It matches
+    /// no stored controls either, but the pillar of the run is as recent as an operator's job's.
+    pub const PINNED: Self = Self(1);
+
     /// Returns the version of a pillar whose inputs are encoded in `inputs`.
     pub fn of(inputs: &[u8]) -> Self {
         let hash = blake3::hash(inputs);
@@ -175,12 +179,17 @@ pub struct PillarPart {
     /// The bytes of this part.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
+    /// Whether the master had a quorum, and the minion was neither frozen nor held, when this part
+    /// was sent. A state run that is about to start then need not ask.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unrestricted: bool,
 }
 
 impl PillarPart {
     /// The reply that means that the master is still rendering the pillar and the minion should
     /// retry. It is unambiguous because an encoded pillar is never empty.
-    pub const PENDING: Self = Self { digest: [0; 32], len: 0, bytes: Vec::new() };
+    pub const PENDING: Self =
+        Self { digest: [0; 32], len: 0, bytes: Vec::new(), is_unrestricted: false };
 }
 
 impl fmt::Debug for PillarPart {
@@ -206,6 +215,10 @@ pub struct Pillar {
     /// The environments whose files the pillar was rendered from.
     #[serde(default)]
     pub environments: Vec<String>,
+    /// Whether some values may have been decrypted, or may come from an external pillar or from a
+    /// master's host. The minion then keeps all values out of its recorded answers to templates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confidential: bool,
 }
 
 impl Encoded for Pillar {

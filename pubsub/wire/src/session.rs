@@ -253,6 +253,9 @@ pub enum Call {
     /// Delivers rows of the host's statistics. The response is [`CallResponse::Statistics`]. The
     /// master needs no majority for it. A minion has only one such call in flight.
     Statistics(Box<crate::statistics::StatisticsReport>),
+    /// Replaces the host's recorded answers to its templates. The response is
+    /// [`CallResponse::Done`], once they are committed.
+    TemplateAnswers(Box<crate::template_answers::TemplateAnswers>),
 }
 
 /// A master's successful response to a minion's [`Call`].

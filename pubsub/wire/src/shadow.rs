@@ -45,6 +45,20 @@ impl Comparison {
 
         Self { same, differences }
     }
+
+    /// Compares like [`Self::of`], but counts a state that fails on both sides as a difference. It
+    /// may fail for two different reasons, so it does not show that the sides would act alike.
+    pub fn strict(salt: &Map, ours: &Map) -> Self {
+        let mut comparison = Self::of(salt, ours);
+        for (tag, state) in ours.iter().filter(|(_, state)| state["result"] == false) {
+            if describe_difference(salt.get(tag), Some(state)).is_none() {
+                let state = describe_state(tag, state);
+                comparison.same -= 1;
+                comparison.differences.push(format!("{state}: Salt and Saltern both fail"));
+            }
+        }
+        comparison
+    }
 }
 
 /// Describes a state by its source location, function and ID. `tag` is its key in Salt's return,

@@ -7,7 +7,7 @@ use crate::api::changes::StateStatus;
 use crate::catalog::{self, Flag};
 use crate::freeze::Freeze;
 use crate::function::Invocation;
-use crate::job::{Outcome, OutcomeKind};
+use crate::job::{Outcome, OutcomeKind, Unexpanded};
 use crate::plan::{APPLIED_BY_KEY, APPLY_PLAN, ChangeCause, DEPLOY, PLAN, name_set};
 use crate::rollback::AT_KEYWORD;
 use crate::{LEFT_OUT, MinionId, Value};
@@ -130,15 +130,45 @@ impl StateOutline<'_> {
     }
 }
 
+impl Unexpanded<Outcome> {
+    /// Returns the [`outline`] of the complete outcome's value.
+    pub fn outline(&self) -> Option<Vec<StateOutline<'_>>> {
+        match &self.states {
+            Some(states) => outline_entries(states.shapes()),
+            None => outline(&self.head.value),
+        }
+    }
+
+    /// Returns [`was_not_attempted`] for the complete outcome.
+    pub fn was_not_attempted(&self) -> bool {
+        let first_state = self.states.as_ref().and_then(|states| states.shapes().next());
+        was_not_attempted(&self.head) || first_state.is_some_and(|(_, shape)| was_applied(shape))
+    }
+}
+
 /// Returns the outline of each state in the return `value`, or `None` if the value is not a map of
 /// state results.
 pub fn outline(value: &Value) -> Option<Vec<StateOutline<'_>>> {
-    let entries = value.as_object()?;
-    let mut states = Vec::with_capacity(entries.len());
+    outline_entries(value.as_object()?.iter().map(|(tag, entry)| (tag.as_str(), entry)))
+}
+
+fn outline_entries<'a>(
+    entries: impl Iterator<Item = (&'a str, &'a Value)>,
+) -> Option<Vec<StateOutline<'a>>> {
+    let mut states = Vec::with_capacity(entries.size_hint().0);
+    let mut previous_entry = &Value::Null;
     for (tag, entry) in entries {
         if !tag.contains("_|-") {
             return None;
         }
+
+        // The states of a table share their shapes, so most need no second look.
+        if std::ptr::eq(entry, previous_entry) {
+            states.push(StateOutline { tag, ..*states.last()? });
+            continue;
+        }
+        previous_entry = entry;
+
         let status = StateStatus::of(entry)?;
         let is_drift = ChangeCause::of(entry).is_some_and(ChangeCause::is_drift);
         states.push(StateOutline { tag, status, is_drift });
@@ -155,7 +185,12 @@ pub fn was_not_attempted(outcome: &Outcome) -> bool {
 
     outcome.kind == OutcomeKind::Refused
         || [LEFT_OUT, REFUSED_PREFIX, BUSY_PREFIX].iter().any(|prefix| message.starts_with(prefix))
-        || first_state.is_some_and(|entry| entry.get(APPLIED_BY_KEY).is_some())
+        || first_state.is_some_and(was_applied)
+}
+
+/// Returns whether the first `entry` of a return says that its plan was already applied.
+fn was_applied(entry: &Value) -> bool {
+    entry.get(APPLIED_BY_KEY).is_some()
 }
 
 /// Returns the message that explains `consequence` with the `freezes` of `minion`, or `None` if

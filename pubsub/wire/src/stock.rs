@@ -104,7 +104,7 @@ impl StockReport {
     }
 }
 
-/// The part of a stock minion's configuration that decides how it survives the loss of a master.
+/// The part of a stock minion's configuration that decides how reliably it gets and returns jobs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StockConfig {
     /// Whether `master_type` is `failover`.
@@ -143,6 +143,7 @@ impl StockConfig {
             ("max_event_size", self.max_event_size >= RECOMMENDED_MAX_EVENT_SIZE),
             ("process_count_max", self.process_count_max <= 0),
             ("rejected_retry", self.rejected_retry),
+            ("sign_pub_messages", self.sign_pub_messages),
             ("state_queue", !self.state_queue),
             ("zmq_monitor", self.zmq_monitor == self.failover),
         ];

@@ -1,6 +1,8 @@
 //! Fuzz targets for every public function of this crate that parses untrusted input.
 //! `saltern_wire::testing::fuzz` explains how they work and how to run them for longer.
 
+mod packed_returns;
+
 use roaring::RoaringBitmap;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
@@ -85,6 +87,7 @@ fn keepalive() -> Keepalive {
         quorum: true,
         reconnect_window_ms: 1_000,
         next_ms: 5_000,
+        unrestricted: Default::default(),
         level: LEVEL,
     }
 }

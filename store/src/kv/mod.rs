@@ -283,7 +283,7 @@ pub enum Op {
 }
 
 impl Op {
-    fn table(&self) -> Table {
+    pub(crate) fn table(&self) -> Table {
         let (Self::Put(table, ..) | Self::Delete(table, _) | Self::DeleteRange(table, ..)) = self;
         *table
     }

@@ -21,20 +21,31 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::statistics::Ticker;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBCompressionType, DBRecoveryMode, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
-    WriteOptions,
+    DBCompressionType, DBRecoveryMode, FlushOptions, LogLevel, LruCacheOptions, Options,
+    ReadOptions, WriteBatch, WriteOptions,
 };
 use saltern_wire::feature_level::NewerVersionError;
 use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The size of the block cache that all tables of an instance share, in bytes. The cache is small
-/// so that an idle master uses little memory.
-const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// The memory for unflushed rows across all tables of an instance, in bytes. Flushing this much
-/// takes a fraction of a second.
-const WRITE_BUFFER_BYTES: usize = 64 * 1024 * 1024;
+/// The size of the block cache that all tables of a state instance share, in bytes. Every cache and
+/// buffer fills up in time, so their sum is part of a master's memory budget (ADR 103).
+const BLOCK_CACHE_BYTES: usize = 24 * 1024 * 1024;
+/// The size of the block cache of a log instance, in bytes. The log keeps its newest entries in
+/// memory itself, and older ones are read once and in order.
+const LOG_CACHE_BYTES: usize = 2 * 1024 * 1024;
+/// The base 2 logarithm of the number of shards in a block cache. Each shard must be large enough
+/// for the index and the filter of a table file, which would otherwise be read for every lookup.
+const CACHE_SHARD_BITS: i32 = 1;
+/// The memory for unflushed rows across all tables of a state instance, in bytes. Flushing this
+/// much takes a fraction of a second.
+const WRITE_BUFFER_BYTES: usize = 32 * 1024 * 1024;
+/// The size of a write buffer of a log instance, in bytes. Nearly all rows go to one table.
+const LOG_WRITE_BUFFER_BYTES: usize = 12 * 1024 * 1024;
+/// The step in which a write buffer grows, in bytes. With the default of 1 MiB, tables that have a
+/// few new rows would use up most of [`WRITE_BUFFER_BYTES`].
+const ARENA_BLOCK_BYTES: usize = 256 * 1024;
 /// The number of full write buffers per table at which RocksDB stops all writes.
 ///
 /// With two, a burst of returns stalled for up to 770 ms whenever the second buffer filled up
@@ -57,7 +68,7 @@ const OP_HEADER_BYTES: usize = 16;
 const ORIGINAL_STATE_TABLES: usize = 20;
 
 /// The size of the block cache of a statistics instance, in bytes.
-const STATISTICS_CACHE_BYTES: usize = 16 * 1024 * 1024;
+const STATISTICS_CACHE_BYTES: usize = 8 * 1024 * 1024;
 /// The memory for unflushed rows of a statistics instance, and the maximum size of its write-ahead
 /// log, in bytes. It holds about two minutes of 6,000 hosts.
 const STATISTICS_WRITE_BUFFER_BYTES: usize = 16 * 1024 * 1024;
@@ -91,10 +102,7 @@ struct RocksKv {
 impl RocksEngine {
     fn open(self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         disk::make_dir(dir)?;
-        let cache = Cache::new_lru_cache(match kind {
-            InstanceKind::Log | InstanceKind::State => BLOCK_CACHE_BYTES,
-            InstanceKind::Statistics => STATISTICS_CACHE_BYTES,
-        });
+        let cache = block_cache(kind);
         check_current_file(dir)?;
 
         let verifying = false;
@@ -115,6 +123,18 @@ impl RocksEngine {
     }
 }
 
+/// Creates the block cache for a database of this kind.
+fn block_cache(kind: InstanceKind) -> Cache {
+    let mut options = LruCacheOptions::default();
+    options.set_num_shard_bits(CACHE_SHARD_BITS);
+    options.set_capacity(match kind {
+        InstanceKind::Log => LOG_CACHE_BYTES,
+        InstanceKind::State => BLOCK_CACHE_BYTES,
+        InstanceKind::Statistics => STATISTICS_CACHE_BYTES,
+    });
+    Cache::new_lru_cache_opts(&options)
+}
+
 /// Returns the column families for a database of this kind, without those of the `absent` tables.
 /// The list includes `default`, which RocksDB requires and which stays empty. With `verifying`,
 /// their options make a full scan read and check every block.
@@ -127,7 +147,8 @@ fn column_families(
     let tables = kind.tables().iter().filter(|table| !absent.contains(table));
     let names = tables.map(|table| table.name()).chain(["default"]);
     let options = |name: &str| match kind {
-        InstanceKind::Log | InstanceKind::State => table_options(name, cache, verifying),
+        InstanceKind::Log => table_options(name, cache, LOG_WRITE_BUFFER_BYTES, verifying),
+        InstanceKind::State => table_options(name, cache, WRITE_BUFFER_BYTES / 2, verifying),
         InstanceKind::Statistics => statistics_table_options(cache),
     };
     names.map(|name| ColumnFamilyDescriptor::new(name, options(name))).collect()
@@ -198,7 +219,7 @@ fn instance_options(kind: InstanceKind) -> Options {
 
 /// Returns the RocksDB options for the column family `name`. With `verifying`, the options ensure
 /// that a full scan reads and checks every block.
-fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
+fn table_options(name: &str, cache: &Cache, buffer_bytes: usize, verifying: bool) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     let (bits_per_key, block_based) = (10.0, false);
@@ -212,7 +233,8 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES / 2);
+    options.set_write_buffer_size(buffer_bytes);
+    options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
 
     if [Table::Requests, Table::Progress, Table::Returns, Table::Parts]
@@ -525,7 +547,7 @@ impl Engine for RocksEngine {
         options.create_missing_column_families(false);
         options.enable_statistics();
 
-        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
+        let cache = block_cache(kind);
         let verifying = true;
         let error_if_wal_exists = false;
         let absent = absent_tables(dir, kind);

@@ -60,7 +60,7 @@ pub(crate) use writer::parse_generation;
 
 /// The maximum encoded size of the log entries cached in memory, in bytes. This is many times more
 /// than followers need as long as they keep up.
-const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
+const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The maximum number of log entries cached in memory.
 ///

@@ -18,7 +18,7 @@ use crate::command::{
 use crate::error::StoreError;
 use crate::gateway::GatewayCommand;
 use crate::index::Index;
-use crate::table::{audit, meta};
+use crate::table::audit;
 use crate::webhook::WebhookCommand;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Role};
@@ -188,7 +188,7 @@ fn append(
     audit::put(&mut tx.overlay, &entry);
     head.last = entry.number;
     head.hash = entry.hash();
-    put_head(tx, head);
+    set_head(tx, head);
     Ok(())
 }
 
@@ -219,15 +219,15 @@ pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError>
     }
 
     if head.first > first_before {
-        put_head(tx, head);
+        set_head(tx, head);
     }
 
     Ok(())
 }
 
-fn put_head(tx: &mut Transaction<'_>, head: saltern_wire::audit::AuditHead) {
-    meta::put_audit(&mut tx.overlay, &head);
+fn set_head(tx: &mut Transaction<'_>, head: saltern_wire::audit::AuditHead) {
     tx.index.audit = head;
+    tx.audit_head_dirty = true;
 }
 
 /// Returns the action and the target of `command` for the audit log. For example, pausing a job

@@ -154,11 +154,13 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
     let of_cluster = |tag: String, data: Value| StoredEvent::Full(sent(tag, data, Origin::Cluster));
     match effect {
         Effect::JobOpened { jid, .. } => events.push(StoredEvent::Opened(*jid)),
-        Effect::Returned { record } if record.outcome.kind == OutcomeKind::Refused => {
+        Effect::Returned { record: Some(record), .. }
+            if record.outcome.kind == OutcomeKind::Refused =>
+        {
             events.push(StoredEvent::Refused(record.clone()));
         }
-        Effect::Returned { record } => {
-            events.push(StoredEvent::Returned(record.jid, record.ordinal));
+        Effect::Returned { jid, ordinal, .. } => {
+            events.push(StoredEvent::Returned(*jid, *ordinal));
         }
         Effect::JobDone { jid } => events.push(StoredEvent::Done(*jid)),
         Effect::Released { jid, ordinals } => events.push(batch_event(index, *jid, ordinals)),
@@ -205,9 +207,7 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
             });
             events.push(of_cluster(format!("salt/freeze/{}", change.as_str()), data));
         }
-        Effect::Settings { settings } => {
-            events.push(of_cluster("salt/config".into(), json!({ "settings": settings })));
-        }
+        Effect::Settings { changed } => events.push(StoredEvent::Settings(changed.clone())),
         Effect::JobAccepted { .. }
         | Effect::Settled { .. }
         | Effect::Automation { .. }

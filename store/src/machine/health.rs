@@ -20,10 +20,8 @@ use crate::table::health::{self, Failure, HealthRow, PlanFinding, StateSet};
 use crate::table::{job, meta};
 use saltern_wire::api::changes::StateStatus;
 use saltern_wire::api::host::StateRun;
-use saltern_wire::job::{Outcome, OutcomeKind};
-use saltern_wire::state_run::{
-    RunMode, Selection, StateCall, StateOutline, fingerprint, outline, was_not_attempted,
-};
+use saltern_wire::job::{Outcome, OutcomeKind, Unexpanded};
+use saltern_wire::state_run::{RunMode, Selection, StateCall, StateOutline, fingerprint};
 use saltern_wire::{JobId, LogicalTime, Ordinal, cast, failure};
 use std::collections::BTreeSet;
 
@@ -45,18 +43,18 @@ pub(super) fn record_return(
     tx: &mut Transaction<'_>,
     jid: JobId,
     ordinal: Ordinal,
-    outcome: &Outcome,
+    outcome: &Unexpanded<Outcome>,
 ) -> Result<(), StoreError> {
     let Some(call) = state_call_of(tx, jid)? else { return Ok(()) };
 
     // The rows of a deleted minion must not come back with a late return.
-    if !tx.index.accepted.contains(ordinal.0) || was_not_attempted(outcome) {
+    if !tx.index.accepted.contains(ordinal.0) || outcome.was_not_attempted() {
         return Ok(());
     }
 
     // Without state results, only the failure of a real run says something about the host.
-    let success = outcome.success && outcome.kind == OutcomeKind::Finished;
-    let states = match outline(&outcome.value) {
+    let success = outcome.head.success && outcome.head.kind == OutcomeKind::Finished;
+    let states = match outcome.outline() {
         Some(states) => states,
         None if call.mode == RunMode::Apply && !success => Vec::new(),
         None => return Ok(()),
@@ -108,13 +106,17 @@ fn summarize(
     time: LogicalTime,
     call: StateCall,
     success: bool,
-    outcome: &Outcome,
+    outcome: &Unexpanded<Outcome>,
     states: &[StateOutline<'_>],
 ) -> StateRun {
     let changed = states.iter().filter(|state| state.status == StateStatus::Changed).count();
     let failed = states.iter().filter(|state| state.status.is_failure()).count();
     let success = success && failed == 0;
-    let reason = if success { None } else { failure::reasons(&outcome.value).into_iter().next() };
+    let reasons = match &outcome.states {
+        _ if success => Vec::new(),
+        Some(table) => failure::reasons(&table.to_value()),
+        None => failure::reasons(&outcome.head.value),
+    };
 
     StateRun {
         jid,
@@ -124,7 +126,7 @@ fn summarize(
         states: cast::saturating::<u32>(states.len()),
         changed: cast::saturating::<u32>(changed),
         failed: cast::saturating::<u32>(failed),
-        error: reason.map(|reason| reason.chars().take(ERROR_CHARS_MAX).collect()),
+        error: reasons.first().map(|reason| reason.chars().take(ERROR_CHARS_MAX).collect()),
     }
 }
 

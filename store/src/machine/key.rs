@@ -506,6 +506,7 @@ fn delete_minion_data(
     facts::delete(&mut tx.overlay, ordinal);
     crate::table::minion_events::delete(&mut tx.overlay, ordinal);
     crate::table::scheduled_runs::delete(&mut tx.overlay, ordinal);
+    crate::table::template_answers::delete(&mut tx.overlay, ordinal)?;
     crate::table::health::delete(&mut tx.overlay, ordinal)?;
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
     super::freeze::forget_minion(tx, ordinal);

@@ -19,6 +19,7 @@ use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::time::human_millis;
 use saltern_wire::{ClusterId, MasterId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time for which a joining master's name stays reserved before it is in the master list.
@@ -60,11 +61,9 @@ pub(super) fn apply(
 
             // Set the feature level, which decides which commands and formats the cluster may use.
             super::level::raise(tx, *level)?;
-            if **settings != tx.index.settings {
-                meta::put_settings(&mut tx.overlay, settings);
-                tx.index.settings.clone_from(settings);
-                tx.effects.push(Effect::Settings { settings: settings.clone() });
-            }
+            let changed = settings.changes_since(&tx.index.settings);
+            tx.index.settings = Arc::from(settings.clone());
+            super::settings::record_changes(tx, changed);
 
             Ok(Reply::Done)
         }

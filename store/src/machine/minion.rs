@@ -11,9 +11,11 @@
 use super::{ApplyError, Transaction, job};
 use crate::command::{CommandError, Effect, MinionCommand, Reply};
 use crate::table::facts::{self, FactsRow};
+use crate::table::template_answers;
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
-use saltern_wire::{Map, MinionId};
+use saltern_wire::template_answers::TemplateAnswers;
+use saltern_wire::{Map, MinionId, Ordinal};
 
 /// The stored incarnation of a host that has switched to its other minion, until that one reports.
 const EXPECTED_INCARNATION: u64 = u64::MAX;
@@ -22,7 +24,7 @@ const EXPECTED_INCARNATION: u64 = u64::MAX;
 /// jobs that are opened before it connects. Fails if the minion's row cannot be read.
 pub(super) fn expect_new_incarnation(
     tx: &mut Transaction<'_>,
-    ordinal: saltern_wire::Ordinal,
+    ordinal: Ordinal,
 ) -> Result<(), crate::error::StoreError> {
     if let Some(row) = facts::get(&tx.overlay, ordinal)? {
         let row = FactsRow { incarnation: EXPECTED_INCARNATION, enrolled: tx.time, ..row };
@@ -31,10 +33,10 @@ pub(super) fn expect_new_incarnation(
     Ok(())
 }
 
-/// Applies a command that carries a minion's grains, one of its scheduled runs, or the events of
-/// several minions.
+/// Applies a command that carries a minion's grains, its answers to templates, one of its scheduled
+/// runs, or the events of several minions.
 ///
-/// Fails if the grains cannot be stored, or if no job can be opened for the run.
+/// Fails if the grains or answers cannot be stored, or if no job can be opened for the run.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &MinionCommand,
@@ -47,7 +49,28 @@ pub(super) fn apply(
         MinionCommand::ScheduledRun { minion, number, run, job } => {
             super::scheduled_runs::apply(tx, *minion, *number, *run, job)
         }
+        MinionCommand::TemplateAnswers { minion, answers } => store_answers(tx, *minion, answers),
     }
+}
+
+/// Stores the answers that the minion `ordinal` gave to its templates. No event announces them.
+///
+/// Fails if the minion has no accepted key or the answers exceed a limit.
+fn store_answers(
+    tx: &mut Transaction<'_>,
+    ordinal: Ordinal,
+    answers: &TemplateAnswers,
+) -> Result<Reply, ApplyError> {
+    if !tx.index.accepted.contains(ordinal.0) {
+        return Err(CommandError::NotFound(format!(
+            "the minion with internal number {ordinal} no longer has an accepted key"
+        ))
+        .into());
+    }
+    answers.check().map_err(|error| CommandError::Limit(error.to_string()))?;
+
+    template_answers::put(&mut tx.overlay, ordinal, answers);
+    Ok(Reply::Done)
 }
 
 /// Stores a minion's reported grains, version and incarnation, a number that changes when the
@@ -129,6 +152,7 @@ fn store_facts(
     // A reinstalled minion has lost its local record of jobs and cannot return from earlier ones.
     if previous.is_some_and(|previous| previous.incarnation != *incarnation) {
         job::mark_unreachable(tx, ordinal)?;
+        template_answers::delete(&mut tx.overlay, ordinal)?;
     }
 
     Ok(Reply::Done)

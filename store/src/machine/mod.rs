@@ -104,6 +104,10 @@ pub(crate) struct Transaction<'a> {
     /// Whether an operator has asked for the actions of the current command on automations, so that
     /// its jobs ignore the maintenance window of their rule or schedule.
     ignores_windows: bool,
+    /// Whether [`finish`] has to write the row of the settings.
+    settings_dirty: bool,
+    /// Whether [`finish`] has to write the head of the audit log.
+    audit_head_dirty: bool,
     /// The range of jids that retention has purged in this transaction, if any.
     pub(crate) freed: PurgedJobRange,
     /// A cache of the targeted minions of jobs that are no longer open, so that each job's row is
@@ -147,6 +151,8 @@ impl<'a> Transaction<'a> {
             effect_causes: Vec::new(),
             woken: BTreeSet::new(),
             ignores_windows: false,
+            settings_dirty: false,
+            audit_head_dirty: false,
             freed: None,
             closed_jobs,
         }
@@ -215,6 +221,15 @@ pub(crate) fn finish(tx: &mut Transaction<'_>) {
         meta::put_bytes(&mut tx.overlay, meta::POSITION, position);
     }
     tx.index.chain.write(&mut tx.overlay);
+
+    // Commands read these two rows from the index, so only the last version is written. Their
+    // changes reach the running hash through the events and the audit entries.
+    if tx.settings_dirty {
+        meta::put_settings(&mut tx.overlay, &tx.index.settings);
+    }
+    if tx.audit_head_dirty {
+        meta::put_audit(&mut tx.overlay, &tx.index.audit);
+    }
 }
 
 /// Checks that the user or token behind the proposal may run its command, and then runs the

@@ -20,7 +20,9 @@ use crate::command::{Effect, Reply};
 use crate::error::StoreError;
 use crate::kv::Table;
 use crate::table::returns::{self, AssemblyRow, ReturnRow};
-use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnRecord, ReturnVerdict};
+use saltern_wire::job::{
+    Outcome, OutcomeKind, Progress, ReturnPart, ReturnRecord, ReturnVerdict, Unexpanded,
+};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, Ordinal, Value};
@@ -92,7 +94,7 @@ fn record_part(
         return record_complete_return(tx, ordinal, part, Err(reason));
     }
     if part.parts == 1 {
-        let outcome = decode_outcome(&part.body, &part.digest);
+        let outcome = decode_outcome(&part.body, part);
         return record_complete_return(tx, ordinal, part, outcome);
     }
 
@@ -100,7 +102,7 @@ fn record_part(
 }
 
 /// Returns whether a return reports that the minion refused to run the job. `parts` is the return's
-/// number of parts. A refusal always has a single part, `body`.
+/// number of parts. A refusal always has a single part, `body`, and is never packed.
 fn is_refusal(parts: u16, body: &[u8]) -> bool {
     parts == 1
         && matches!(
@@ -125,7 +127,7 @@ fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
             part.body.len()
         ));
     }
-    too_large_reason(tx, part.body.len() as u64)
+    too_large_reason(tx, part.expanded_bytes() as u64)
 }
 
 /// Returns an error message if a return of this size exceeds the setting `return_bytes_max`.
@@ -140,14 +142,21 @@ fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
     (bytes > max).then(reason)
 }
 
-/// Decodes the complete return in `bytes`. Fails with the reason if the bytes do not match
-/// `digest`, cannot be decoded or are nested too deeply.
-fn decode_outcome(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
-    if blake3::hash(bytes).as_bytes() != digest {
+/// Decodes the complete return in `bytes`. Fails with the reason if the bytes do not match the
+/// digest of `part`, cannot be decoded or are nested too deeply.
+fn decode_outcome(bytes: &[u8], part: &ReturnPart) -> Result<Unexpanded<Outcome>, String> {
+    if *blake3::hash(bytes).as_bytes() != part.digest {
         return Err("its checksum does not match its content".into());
     }
-    let outcome: Outcome = saltern_wire::decode(bytes).map_err(|error| error.to_string())?;
-    check_return_depth(&outcome.value).map_err(|error| error.to_string())?;
+
+    // Only a single part may be packed, because only its expanded size has been counted.
+    let outcome = if part.parts == 1 {
+        Unexpanded::decode(bytes)
+    } else {
+        saltern_wire::decode(bytes).map(|head| Unexpanded { head, states: None })
+    };
+    let outcome = outcome.map_err(|error| error.to_string())?;
+    check_return_depth(&outcome.head.value).map_err(|error| error.to_string())?;
     Ok(outcome)
 }
 
@@ -200,7 +209,7 @@ fn assemble(
     returns::delete_assembly(&mut tx.overlay, jid, ordinal);
     job::set_partial(tx, jid, ordinal, false);
     let joined = returns::join(&tx.overlay, jid, ordinal)?;
-    let outcome = decode_outcome(&joined, &part.digest);
+    let outcome = decode_outcome(&joined, part);
     if outcome.is_err() {
         returns::clear_parts(&mut tx.overlay, jid, ordinal);
     }
@@ -216,7 +225,7 @@ fn record_complete_return(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
-    outcome: Result<Outcome, String>,
+    outcome: Result<Unexpanded<Outcome>, String>,
 ) -> Result<ReturnVerdict, StoreError> {
     let jid = part.jid;
 
@@ -226,7 +235,7 @@ fn record_complete_return(
         Err(reason) => {
             let outcome = unusable_return_outcome(&reason);
             let body = saltern_wire::encode(&outcome);
-            (outcome, body)
+            (Unexpanded { head: outcome, states: None }, body)
         }
     };
 
@@ -248,6 +257,8 @@ fn record_complete_return(
     };
     returns::put(&mut tx.overlay, jid, ordinal, &row);
     health::record_return(tx, jid, ordinal, &outcome)?;
+
+    let Unexpanded { head: outcome, states } = outcome;
     if had_refused {
         job::replace_result(tx, jid, ordinal, progress_of(&outcome))?;
     } else {
@@ -258,7 +269,8 @@ fn record_complete_return(
     if let Some(minion) = tx.minion_id(ordinal) {
         let record =
             ReturnRecord { jid, minion, ordinal, outcome, via: tx.proposer, recorded: tx.time };
-        tx.effects.push(Effect::Returned { record: Box::new(record) });
+        let record = states.is_none().then(|| Box::new(record));
+        tx.effects.push(Effect::Returned { jid, ordinal, record });
     }
 
     job::close_if_done(tx, jid)?;

@@ -8,11 +8,12 @@
 //! **Invariants.** The job targets only the reporting minion, and is accepted from the start. It is
 //! therefore never offered, and has no `new` event, as in Salt.
 
-use super::{ApplyError, Transaction, job};
+use super::{ApplyError, Transaction, files, job};
 use crate::command::{CommandError, Effect, Reply};
 use crate::index::Index;
 use crate::table::scheduled_runs::{self, ReporterRow};
 use saltern_wire::crypto::Signed;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::run_report::{RunVerdict, UNNUMBERED};
 use saltern_wire::testing::planted::{self, Planted};
@@ -63,10 +64,20 @@ fn open_jobs(index: &Index, row: Option<&ReporterRow>) -> impl Iterator<Item = J
     jobs.filter(move |jid| index.open.contains_key(jid))
 }
 
+/// Returns whether a run at the `pinned` revisions renders like one at the current revisions.
+fn is_current(index: &Index, pinned: &Revisions) -> bool {
+    let current = files::current_revisions(index);
+    pinned.files == current.files
+        && pinned.pillar == current.pillar
+        && pinned.nodegroups == current.nodegroups
+        && pinned.options == current.options
+}
+
 /// Opens `signed` as the job of the run that `minion` knows as `run`, unless the report with this
 /// `number` has been applied before.
 ///
-/// Fails if the minion is not accepted, if the job is invalid, or if too many jobs are open.
+/// Fails if the minion is not accepted, if the job is invalid or pins outdated revisions, or if too
+/// many jobs are open.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     minion: Ordinal,
@@ -88,6 +99,14 @@ pub(super) fn apply(
     if !has_room(tx.index, previous.as_ref(), tx.time) {
         let message = "too many jobs are open to record a scheduled run; the minion retries later";
         return Err(CommandError::Limit(message.into()).into());
+    }
+
+    // A state run must get every push that was acknowledged before it was due, even if the master
+    // that signed its job was behind. That master has caught up once it learns of this refusal.
+    if job.revisions.as_ref().is_some_and(|pinned| !is_current(tx.index, pinned)) {
+        let message =
+            "the files have changed since a scheduled run was reported; the minion retries";
+        return Err(CommandError::Conflict(message.into()).into());
     }
 
     let jid = job.jid;

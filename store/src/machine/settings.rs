@@ -2,7 +2,8 @@
 
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply, SettingsCommand};
-use crate::table::meta;
+use saltern_wire::settings::ChangedSettings;
+use std::sync::Arc;
 
 /// Sets one cluster-wide setting, and notifies the rest of the master if its value changed.
 ///
@@ -12,15 +13,17 @@ pub(super) fn apply(
     command: &SettingsCommand,
 ) -> Result<Reply, ApplyError> {
     let SettingsCommand::Set { name, value } = command;
-    let changed = tx
-        .index
-        .settings
-        .with(name, value)
+    let changed = Arc::make_mut(&mut tx.index.settings)
+        .set(name, value)
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
-    if changed != tx.index.settings {
-        meta::put_settings(&mut tx.overlay, &changed);
-        tx.index.settings = changed.clone();
-        tx.effects.push(Effect::Settings { settings: Box::new(changed) });
-    }
+    record_changes(tx, changed);
     Ok(Reply::Done)
+}
+
+/// Reports the settings that were `changed` in the index, and marks their row for writing.
+pub(super) fn record_changes(tx: &mut Transaction<'_>, changed: ChangedSettings) {
+    if !changed.is_empty() {
+        tx.settings_dirty = true;
+        tx.effects.push(Effect::Settings { changed });
+    }
 }

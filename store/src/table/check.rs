@@ -53,6 +53,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Facts if super::scheduled_runs::is_subject(key_subject) => {
             decode::<super::scheduled_runs::ReporterRow>(table, row).map(drop)
         }
+        Table::Facts if super::template_answers::is_subject(key_subject) => {
+            decode::<saltern_wire::template_answers::TemplateAnswers>(table, row).map(drop)
+        }
         Table::Facts if super::gateway::is_subject(key_subject) => {
             decode::<super::gateway::ClaimsRow>(table, row).map(drop)
         }

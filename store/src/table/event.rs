@@ -46,6 +46,9 @@ pub(crate) enum StoredEvent {
     /// A minion's key has changed.
     #[serde(rename = "k")]
     Key(Box<KeyEvent>),
+    /// These cluster settings have changed.
+    #[serde(rename = "c")]
+    Settings(saltern_wire::settings::ChangedSettings),
     /// An event that is stored in full.
     #[serde(rename = "e")]
     Full(Box<SentEvent>),

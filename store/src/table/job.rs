@@ -98,7 +98,14 @@ pub(crate) struct ProgressRow {
     pub(crate) since: LogicalTime,
 }
 
-fn key(jid: JobId) -> Key {
+/// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
+pub(crate) fn decode_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
+    job.decode_unverified()
+        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
+}
+
+/// Returns the row key of the job `jid`.
+pub(crate) fn key(jid: JobId) -> Key {
     super::key(&[&jid.to_bytes()])
 }
 

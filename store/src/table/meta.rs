@@ -8,7 +8,7 @@ use crate::table::event::PurgedEvents;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::access::AccessRules;
 use saltern_wire::audit::AuditHead;
-use saltern_wire::codec::Encoded;
+use saltern_wire::codec::{Encoded, encode_as};
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::MasterList;
@@ -219,7 +219,7 @@ pub(crate) fn settings(read: &impl Read) -> Result<Settings, StoreError> {
 }
 
 pub(crate) fn put_settings(overlay: &mut Overlay, settings: &Settings) {
-    overlay.put(Table::Meta, key(SETTINGS), saltern_wire::encode(&SettingsRow(settings.clone())));
+    overlay.put(Table::Meta, key(SETTINGS), encode_as::<SettingsRow>(settings));
 }
 
 /// Returns the access rules, which are empty if none were ever pushed.

@@ -48,6 +48,7 @@ pub(crate) mod returns;
 pub(crate) mod rollout;
 pub(crate) mod saved_command;
 pub(crate) mod scheduled_runs;
+pub(crate) mod template_answers;
 pub(crate) mod timeline;
 pub(crate) mod webhook;
 

@@ -10,7 +10,7 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::codec::Encoded;
-use saltern_wire::job::{Outcome, ReturnRecord};
+use saltern_wire::job::{ReturnRecord, Unexpanded};
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,7 +117,7 @@ pub(crate) fn record(
     ordinal: Ordinal,
     minion: &MinionId,
     row: &ReturnRow,
-) -> Result<ReturnRecord, StoreError> {
+) -> Result<Unexpanded<ReturnRecord>, StoreError> {
     let corrupt = |cause: &dyn ToString| {
         StoreError::corrupt(
             format!("the stored return of minion {minion} for job {jid}"),
@@ -133,15 +133,17 @@ pub(crate) fn record(
         &row.body
     };
 
-    let outcome: Outcome = saltern_wire::decode(body).map_err(|error| corrupt(&error))?;
-    Ok(ReturnRecord {
+    let Unexpanded { head: outcome, states } =
+        Unexpanded::decode(body).map_err(|error| corrupt(&error))?;
+    let head = ReturnRecord {
         jid,
         minion: minion.clone(),
         ordinal,
         outcome,
         via: row.via,
         recorded: row.recorded,
-    })
+    };
+    Ok(Unexpanded { head, states })
 }
 
 /// Returns the progress of a minion's incomplete multi-part return for a job, if there is one.

@@ -25,6 +25,7 @@ use crate::command::{Applied, Command, Effect, Proposal, Reply};
 use crate::error::StoreError;
 use crate::health::StoreHealth;
 use crate::index::Index;
+use crate::job_catalog::JobCatalog;
 use crate::kv::{Batch, Direction, Engine, KeyRange, Kv, Table, WritePressure};
 use crate::machine::{self, Transaction};
 use crate::table;
@@ -139,6 +140,8 @@ impl LatestApplied {
 pub(crate) struct LiveInstance {
     pub(crate) kv: Arc<dyn Kv>,
     pub(crate) index: Index,
+    /// The list of jobs by which searches skip those that cannot match.
+    pub(crate) job_catalog: RwLock<JobCatalog>,
     /// The number in the name of the instance's directory.
     number: u64,
     /// The purged jobs whose disk space has not been reclaimed yet.
@@ -474,12 +477,20 @@ impl LiveInstance {
     fn open(engine: &dyn Engine, dir: &Path, number: u64) -> Result<Self, StoreError> {
         let kv = engine.open_state(&dir.join(dir_name(number)))?;
         let index = Index::load(&kv)?;
-        Ok(Self { kv, index, number, pending_reclaim: Mutex::default(), broken: false })
+        let job_catalog = RwLock::new(JobCatalog::new(index.newest_job));
+        Ok(Self {
+            kv,
+            index,
+            job_catalog,
+            number,
+            pending_reclaim: Mutex::default(),
+            broken: false,
+        })
     }
 
     /// Applies `items` to the in-memory index, and writes all changed rows in one atomic batch.
     fn apply(&mut self, items: &[CommittedEntry]) -> Result<Vec<AppliedEntry>, StoreError> {
-        let Self { kv, index, pending_reclaim: freeing, .. } = self;
+        let Self { kv, index, job_catalog, pending_reclaim: freeing, .. } = self;
         let horizons = index.horizons.clone();
         let mut tx = Transaction::new(Overlay::new(kv.clone(), horizons), index);
         let mut results = Vec::with_capacity(items.len());
@@ -496,7 +507,10 @@ impl LiveInstance {
 
         freeing.get_mut().add(tx.freed);
         tx.index.horizons = tx.overlay.horizons.clone();
-        kv.write(tx.overlay.into_batch())?;
+        let batch = tx.overlay.into_batch();
+        let job_changes = JobCatalog::changes_in(&batch);
+        kv.write(batch)?;
+        job_catalog.get_mut().apply(&job_changes)?;
         Ok(results)
     }
 

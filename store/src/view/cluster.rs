@@ -14,6 +14,7 @@ use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::NodeGroups;
 use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal, RequestId};
+use std::sync::Arc;
 
 /// The cluster's certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,8 +79,8 @@ pub struct Counts {
 
 impl Tables {
     /// Returns the current cluster settings.
-    pub fn settings(&self) -> Settings {
-        self.live().index.settings.clone()
+    pub fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.live().index.settings)
     }
 
     /// Returns the cluster's node groups.

@@ -13,7 +13,7 @@ use crate::table::overlay::Read;
 use crate::table::{job, returns};
 use crate::tables::{LiveInstance, Tables};
 use saltern_wire::event::{Cause, Cursor, Event, Origin, STAMP_FIELD};
-use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
+use saltern_wire::job::{Job, OutcomeKind, ReturnRecord, expanded_bytes};
 use saltern_wire::{JobId, LogIndex, LogicalTime, Map, Ordinal, Value, cast};
 use serde_json::json;
 use std::borrow::Cow;
@@ -301,6 +301,9 @@ impl<'a> Reader<'a> {
                 event.data = json!({ "id": minion, "functions": functions });
                 event.origin = Origin::Minion(minion.clone());
             }
+            StoredEvent::Settings(changed) => {
+                event.data = json!({ "settings": Value::from_iter(changed.iter().cloned()) });
+            }
             StoredEvent::Key(change) => fill_key(&mut event, change),
             StoredEvent::Full(sent) => {
                 let age_micros = sent.age_ms.saturating_mul(1000);
@@ -335,6 +338,7 @@ impl<'a> Reader<'a> {
             StoredEvent::Mine(minion, _) => format!("salt/mine/{minion}").into(),
             StoredEvent::Key(change) if change.auth => "salt/auth".into(),
             StoredEvent::Key(_) => "salt/key".into(),
+            StoredEvent::Settings(_) => "salt/config".into(),
             StoredEvent::OfJob(_, sent) | StoredEvent::Full(sent) => sent.tag.as_str().into(),
         }
     }
@@ -424,8 +428,8 @@ impl<'a> Reader<'a> {
         let Some(row) = returns::get(&live.kv, jid, ordinal)? else { return Ok(None) };
 
         // A return with several parts has its body in another table, and fills the page.
-        self.bytes += if row.body.is_empty() { PAGE_BYTES_MAX } else { row.body.len() };
-        returns::record(&live.kv, jid, ordinal, minion, &row).map(Some)
+        self.bytes += if row.body.is_empty() { PAGE_BYTES_MAX } else { expanded_bytes(&row.body) };
+        returns::record(&live.kv, jid, ordinal, minion, &row).map(|record| Some(record.expand()))
     }
 
     fn cause_of(&mut self, jid: JobId) -> Result<Option<Cause>, StoreError> {

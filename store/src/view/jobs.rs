@@ -2,6 +2,7 @@
 
 use crate::error::StoreError;
 use crate::index::Index;
+use crate::job_catalog::{JobKind, JobSearch};
 use crate::kv::{Kv, Table};
 use crate::table::{job, returns};
 use crate::tables::Tables;
@@ -10,7 +11,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::batch::BatchView;
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
-use saltern_wire::job::{Job, Progress, ReturnRecord};
+use saltern_wire::job::{Job, Progress, ReturnRecord, Unexpanded};
 use saltern_wire::{JobId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,7 +139,7 @@ impl Tables {
             let batch = batch::batch_progress(&live.kv, &live.index, *jid, &row)?;
             Ok(Some(JobRecord {
                 jid: *jid,
-                job: decode_job(*jid, &row.job)?,
+                job: job::decode_job(*jid, &row.job)?,
                 signed: row.job,
                 opened: row.opened,
                 revision: LogIndex(row.revision),
@@ -245,12 +246,13 @@ impl Tables {
         after: Option<Ordinal>,
         limit: usize,
     ) -> Result<Vec<ReturnRecord>, StoreError> {
-        self.read_checked(|live| {
+        let records: Vec<_> = self.read_checked(|live| {
             let rows = returns::page(&live.kv, *jid, after, limit)?;
             rows.iter()
                 .map(|(ordinal, row)| return_record(&live.kv, &live.index, *jid, *ordinal, row))
                 .collect()
-        })
+        })?;
+        Ok(records.into_iter().map(Unexpanded::<ReturnRecord>::expand).collect())
     }
 
     /// Reads one minion's return for the job `jid`, if there is one.
@@ -261,6 +263,15 @@ impl Tables {
         jid: &JobId,
         ordinal: Ordinal,
     ) -> Result<Option<ReturnRecord>, StoreError> {
+        Ok(self.unexpanded_return_of(jid, ordinal)?.map(Unexpanded::<ReturnRecord>::expand))
+    }
+
+    /// Reads a return like [`Self::return_of`], but leaves a packed state run as a table.
+    pub fn unexpanded_return_of(
+        &self,
+        jid: &JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<Unexpanded<ReturnRecord>>, StoreError> {
         self.read_checked(|live| {
             let row = returns::get(&live.kv, *jid, ordinal)?;
             row.map(|row| return_record(&live.kv, &live.index, *jid, ordinal, &row)).transpose()
@@ -324,6 +335,51 @@ impl Tables {
             };
             rows.into_iter().map(|(jid, row)| summary(&live.kv, &live.index, jid, row)).collect()
         })
+    }
+
+    /// Returns up to `limit` jobs with a jid below `before`, newest first. Skips the jobs that are
+    /// known, without reading them, to fail `search` or to have a kind that `wants_kind` rejects.
+    ///
+    /// The result may still contain such jobs, so the caller has to check each one. No entry is
+    /// applied while `wants_kind` runs.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn search_jobs(
+        &self,
+        before: Option<JobId>,
+        limit: usize,
+        search: &JobSearch<'_>,
+        mut wants_kind: impl FnMut(&JobKind) -> bool,
+    ) -> Result<Vec<JobSummary>, StoreError> {
+        self.read_checked(|live| {
+            let catalog = live.job_catalog.read();
+            let mut rows = Vec::new();
+            for jid in catalog.search(before, limit, search, &mut wants_kind) {
+                let missing =
+                    || StoreError::corrupt(format!("the stored job {jid}"), "its row is missing");
+                rows.push((jid, job::get(&live.kv, jid)?.ok_or_else(missing)?));
+            }
+
+            // Nothing is known about the jobs that are older than the catalog.
+            if catalog.unlisted_upto.is_some() {
+                let before = before.into_iter().chain(catalog.oldest()).min();
+                rows.extend(job::newest(&live.kv, before, limit - rows.len())?);
+            }
+            rows.into_iter().map(|(jid, row)| summary(&live.kv, &live.index, jid, row)).collect()
+        })
+    }
+
+    /// Returns whether [`Tables::fill_job_catalog`] has work to do, as it has after a start and
+    /// after a snapshot was installed.
+    pub fn can_fill_job_catalog(&self) -> bool {
+        self.live().job_catalog.read().can_be_filled()
+    }
+
+    /// Reads one more page of old jobs into memory, so that [`Tables::search_jobs`] can skip them.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn fill_job_catalog(&self) -> Result<(), StoreError> {
+        self.read_checked(|live| live.job_catalog.write().fill(&live.kv, JOBS_PER_PAGE))
     }
 
     /// Returns, for each of `minions`, the newest job that targets it. Only the newest
@@ -398,6 +454,15 @@ impl Tables {
         Some(if open.is_killed() { RoaringBitmap::new() } else { open.waiting.clone() })
     }
 
+    /// Returns the number of minions on which the open job `jid` runs states all at once. Returns 0
+    /// if the job is not open, runs no states, or runs in batches.
+    pub fn state_run_width(&self, jid: &JobId) -> u64 {
+        let live = self.live();
+        let open = live.index.open.get(jid);
+        open.filter(|open| open.state_call.is_some() && open.batch.is_none())
+            .map_or(0, |open| open.expected.len())
+    }
+
     /// Counts the `jids` that are not open, because they are unknown, purged or finished.
     pub fn count_closed<'a>(&self, jids: impl Iterator<Item = &'a JobId>) -> usize {
         let live = self.live();
@@ -410,12 +475,6 @@ impl Tables {
     }
 }
 
-/// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
-fn decode_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
-}
-
 /// Builds the public record of a return from its stored `row`, adding the minion's id.
 fn return_record(
     kv: &Arc<dyn Kv>,
@@ -423,7 +482,7 @@ fn return_record(
     jid: JobId,
     ordinal: Ordinal,
     row: &returns::ReturnRow,
-) -> Result<ReturnRecord, StoreError> {
+) -> Result<Unexpanded<ReturnRecord>, StoreError> {
     let unnamed = || {
         StoreError::corrupt(
             format!("the stored return of minion number {ordinal} for job {jid}"),
@@ -465,7 +524,7 @@ fn summary(
     let batch = batch::batch_progress(kv, index, jid, &row)?;
     Ok(JobSummary {
         jid,
-        job: decode_job(jid, &row.job)?,
+        job: job::decode_job(jid, &row.job)?,
         opened: row.opened,
         targeted,
         returned,

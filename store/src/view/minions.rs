@@ -3,12 +3,13 @@
 use crate::error::StoreError;
 use crate::machine::scheduled_runs::{has_room, verdict};
 use crate::table::overlay::Read;
-use crate::table::{facts, mine, minion_events, pillar, scheduled_runs};
+use crate::table::{facts, mine, minion_events, pillar, scheduled_runs, template_answers};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::run_report::RunVerdict;
+use saltern_wire::template_answers::TemplateAnswers;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value};
 
 /// The time for which a minion is reported after it has exceeded its rate limit for events: ten
@@ -95,6 +96,18 @@ impl Tables {
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         self.read_checked(|live| read_with_labels(&live.kv, ordinal))
+    }
+
+    /// Returns the answers that `minion` gave to the templates of its last highstate, or `None` if
+    /// it has reported none. They may be sensitive, so only previews may use them.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn template_answers(
+        &self,
+        minion: &MinionId,
+    ) -> Result<Option<TemplateAnswers>, StoreError> {
+        let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
+        self.read_checked(|live| template_answers::get(&live.kv, ordinal))
     }
 
     /// Returns the latest mine values of `function` from the accepted minions among `minions`,

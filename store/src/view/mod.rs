@@ -31,6 +31,7 @@ mod targets;
 mod webhooks;
 mod windows;
 
+pub use crate::job_catalog::{JobKind, JobSearch};
 pub use crate::table::health::{PlanFinding, StateSet};
 pub use crate::table::login::StoredLogin;
 pub use access::StoredToken;

@@ -124,6 +124,27 @@ fn the_event_of_a_refusal_does_not_change_when_a_result_replaces_it() {
 }
 
 #[test]
+fn changes_of_settings_in_one_batch_have_their_own_events_and_are_all_stored() {
+    let storage = TestStorage::memory();
+    let mut replica = bootstrapped(&storage);
+    let before = Cursor::after_entry(replica.tables.applied_index());
+    let changes = [set_setting("job_ttl_ms", json!(7)), set_setting("profile", json!("geo"))];
+    let entries = changes.map(|command| replica.request_entry(None, command));
+
+    replica.tables.apply(&entries).unwrap();
+
+    let events = read_all(&replica.tables, before);
+    assert_eq!(tags(&events), ["salt/config", "salt/config"]);
+    assert_eq!(events[0].data["settings"], json!({"job_ttl_ms": 7}));
+    assert_eq!(events[1].data["settings"], json!({"profile": "geo", "timing": "geo"}));
+
+    let settings = replica.tables.settings();
+    replica.tables.flush().unwrap();
+    drop(replica);
+    assert_eq!(storage.open_tables().settings(), settings);
+}
+
+#[test]
 fn old_events_are_deleted_and_only_a_reader_that_missed_one_gets_a_gap() {
     for setting in ["keep_events_seconds", "keep_jobs_seconds"] {
         let mut replica = bootstrapped(&TestStorage::memory());

@@ -2,12 +2,12 @@
 
 use crate::world::{
     TestReplica, TestStorage, bootstrap, delete_key, job, minion_id, outcome, record_return,
-    return_parts, sign,
+    return_parts, set_setting, sign,
 };
 use saltern_store::command::{Command, JobCommand, MinionCommand};
 use saltern_store::view::{FailureTotals, HealthRecord};
 use saltern_wire::function::Invocation;
-use saltern_wire::job::{Job, Outcome};
+use saltern_wire::job::{Job, Outcome, ReturnPart};
 use saltern_wire::{JobId, Map, Ordinal, Value};
 use serde_json::json;
 
@@ -247,4 +247,61 @@ fn the_operating_system_and_the_address_follow_the_grains() {
     let HealthRecord { os, address, .. } = health(&replica);
     assert_eq!((os.as_deref(), address.as_deref()), (Some("Debian 12"), Some("10.0.0.7")));
     assert_eq!(replica.tables.grain_changes(WEB).unwrap(), []);
+}
+
+/// Builds a run that is long enough to be packed. It begins with `results`.
+fn long_run(results: &str) -> Outcome {
+    let others: Vec<String> = (0..200).map(|number| format!("other{number}=ok")).collect();
+    let outcome = states(&format!("{results} {}", others.join(" ")));
+    assert!(outcome.to_body().unwrap().len() < 2000);
+    outcome
+}
+
+#[test]
+fn a_packed_run_counts_for_health_and_is_read_back_complete() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let failed = long_run("a=failed b=failed c=changed");
+
+    let jid = run(&mut replica, "state.apply", &failed);
+    run(&mut replica, "state.plan", &long_run("c=drift"));
+
+    let summary = health(&replica).failed_run.unwrap();
+    assert_eq!((summary.states, summary.changed, summary.failed), (203, 1, 2));
+    assert_eq!(summary.error.as_deref(), Some("a (file.managed): no space"));
+    assert_eq!(drifted_states(&replica), 1);
+    assert_eq!(replica.tables.return_of(&jid, WEB).unwrap().unwrap().outcome, failed);
+    assert_eq!(replica.tables.returns(&jid).unwrap()[0].outcome, failed);
+}
+
+#[test]
+fn a_page_of_events_counts_packed_runs_by_their_expanded_size() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let mut large = long_run("a=ok");
+    large.value["file_|-a_|-a_|-managed"]["comment"] = "x".repeat(300_000).into();
+    for _ in 0..3 {
+        run(&mut replica, "state.apply", &large);
+    }
+
+    let is_return = |tag: &str| tag.contains("/ret/");
+    let page = replica.tables.events_after(Default::default(), 100, &is_return).unwrap();
+
+    assert_eq!(page.events.len(), 2);
+    assert_eq!(page.events[0].data["return"], large.value);
+}
+
+#[test]
+fn a_packed_run_cannot_evade_return_bytes_max() {
+    let mut replica = enrolled(&TestStorage::memory());
+    replica.run(set_setting("return_bytes_max", json!(5000))).unwrap();
+    let jid = open(&mut replica, "state.apply", &[1, 2]);
+    let whole = return_parts(jid, &long_run("a=ok")).remove(0);
+
+    // The second minion hides the stated size by cutting the header in two.
+    let piece = |part, body: &[u8]| ReturnPart { part, parts: 2, body: body.to_vec(), ..whole };
+    let pieces = vec![piece(0, &whole.body[..1]), piece(1, &whole.body[1..])];
+    for (ordinal, parts, reason) in [(1, vec![whole], "return_bytes_max"), (2, pieces, "kind 12")] {
+        replica.run(record_return(ordinal, parts)).unwrap();
+        let stored = replica.tables.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap().outcome;
+        assert!(!stored.success && stored.value.as_str().unwrap().contains(reason), "{stored:?}");
+    }
 }

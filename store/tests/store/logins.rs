@@ -17,7 +17,8 @@ use saltern_wire::{JobId, Ordinal};
 const WEB: &str = "groups: [web], role: operator, functions: ['test.*'], targets: ['web*']";
 const DB: &str = "groups: [db], role: operator, functions: [cmd.run], targets: ['db*']";
 
-/// Builds the command that sets LDAP rules with the given keys. Logins last an hour.
+/// Builds the command that replaces the access rules. Each of `rules` has the YAML fields of one
+/// rule for LDAP users. Logins last an hour.
 fn set_rules(rules: &[&str]) -> Command {
     let rules: Vec<_> = rules.iter().map(|keys| format!("{{provider: ldap, {keys}}}")).collect();
     let file = format!("{{token_expire: 1h, rules: [{}]}}", rules.join(", "));

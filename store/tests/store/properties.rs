@@ -253,8 +253,8 @@ fn a_return_counts_once_however_often_it_comes() {
         for (step, seconds, _) in &steps {
             let first = apply_step(&mut replica, &(step.clone(), *seconds, None));
             for effect in &first.effects {
-                if let Effect::Returned { record } = effect {
-                    assert!(counted.insert((record.jid, record.ordinal)), "{record:?} came twice");
+                if let Effect::Returned { jid, ordinal, record } = effect {
+                    assert!(counted.insert((*jid, *ordinal)), "{record:?} came twice");
                 }
             }
 

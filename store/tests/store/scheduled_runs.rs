@@ -136,3 +136,22 @@ fn a_report_cannot_open_a_job_for_another_minion() {
     let refusal = replica.run(command).unwrap_err().to_string();
     assert!(refusal.contains("must target only the minion that reports it"), "{refusal}");
 }
+
+#[test]
+fn a_run_that_a_lagging_master_has_pinned_is_refused_until_it_is_pinned_again() {
+    let storage = TestStorage::memory();
+    let (mut replica, [web, _]) = enrolled(&storage);
+    let outdated = replica.tables.revisions();
+    replica.run(set_setting("failhard", json!(true))).unwrap();
+
+    for (revisions, is_opened) in [(outdated, false), (replica.tables.revisions(), true)] {
+        let job = sign(&Job {
+            revisions: Some(revisions),
+            scheduled: Some(ScheduledRun { name: "often".into(), due_ms: 5, metadata: Map::new() }),
+            ..job(replica.now, 1, &[web.0], 60_000)
+        });
+        let report = MinionCommand::ScheduledRun { minion: web, number: 1, run: local_jid(1), job };
+
+        assert_eq!(replica.run(Command::Minion(report)).is_ok(), is_opened);
+    }
+}

@@ -122,7 +122,8 @@ impl ScriptRunner {
                 });
                 format!("accepted {}", all.collect::<Vec<_>>().join(", "))
             }
-            Effect::Returned { record } => {
+            Effect::Returned { record, .. } => {
+                let record = record.as_ref().expect("scripts return no state runs");
                 format!(
                     "{} returned {} for {}",
                     record.minion,
@@ -165,14 +166,8 @@ impl ScriptRunner {
                     .collect();
                 format!("master list {}.{}: {}", listed.generation, listed.version, names.join(" "))
             }
-            Effect::Settings { settings } => {
-                // Print only the settings that differ from their defaults.
-                let default =
-                    serde_json::to_value(saltern_wire::settings::Settings::default()).unwrap();
-                let mut changed: Map =
-                    serde_json::from_value(serde_json::to_value(settings).unwrap()).unwrap();
-                changed.retain(|name, value| *value != default[name]);
-                format!("settings {}", Value::from(changed))
+            Effect::Settings { changed } => {
+                format!("settings {}", Value::Object(Map::from_iter(changed.iter().cloned())))
             }
             Effect::Files { tree, environment, commit } => {
                 let commit = commit.as_ref().map_or_else(|| "nothing".into(), |id| id.short());

@@ -24,7 +24,7 @@ use super::catch_up::CatchUps;
 use super::error::HttpError;
 use super::rate::ApiRateLimiter;
 use super::users::LocalUsers;
-use axum::Extension;
+use super::verified::VerifiedCredentials;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
@@ -129,6 +129,9 @@ impl Operator {
 pub struct Authenticator {
     /// This master's bootstrap token, if it has one.
     bootstrap_token: Option<Arc<Zeroizing<String>>>,
+    /// The public key of the bootstrap token.
+    bootstrap_key: Option<PublicKey>,
+    verified: Arc<VerifiedCredentials>,
     own_uid: u32,
     replica: Option<Arc<dyn Replica>>,
     catch_ups: Arc<CatchUps>,
@@ -141,7 +144,9 @@ impl Authenticator {
     /// local processes of root and of the user `own_uid`.
     pub fn new(token: Option<Zeroizing<String>>, own_uid: u32) -> Self {
         Self {
+            bootstrap_key: token.as_ref().map(|token| public_key_of(token)),
             bootstrap_token: token.map(Arc::new),
+            verified: Arc::new(VerifiedCredentials::new()),
             own_uid,
             replica: None,
             catch_ups: Arc::new(CatchUps::new()),
@@ -240,7 +245,7 @@ impl Authenticator {
     /// rule matches the user.
     async fn identify_local(&self, uid: u32) -> Result<Operator, HttpError> {
         if let Some(local_users) = &self.local_users
-            && let Some(id) = local_users.identify(uid).await?
+            && let Some(id) = Box::pin(local_users.identify(uid)).await?
         {
             return Ok(Operator { local_uid: Some(uid), ..self.operator_for(id, |_| true)? });
         }
@@ -273,7 +278,7 @@ impl Authenticator {
             parsed.and_then(|text| text.parse::<ApiToken>().ok()).ok_or_else(wrong_token)?;
         self.catch_up(token.id).await?;
         self.operator_for(token.id, |key| {
-            key.is_some_and(|key| token.public_key().0.ct_eq(&key.0).into())
+            key.is_some_and(|key| self.verified.check_token(&token, key))
         })
     }
 
@@ -284,14 +289,20 @@ impl Authenticator {
         proof: &TokenProof,
         binding: &ChannelBinding,
     ) -> Result<Operator, HttpError> {
-        if self.bootstrap_token.as_ref().is_some_and(|bootstrap_token| {
-            proof.is_valid_for(&public_key_of(bootstrap_token), binding)
-        }) {
+        let is_authentic = |key: Option<&PublicKey>| {
+            key.is_some_and(|key| self.verified.check_proof(proof, binding, key))
+        };
+
+        // An operator may have given the bootstrap token the form of an API token.
+        let bootstrap = self.bootstrap_token.as_ref().and_then(|text| text.parse().ok());
+        let bootstrap_id = bootstrap.map(|token: ApiToken| token.id);
+        if proof.id == bootstrap_id && is_authentic(self.bootstrap_key.as_ref()) {
             return Ok(Operator::local_admin(BOOTSTRAP_NAME));
         }
+
         let id = proof.id.ok_or_else(wrong_token)?;
         self.catch_up(id).await?;
-        self.operator_for(id, |key| key.is_some_and(|key| proof.is_valid_for(key, binding)))
+        self.operator_for(id, is_authentic)
     }
 
     /// Catches up with the committed log if this master knows no API token or login `id`, because
@@ -432,15 +443,28 @@ pub async fn authorise(
     mut request: Request,
     next: Next,
 ) -> Response {
+    match add_operator(&authenticator, &mut request).await {
+        Ok(()) => next.run(request).await,
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+/// Authenticates `request`, and adds the [`Operator`] to its extensions.
+///
+/// Fails if the caller is not authenticated, which is logged, or exceeds a rate limit.
+pub(crate) async fn add_operator(
+    authenticator: &Authenticator,
+    request: &mut Request,
+) -> Result<(), HttpError> {
     let caller = request.extensions().get::<Caller>().copied();
     let binding = request.extensions().get::<ChannelBinding>().copied();
     match authenticator.admit_with_rate_limits(caller, binding, request.headers()).await {
         Ok(operator) => {
             request.extensions_mut().insert(operator);
-            next.run(request).await
+            Ok(())
         }
         // Do not log rate-limited requests, or a client could flood the log.
-        Err(refusal) if refusal.0.code == ApiErrorCode::Busy => refusal.into_response(),
+        Err(refusal) if refusal.0.code == ApiErrorCode::Busy => Err(refusal),
         Err(refusal) => {
             tracing::warn!(
                 ?caller,
@@ -449,7 +473,7 @@ pub async fn authorise(
                 "API request rejected: authentication failed; if you do not recognise the caller, \
                  find out who is sending these requests"
             );
-            refusal.into_response()
+            Err(refusal)
         }
     }
 }
@@ -458,26 +482,24 @@ pub async fn authorise(
 /// recorded in the audit log.
 pub async fn require_role(
     State((needs, consensus)): State<(Role, Consensus)>,
-    Extension(operator): Extension<Operator>,
     request: Request,
     next: Next,
 ) -> Response {
+    let Some(operator) = request.extensions().get::<Operator>() else {
+        return wrong_token().into_response();
+    };
+
     match operator.require_role(needs) {
         Ok(()) => next.run(request).await,
         Err(refusal) => {
             let path = request.uri().path();
             tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "API request rejected: the caller does not have the required \
-                                 role; if it needs access, give it a token with the role shown in \
-                                 `needs`");
+                                 role; if it needs access, give it the role shown in `needs`");
             let target = format!("{} {path}", request.method());
-            consensus
-                .audit_denied_request(
-                    operator.actor(),
-                    "api.ask".into(),
-                    target,
-                    refusal.0.message.clone(),
-                )
-                .await;
+            let reason = refusal.0.message.clone();
+            let auditing =
+                consensus.audit_denied_request(operator.actor(), "api.ask".into(), target, reason);
+            Box::pin(auditing).await;
             refusal.into_response()
         }
     }

@@ -5,21 +5,15 @@
 //! checks it before it does anything else.
 
 use super::error::HttpError;
-use axum::extract::{Request, State};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderMap;
 use saltern_wire::api::{ApiErrorCode, CA_HEADER};
 use saltern_wire::crypto::Fingerprint;
 
-/// Rejects a request that is meant for another cluster, as axum middleware. `own` is the
-/// fingerprint of this cluster's CA. A request passes if its CA header lists `own`, or if it has no
-/// such header.
-pub async fn require_own_ca(
-    State(own): State<Fingerprint>,
-    request: Request,
-    next: Next,
-) -> Response {
-    if let Some(header) = request.headers().get(CA_HEADER) {
+/// Checks that a request is meant for this cluster, whose CA has the fingerprint `own`.
+///
+/// Fails with `Forbidden` if the request has a CA header that does not list `own`.
+pub fn require_own_ca(own: Fingerprint, headers: &HeaderMap) -> Result<(), HttpError> {
+    if let Some(header) = headers.get(CA_HEADER) {
         let fingerprints = header.to_str().unwrap_or_default();
         let lists_own_ca = fingerprints
             .split(',')
@@ -29,8 +23,8 @@ pub async fn require_own_ca(
                 "this master belongs to another cluster, whose CA has the fingerprint {own}; \
                  check --server, and --ca-fingerprint or --ca-file"
             );
-            return HttpError::new(ApiErrorCode::Forbidden, message).into_response();
+            return Err(HttpError::new(ApiErrorCode::Forbidden, message));
         }
     }
-    next.run(request).await
+    Ok(())
 }

@@ -34,7 +34,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for SmallJsonBody<T> {
     }
 }
 
-async fn parse_json<T: DeserializeOwned>(
+/// Parses the body of `request` as JSON. Fails if it is invalid or longer than `bytes_max`.
+pub(crate) async fn parse_json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
 ) -> Result<T, HttpError> {

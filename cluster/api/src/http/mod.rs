@@ -37,6 +37,7 @@ pub mod serve;
 pub mod stall;
 mod unread_body;
 pub mod users;
+mod verified;
 
 pub use authorise::{Authenticator, Caller, Operator};
 pub use error::HttpError;

@@ -83,6 +83,15 @@ pub async fn enforce_deadline(
     request: Request,
     next: Next,
 ) -> Response {
+    with_deadline(&state, request, |request| next.run(request)).await
+}
+
+/// Runs `handler` on `request` under the rules of [`enforce_deadline`].
+pub(crate) async fn with_deadline<F: Future<Output = Response>>(
+    state: &DeadlineState,
+    request: Request,
+    handler: impl FnOnce(Request) -> F,
+) -> Response {
     let timeout = match requested_timeout(request.headers()) {
         Ok(timeout) => timeout,
         Err(error) => return error.into_response(),
@@ -91,7 +100,7 @@ pub async fn enforce_deadline(
 
     let is_read = request.method() == Method::GET;
     let deadline = state.clock.monotonic() + timeout;
-    let work = ASKING.scope(RequestContext::new(client, deadline), next.run(request));
+    let work = ASKING.scope(RequestContext::new(client, deadline), handler(request));
     match tokio::time::timeout(timeout + DEADLINE_GRACE, work).await {
         Ok(response) => response,
         Err(_) => {

@@ -53,8 +53,8 @@ impl Operator {
         let name = &self.name;
         let scope = &self.scope;
         let message = format!(
-            "token {name:?} is not allowed to read {what}, because its targets are limited to \
-             {scope}; ask an admin for a token with a wider --target"
+            "{name} is not allowed to read {what}, because its targets are limited to {scope}; \
+             ask an admin for wider targets"
         );
         HttpError::new(ApiErrorCode::Forbidden, message)
     }
@@ -305,7 +305,7 @@ mod tests {
             .message;
         assert!(
             refused.contains(
-                "token \"ci\" is not allowed to read minion db-1, because its targets are limited \
+                "ci is not allowed to read minion db-1, because its targets are limited \
                  to web-*, lb-?"
             ),
             "{refused}"

@@ -9,17 +9,18 @@ use saltern_members::settings::{self, InvalidSetting};
 use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::settings::{SettingError, Settings};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Handles `GET /v1/config`: returns all cluster settings.
 ///
 /// Fails if this master is too busy to read its tables.
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Settings> {
-    api.read(|_, tables| Ok(tables.settings())).await
+    api.read(|_, tables| Ok(Settings::clone(&tables.settings()))).await
 }
 
-/// Handles `PUT /v1/config/{name}`: changes one setting and returns all settings. The body is the
-/// bare JSON value.
+/// Handles `PUT /v1/config/{name}`: changes one setting and returns its current value under its
+/// name. The body is the bare JSON value.
 ///
 /// Fails with `NotFound` for an unknown setting, with `Invalid` for an unsuitable value, or if the
 /// change cannot be committed.
@@ -29,7 +30,7 @@ pub async fn set(
     PathPart(setting): PathPart,
     request_id: ClientRequestId,
     JsonBody(value): JsonBody<Value>,
-) -> ApiResult<Settings> {
+) -> ApiResult<BTreeMap<String, Value>> {
     let request_id = request_id.bind(&api, &operator, "config.set", &(&setting, &value))?;
     let commands = settings::plan_change(&api.consensus, &setting, &value)
         .map_err(|error| setting_error_to_http(&error))?;
@@ -38,7 +39,8 @@ pub async fn set(
     }
 
     tracing::info!(setting, %value, operator = operator.name, "cluster setting changed");
-    Ok(api.answer(api.consensus.tables().settings()))
+    let current = api.consensus.tables().settings().get(&setting).unwrap_or(value);
+    Ok(api.answer(BTreeMap::from([(setting, current)])))
 }
 
 fn setting_error_to_http(error: &InvalidSetting) -> HttpError {

@@ -49,8 +49,7 @@ impl FromRequestParts<Arc<Api>> for MaySendEvents {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
-        let message =
-            "this token is not allowed to send events; ask an admin for a token with --event";
+        let message = "you are not allowed to send events; ask an admin to allow their tags";
         let forbidden = || HttpError::new(ApiErrorCode::Forbidden, message);
         let operator = parts.extensions.get::<Operator>().cloned().ok_or_else(forbidden)?;
 

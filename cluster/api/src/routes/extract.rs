@@ -10,7 +10,6 @@ use axum::http::request::Parts;
 use saltern_consensus::handle::ProposeError;
 use saltern_store::command::CommandError;
 use saltern_wire::api::{ApiErrorCode, JoinRequest, REQUEST_HEADER};
-use saltern_wire::io::draw;
 use saltern_wire::{LogIndex, RequestId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,16 +26,16 @@ pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The request id that a client sent with a write, which makes retries idempotent. If the client
-/// sent none, a random id is used, and a retry counts as a new write.
+/// sent none, this master draws one, and a retry counts as a new write.
 ///
 /// Clients choose these ids freely, so a handler can only obtain the id by binding it to the caller
 /// and the request.
-pub struct ClientRequestId(RequestId);
+pub struct ClientRequestId(Option<RequestId>);
 
 impl ClientRequestId {
     /// Wraps the id that a form of the web UI sent.
     pub fn new(sent: RequestId) -> Self {
-        Self(sent)
+        Self(Some(sent))
     }
 
     /// Combines the client's id with `operator`, `action` and `arguments` into the id to propose
@@ -85,9 +84,12 @@ impl ClientRequestId {
         action: &str,
         arguments: &impl Serialize,
     ) -> Result<RequestId, HttpError> {
+        // No client knows an id that this master draws, so no client can reuse it.
+        let Some(sent) = self.0 else { return Ok(api.consensus.new_request_id()) };
+
         let content = serde_json::to_vec(&(action, arguments))
             .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
-        let bound = self.0.bind(caller, &content);
+        let bound = sent.bind(caller, &content);
 
         if let Some((_, Err(reused @ CommandError::RequestIdReused))) =
             api.consensus.tables().stored_reply(bound)?
@@ -101,12 +103,10 @@ impl ClientRequestId {
 impl FromRequestParts<Arc<Api>> for ClientRequestId {
     type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
-        let Some(value) = parts.headers.get(REQUEST_HEADER) else {
-            return Ok(Self(RequestId::from_bytes(draw(&*api.io.entropy))));
-        };
+    async fn from_request_parts(parts: &mut Parts, _: &Arc<Api>) -> Result<Self, HttpError> {
+        let Some(value) = parts.headers.get(REQUEST_HEADER) else { return Ok(Self(None)) };
         let text = value.to_str().unwrap_or("(not text)");
-        Ok(Self(text.parse::<RequestId>()?))
+        Ok(Self::new(text.parse::<RequestId>()?))
     }
 }
 

@@ -193,8 +193,8 @@ impl FromRequestParts<Arc<Api>> for MayPush {
         let pusher = pusher.filter(|pusher| {
             TreeKind::ALL.into_iter().any(|tree| pusher.grant.can_push_to_tree(tree))
         });
-        let message = "this token is not allowed to push to any environment; ask an admin for a \
-                       token created with `saltern token create --push`";
+        let message =
+            "you are not allowed to push to any environment; ask an admin for a push permission";
         pusher.map(Self).ok_or_else(|| HttpError::new(ApiErrorCode::Forbidden, message))
     }
 }

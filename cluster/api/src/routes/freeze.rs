@@ -28,8 +28,8 @@ impl FromRequestParts<Arc<Api>> for MayFreeze {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
-        let message = "this token is not allowed to freeze or unfreeze minions; ask an admin for \
-                       a token that may run state.disable on them";
+        let message = "you are not allowed to freeze or unfreeze minions; ask an admin for \
+                       the permission to run state.disable on them";
         let forbidden = || HttpError::new(ApiErrorCode::Forbidden, message);
         let operator = parts.extensions.get::<Operator>().cloned().ok_or_else(forbidden)?;
 

@@ -6,9 +6,8 @@
 
 use crate::http::error::HttpError;
 use crate::routes::Api;
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::{StatusCode, Uri, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::handle::RaftStatus;
 use saltern_consensus::space::{DiskSpace, SpaceLevel};
@@ -149,12 +148,4 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
         )
         .into_response(),
     }
-}
-
-/// Records the status and the duration of every request in the metrics, as a middleware.
-pub async fn record_request(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let begun = api.io.clock.monotonic();
-    let response = next.run(request).await;
-    api.metrics.record_response(response.status(), api.io.clock.monotonic().saturating_sub(begun));
-    response
 }

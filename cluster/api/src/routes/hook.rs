@@ -25,17 +25,16 @@ use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::pki::secrets::{DataKeys, SecretError};
 use saltern_store::command::{Command, Proposal};
 use saltern_store::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
+use saltern_wire::Value;
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::event::EventReceipt;
 use saltern_wire::api::web_request;
 use saltern_wire::codec::encode_as;
 use saltern_wire::event::check_custom_tag;
-use saltern_wire::io::draw;
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
 use saltern_wire::value::check_depth;
 use saltern_wire::webhook::{BODY_BYTES_MAX, WebhookKind, check_name};
-use saltern_wire::{RequestId, Value};
 use sha2::Sha256;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
@@ -137,7 +136,7 @@ async fn deliver(api: &Api, client: Client, request: Request) -> Result<EventRec
 
     // The request id keeps this master's own retries from doubling an event without a delivery id.
     let proposal = ProposeRequest::control(Command::Webhook(command))
-        .with_id(RequestId::from_bytes(draw(&*api.io.entropy)))
+        .with_id(api.consensus.new_request_id())
         .within(api.time_left());
     event::receipt(api.consensus.propose(proposal).await?.applied?)
 }

@@ -18,7 +18,7 @@ use saltern_delivery::watch::view::summary;
 use saltern_delivery::watch::{Returns, ViewError, job_view};
 use saltern_store::Tables;
 use saltern_store::command::Reply;
-use saltern_store::view::JobSummary as Held;
+use saltern_store::view::{JobSearch, JobSummary as Held};
 use saltern_wire::api::{
     ApiErrorCode, JobEvent, JobOutcome, JobPage, JobSummary, JobView, SubmitJobRequest,
     SubmittedJob,
@@ -48,8 +48,8 @@ const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// still fit in memory if all have the longest allowed arguments.
 const SCAN_CHUNK: usize = 64;
 
-/// The maximum number of jobs that are scanned for one page. If few of them match or are readable,
-/// the operator gets a short page with a cursor for continuing.
+/// The maximum number of jobs that are read for one page. If few of them match or are readable, the
+/// operator gets a short page with a cursor for continuing. Skipped jobs do not count.
 const SCANNED_MAX: usize = 4 * PAGE_MAX;
 
 /// The number of progress rows after which a page of jobs is cut short. Such rows are read only for
@@ -229,12 +229,27 @@ fn job_page(
     let mut omits_scheduled = false;
     let only_failed = query.failed || query.outcome == Some(JobOutcome::Failed);
     let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
+    let outcome = if only_failed { Some(JobOutcome::Failed) } else { query.outcome };
+    let search = JobSearch { minions, outcome, since: query.since, until: query.until };
 
     // Scan backwards in chunks. `before` is the cursor: the jid of the last job examined.
     loop {
         // Read one extra job to learn whether more follow this chunk.
         let chunk_size = (limit - jobs.len()).min(SCAN_CHUNK);
-        let chunk = tables.jobs(before, chunk_size + 1, query.active)?;
+        let chunk = if query.active {
+            tables.jobs(before, chunk_size + 1, /* only_open */ true)?
+        } else {
+            // Scheduled runs are skipped only after one of them has set `omits_scheduled`. A glob
+            // that exceeds its budget skips nothing, and fails again below.
+            let scheduled = query.scheduled.filter(|wanted| *wanted || omits_scheduled);
+            tables.search_jobs(before, chunk_size + 1, &search, |kind| {
+                scheduled.is_none_or(|wanted| wanted == kind.is_scheduled)
+                    && query.user.as_ref().is_none_or(|user| *user == kind.user)
+                    && function_filter
+                        .as_mut()
+                        .is_none_or(|filter| filter.matches(&kind.function).unwrap_or(true))
+            })?
+        };
         let has_more = chunk.len() > chunk_size;
         scanned += chunk_size;
 
@@ -407,15 +422,19 @@ pub async fn events(
     }
 
     let watcher = operator.clone();
-    let events = events.filter(move |event| std::future::ready(watcher.can_read_job_event(event)));
+    let events =
+        events.filter(move |event| std::future::ready(watcher.can_read_job_event(&event.head)));
     let sse_events = events.map(|event| {
-        let event_name = match &event {
+        let event_name = match &event.head {
             JobEvent::Return { .. } => "return",
             JobEvent::Missing(_) => "missing",
             JobEvent::Batch(_) => "batch",
             JobEvent::Done { .. } => "done",
         };
-        SentEvent::default().event(event_name).json_data(&event)
+
+        // `json_data` would search each token of the JSON for line breaks separately.
+        let data = serde_json::to_string(&event).map_err(axum::Error::new)?;
+        Ok(SentEvent::default().event(event_name).data(data))
     });
 
     Ok(sse_response(&api, slot, operator, sse_events).into_response())

@@ -51,15 +51,19 @@ const FAILURE_DURATION_MIN: Duration = Duration::from_millis(300);
 /// The maximum length of a user name that is passed to a provider or logged, in bytes.
 const USER_BYTES_MAX: usize = 256;
 
-/// The number of times that one viewer can sign in at once. Each sign-in is audited, so a viewer
-/// could otherwise fill the masters' disks. The other roles are trusted to write.
-const VIEWER_BURST: u32 = 300;
+/// The number of times that one user or token can sign in at once. Each sign-in is audited, so
+/// sign-ins could otherwise fill the masters' disks.
+const SIGN_IN_BURST: u32 = 300;
 
 /// The interval at which a viewer can sign in after a burst.
 const VIEWER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The maximum number of viewers whose sign-ins are counted. A cluster has fewer users and tokens.
-const VIEWERS_MAX: usize = 8192;
+/// The interval at which an operator or an admin can sign in after a burst. It is shorter, because
+/// some of Salt's clients send their password with every job.
+const WRITER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The maximum number of users and tokens whose sign-ins are counted. A cluster has fewer of them.
+const OWNERS_MAX: usize = 8192;
 
 /// The limits on the sign-ins at one master, and their reports.
 pub(super) struct Logins {
@@ -68,14 +72,19 @@ pub(super) struct Logins {
     ldap_queue: FairSemaphore<Client>,
     pam_queue: FairSemaphore<Client>,
     viewers: Mutex<Buckets<TokenId>>,
+    writers: Mutex<Buckets<TokenId>>,
 }
 
 impl Logins {
     pub(super) fn new(node: &Node) -> Self {
         let clock = &node.io.clock;
-        let viewer = Bucket::every(VIEWER_INTERVAL, VIEWER_BURST, clock.monotonic());
+        let every = |interval| {
+            let bucket = Bucket::every(interval, SIGN_IN_BURST, clock.monotonic());
+            Mutex::new(Buckets::from_template(bucket, OWNERS_MAX))
+        };
         Self {
-            viewers: Mutex::new(Buckets::from_template(viewer, VIEWERS_MAX)),
+            viewers: every(VIEWER_INTERVAL),
+            writers: every(WRITER_INTERVAL),
             reports: Arc::new(LoginReports::new(node.consensus.clone(), Arc::clone(clock))),
             guesses: GuessLimiter::new(Arc::clone(clock)),
             ldap_queue: FairSemaphore::new(CHECKS_MAX, CHECKS_WAITING_MAX),
@@ -159,7 +168,7 @@ pub async fn log_in_with_password(
 
 /// Creates a login for an `identity` that a provider has proved.
 ///
-/// Fails with `Forbidden` if no access rule matches, and with `Busy` if a viewer signs in too
+/// Fails with `Forbidden` if no access rule matches, and with `Busy` if the user signs in too
 /// often. Also fails if the login cannot be committed.
 pub async fn log_in(api: &Api, identity: Identity) -> Result<NewLogin, HttpError> {
     // The user's rule may just have been pushed to another master.
@@ -167,7 +176,7 @@ pub async fn log_in(api: &Api, identity: Identity) -> Result<NewLogin, HttpError
         api.authenticator.try_catch_up().await;
     }
 
-    limit_viewer(api, identity.provider.as_str(), identity.token_id())?;
+    limit_sign_ins(api, identity.provider.as_str(), identity.token_id())?;
     let (secret, key) = new_secret(api);
     if !record_user(&api.consensus, &identity, Some(key), api.time_left()).await? {
         return Err(api.logins.reports.no_rule(&identity).await);
@@ -332,7 +341,7 @@ async fn log_in_with_token(
         }
     };
 
-    limit_viewer(api, provider, owner)?;
+    limit_sign_ins(api, provider, owner)?;
     let (secret, key) = new_secret(api);
     let command = AccessCommand::LogIn { owner: LoginOwner::Token(owner), login: Some(key) };
     propose_as_master(&api.consensus, command, api.time_left()).await?;
@@ -341,21 +350,25 @@ async fn log_in_with_token(
     describe_login(api, &secret, request.user)
 }
 
-/// Counts a sign-in of the user or token `owner`. Fails with `Busy` if the owner is a viewer who
-/// signs in too often.
-fn limit_viewer(api: &Api, provider: &'static str, owner: TokenId) -> Result<(), HttpError> {
+/// Counts a sign-in of the user or token `owner`. Fails with `Busy` if it signs in too often.
+fn limit_sign_ins(api: &Api, provider: &'static str, owner: TokenId) -> Result<(), HttpError> {
     let role = api.consensus.tables().token(owner).map(|stored| stored.record.grant.role);
-    let now = api.io.clock.monotonic();
-    if role != Some(Role::Viewer) || api.logins.viewers.lock().take(owner, now) {
+    let buckets = match role {
+        // This is a user's first sign-in, or one that no access rule allows.
+        None => return Ok(()),
+        Some(Role::Viewer) => &api.logins.viewers,
+        Some(Role::Operator | Role::Admin) => &api.logins.writers,
+    };
+    if buckets.lock().take(owner, api.io.clock.monotonic()) {
         return Ok(());
     }
 
     api.logins.reports.count(provider, Outcome::Limited);
-    let message = "this viewer signs in too often; wait, and use one login for many requests";
+    let message = "you sign in too often; wait, and use one login for many requests";
     Err(HttpError::new(ApiErrorCode::Busy, message))
 }
 
-/// Generates the secret of a login, and the public part that the cluster stores.
+/// Generates the secret of a login, and the id and public key that the cluster stores.
 fn new_secret(api: &Api) -> (ApiToken, LoginKey) {
     let secret = ApiToken::from_random(draw(&*api.io.entropy));
     let key = LoginKey { id: secret.id, public_key: secret.public_key() };

@@ -57,6 +57,7 @@ mod login_reports;
 pub mod machine;
 pub mod member;
 pub mod metrics;
+mod middleware;
 pub mod mine;
 pub mod minion;
 pub mod moves;
@@ -65,6 +66,7 @@ mod openapi;
 pub mod orchestration;
 pub mod output;
 pub mod pillar;
+mod preview;
 mod remote_write;
 pub mod rollout;
 pub mod runner;
@@ -79,17 +81,16 @@ pub mod webhook;
 
 pub use table::openapi_document;
 
-use crate::http::request_context::{
-    self, DeadlineState, RequestContext, current_request, enforce_deadline,
-};
+use crate::http::request_context::{self, DeadlineState, RequestContext, current_request};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
 use crate::http::users::LocalUsers;
-use crate::http::{Authenticator, HttpError, Operator, authorise};
+use crate::http::{Authenticator, HttpError, Operator};
 use crate::reports::DrillReports;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get, post};
 use axum::{Json, Router};
 use metrics::Metrics;
+use middleware::{RouteGuard, check_cluster_and_record, guard_route};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
@@ -209,6 +210,8 @@ pub struct Api {
     pub(crate) summaries: Summaries,
     /// The metrics of the streams of live output.
     output: output::OutputMetrics,
+    /// The counts of the previews of branches.
+    previews: preview::PreviewMetrics,
     /// The limit on the requests of webhooks, and their counts.
     hooks: hook::Hooks,
     /// The identity providers that this master is configured for.
@@ -292,6 +295,7 @@ impl Api {
             history: History::default(),
             summaries: Summaries::default(),
             output: output::OutputMetrics::default(),
+            previews: preview::PreviewMetrics::default(),
             hooks: hook::Hooks::new(),
             streams: FairBudget::new(STREAMS_MAX),
             reads: FairSemaphore::new(READS_MAX, READS_WAITING_MAX),
@@ -516,24 +520,10 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
     };
 
     // Wraps a handler in its middleware. Without a `role`, the route needs no authentication.
-    let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
-        // Layers added later run earlier. A request is first authenticated, then its deadline
-        // starts, and then its role is checked.
-        if let Some(role) = role {
-            handler = handler.route_layer(from_fn_with_state(
-                (role, api.consensus.clone()),
-                authorise::require_role,
-            ));
-        }
-        if has_deadline {
-            handler = handler.route_layer(from_fn_with_state(deadlines.clone(), enforce_deadline));
-        }
-        if role.is_some() {
-            handler = handler
-                .route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise));
-        }
-
-        handler
+    let guard = |handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
+        let deadlines = has_deadline.then(|| deadlines.clone());
+        let guard = Arc::new(RouteGuard { api: Arc::clone(&api), role, deadlines });
+        handler.route_layer(from_fn_with_state(guard, guard_route))
     };
 
     let mut router = Router::new();
@@ -556,10 +546,9 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(from_fn_with_state(
-            api.credentials.ca_fingerprint(),
-            crate::http::cluster::require_own_ca,
+            (Arc::clone(&api), api.credentials.ca_fingerprint()),
+            check_cluster_and_record,
         ))
-        .layer(from_fn_with_state(Arc::clone(&api), health::record_request))
         .with_state(api)
 }
 

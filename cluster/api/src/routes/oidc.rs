@@ -28,7 +28,8 @@ const REQUESTS_PER_SECOND: u32 = 2;
 /// The number of requests that one client is allowed in a burst. A browser's sign-in takes two.
 const REQUEST_BURST: u32 = 60;
 
-/// The maximum number of clients that are tracked. An idle client is forgotten within 30 seconds.
+/// The maximum number of clients whose requests are counted, which bounds the limiter's memory. An
+/// idle client is forgotten within 30 seconds.
 const TRACKED_CLIENTS_MAX: usize = 8192;
 
 /// The rate limit on the requests of each client.

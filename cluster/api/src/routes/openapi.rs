@@ -7,6 +7,7 @@ use super::event::MaySendEvents;
 use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
 use super::freeze::MayFreeze;
+use super::preview::{MayPreview, PreviewBody, PreviewStream};
 use super::rollout::MayRollOut;
 use crate::http::extract::SmallJsonBody;
 use crate::http::origin::SameSite;
@@ -18,6 +19,7 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 use axum::{Extension, Json};
 use saltern_wire::access::Role;
+use saltern_wire::api::branch::{PreviewEvent, PreviewRequest};
 use saltern_wire::api::{ApiErrorBody, DEADLINE_HEADER, REQUEST_HEADER};
 use saltern_wire::{JobId, RequestId, Value};
 use schemars::generate::SchemaSettings;
@@ -261,6 +263,22 @@ impl Describe for axum::body::Body {
 }
 
 impl Describe for MayFreeze {}
+
+impl Describe for MayPreview {}
+
+impl Describe for PreviewBody {
+    fn describe(operation: &mut Operation<'_>) {
+        JsonBody::<PreviewRequest>::describe(operation);
+    }
+}
+
+impl Describe for PreviewStream {
+    fn describe(operation: &mut Operation<'_>) {
+        // OpenAPI 3.1 has no field for the schema of a stream's messages.
+        let schema = operation.schemas.subschema_for::<PreviewEvent>();
+        operation.fields["responses"]["200"]["x-saltern-events"] = schema.to_value();
+    }
+}
 
 impl Describe for MayPush {}
 

@@ -31,8 +31,8 @@ impl FromRequestParts<Arc<Api>> for MayRollOut {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
-        let message = "this token is not allowed to start or control rollouts; ask an admin for a \
-                       token that may run state.apply_plan on their minions";
+        let message = "you are not allowed to start or control rollouts; ask an admin for the \
+                       permission to run state.apply_plan on their minions";
         let forbidden = || HttpError::new(ApiErrorCode::Forbidden, message);
         let operator = parts.extensions.get::<Operator>().cloned().ok_or_else(forbidden)?;
 

@@ -5,7 +5,7 @@ use super::{
     access, adoption, audit, automation, binaries, changes, cluster, config, drill, drill_reports,
     enrolment, event, event_history, files, forecast, freeze, gateway, history, host, inventory,
     job, job_control, key, login, machine, member, mine, minion, moves, oidc, orchestration,
-    output, pillar, rollout, saved_command, scrape, snapshot, token, webhook,
+    output, pillar, preview, rollout, saved_command, scrape, snapshot, token, webhook,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -261,6 +261,9 @@ pub(super) fn routes() -> Vec<Route> {
             .role(Viewer)
             .streams("application/octet-stream"),
         Route::get("/v1/files/diff", files::diff, "Compare two revisions").role(Viewer),
+        Route::post("/v1/preview", preview::create, "Show what a branch would change on minions")
+            .role(Viewer)
+            .streams("text/event-stream"),
         Route::post("/v1/files/offer", files::offer, "Find out which objects a push must upload")
             .role(Operator),
         Route::post("/v1/files/push", files::push, "Push a directory")

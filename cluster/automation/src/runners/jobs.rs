@@ -5,6 +5,7 @@
 
 use super::{RESULT_BYTES_MAX, Reading, invalid};
 use saltern_delivery::watch::view::{Returns, ViewError, job_view, no_such_job, summary};
+use saltern_store::view::JobSearch;
 use saltern_wire::access::Role;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode, JobSummary, JobView};
@@ -59,8 +60,10 @@ impl Reading<'_> {
         let is_in_time = |time: LogicalTime| {
             since.is_none_or(|since| time >= since) && until.is_none_or(|until| time <= until)
         };
-        let found = self.scan(only_open, count.min(JOBS_MAX), |job| {
-            if !is_in_time(job.opened) || !functions.matches(&job.function)? {
+        let search = JobSearch { since, until, ..JobSearch::default() };
+        let has_function = |function: &str| functions.matches(function);
+        let found = self.scan(Some(search), count.min(JOBS_MAX), has_function, |job| {
+            if !is_in_time(job.opened) {
                 return Ok(false);
             }
 
@@ -95,7 +98,7 @@ impl Reading<'_> {
     /// that are still running it.
     pub(super) fn active_jobs(&self) -> Result<RunnerResponse, ApiError> {
         let only_open = true;
-        let found = self.scan(only_open, ACTIVE_MAX, |_| Ok(true))?;
+        let found = self.scan(None, ACTIVE_MAX, |_| Ok(true), |_| Ok(true))?;
 
         let mut jobs = Map::new();
         for job in found.jobs.iter().rev() {
@@ -130,7 +133,8 @@ impl Reading<'_> {
     pub(super) fn last_job(&self) -> Result<RunnerResponse, ApiError> {
         let mut functions = self.arguments.globs("function", Budget::full())?;
         let only_open = false;
-        let found = self.scan(only_open, 1, |job| functions.matches(&job.function))?;
+        let has_function = |function: &str| functions.matches(function);
+        let found = self.scan(Some(JobSearch::default()), 1, has_function, |_| Ok(true))?;
 
         // The result of an orchestration is not for every reader of jobs.
         let mut newest = found.jobs.first().map(|job| job.jid);
@@ -319,11 +323,14 @@ impl Reading<'_> {
             .transpose()
     }
 
-    /// Finds the newest `count` jobs that the caller may read and that pass `is_wanted`.
+    /// Finds the newest `count` jobs that the caller may read and that pass `has_function` and
+    /// `is_wanted`. `search` names stored jobs that need not be read. With `None`, only open jobs
+    /// are read.
     fn scan(
         &self,
-        only_open: bool,
+        search: Option<JobSearch<'_>>,
         count: usize,
+        mut has_function: impl FnMut(&str) -> Result<bool, ApiError>,
         mut is_wanted: impl FnMut(&JobSummary) -> Result<bool, ApiError>,
     ) -> Result<Found, ApiError> {
         let readable = if self.scope.is_unrestricted() {
@@ -337,7 +344,16 @@ impl Reading<'_> {
         let mut scanned = 0;
         let mut bytes = 0;
         loop {
-            let chunk = self.tables.jobs(before, SCAN_CHUNK, only_open)?;
+            // A glob that exceeds its budget skips nothing, and fails again below.
+            let chunk = match search {
+                Some(search) => {
+                    let search = JobSearch { minions: readable.as_ref(), ..search };
+                    self.tables.search_jobs(before, SCAN_CHUNK, &search, |kind| {
+                        has_function(&kind.function).unwrap_or(true)
+                    })?
+                }
+                None => self.tables.jobs(before, SCAN_CHUNK, /* only_open */ true)?,
+            };
             if chunk.is_empty() {
                 return Ok(found);
             }
@@ -352,7 +368,7 @@ impl Reading<'_> {
                 let (job, _) = summary(&record);
                 let is_hidden =
                     readable.as_ref().is_some_and(|set| set.is_disjoint(&record.job.targets));
-                if !is_hidden && is_wanted(&job)? {
+                if !is_hidden && has_function(&job.function)? && is_wanted(&job)? {
                     bytes += summary_fields(&job).to_string().len();
                     found.jobs.push(job);
                 }

@@ -221,6 +221,14 @@ impl RefMapping {
         Some(Self { name, root, mountpoint, candidates, fallback, is_explicit })
     }
 
+    /// Returns the root and the mountpoint that a mapping's `name` lists. Each is empty if the
+    /// remote does not set it.
+    pub fn location_in(name: &str) -> (&str, &str) {
+        let name = name.strip_suffix(" submodules=false").unwrap_or(name);
+        let (name, mountpoint) = name.rsplit_once(" mountpoint=").unwrap_or((name, ""));
+        (name.rsplit_once(" root=").map_or("", |(_, root)| root), mountpoint)
+    }
+
     /// Returns whether `remote` sets `all_saltenvs` or `fallback`. Such a remote also serves
     /// environments for which it has no branch, if another source has created them.
     pub fn serves_any(remote: &Remote) -> bool {

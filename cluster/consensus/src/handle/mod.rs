@@ -239,6 +239,12 @@ impl Consensus {
         &self.0.quarantines
     }
 
+    /// Draws a request id. It begins with the time, so that the stored responses of a burst are
+    /// appended to their table.
+    pub fn new_request_id(&self) -> RequestId {
+        RequestId::time_ordered(self.0.clock.wall_unix_micros(), draw(&*self.0.entropy))
+    }
+
     /// Writes a command to the log from any master, and waits until this master has applied it.
     ///
     /// A command that the state machine rejects, or that the actor may not issue, still returns
@@ -270,10 +276,7 @@ impl Consensus {
         let _in_progress = self.0.membership.track_proposal();
         let request = match (lane, id) {
             (_, Some(id)) => Some(id),
-            (Lane::Control, None) => Some(RequestId::time_ordered(
-                self.0.clock.wall_unix_micros(),
-                draw(&*self.0.entropy),
-            )),
+            (Lane::Control, None) => Some(self.new_request_id()),
             // Bulk commands (returns, acceptances, facts and mine reports) are idempotent, so they
             // need no request id.
             (Lane::Bulk, None) => None,

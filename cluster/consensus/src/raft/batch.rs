@@ -10,9 +10,9 @@
 //! The Raft core processes each write as soon as it arrives. A thousand writers that arrive one by
 //! one therefore cost a thousand appends, a thousand messages to each peer and a thousand wake-ups
 //! of the thread that syncs. Instead, new proposals collect here while a batch is in flight, and
-//! together cost one of each. No proposal waits for others to arrive, so an idle master sends a
-//! proposal at once. The batcher waits only briefly for a commit, so a slow link to the majority
-//! still carries many batches at a time.
+//! together cost one of each. An idle master sends a proposal at once. Only among many concurrent
+//! writers does a batch wait for more proposals ([`super::writers`]). The batcher waits only
+//! briefly for a commit, so a slow link to the majority still carries many batches at a time.
 //!
 //! Every proposal remains a log entry of its own, and each writer gets exactly one reply. If a
 //! writer gives up before its proposal is handed to the core, the proposal is not written. Control
@@ -20,12 +20,14 @@
 
 use crate::raft::group::GroupError;
 use crate::raft::types::{EncodedProposal, Raft, Types, WriteReplySender, Written};
+use crate::raft::writers::Writers;
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use openraft::error::{ClientWriteError, Fatal};
 use openraft::raft::WriteResult;
 use saltern_wire::MasterId;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -52,6 +54,8 @@ const COMMIT_WAIT_MAX: Duration = Duration::from_millis(5);
 pub(super) struct ProposalBatcher {
     control: mpsc::Sender<QueuedProposal>,
     bulk: mpsc::Sender<QueuedProposal>,
+    /// The writers of control proposals.
+    writers: Arc<Writers>,
 }
 
 /// A queued proposal, with the channel on which its writer waits for the result.
@@ -65,8 +69,10 @@ impl ProposalBatcher {
     pub(super) fn start(raft: Raft) -> Self {
         let (control, control_waiting) = mpsc::channel(WAITING_MAX);
         let (bulk, bulk_waiting) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(run(raft, Queues { control: control_waiting, bulk: bulk_waiting }));
-        Self { control, bulk }
+        let queues = Queues { control: control_waiting, bulk: bulk_waiting };
+        let writers = Arc::default();
+        tokio::spawn(run(raft, queues, Arc::clone(&writers)));
+        Self { control, bulk, writers }
     }
 
     /// Queues a proposal and waits until it is applied or rejected. If `bulk` is set, as for job
@@ -92,6 +98,8 @@ impl ProposalBatcher {
             .send(QueuedProposal { proposal: encoded, reply: reply_sender })
             .await
             .map_err(|_| stopped())?;
+
+        let _writer = (!bulk).then(|| self.writers.enter(WAITING_MAX - queue.capacity()));
         reply_receiver.await.map_err(|_| stopped())?
     }
 }
@@ -139,7 +147,7 @@ impl Queues {
 
 /// Passes the queued proposals to the Raft core, one batch after another, until every sender is
 /// dropped.
-async fn run(raft: Raft, mut queues: Queues) {
+async fn run(raft: Raft, mut queues: Queues, writers: Arc<Writers>) {
     let mut in_flight = FuturesUnordered::new();
 
     // `wait_limit` is a timer that bounds how long a batch is held back. It starts out elapsed, and
@@ -150,7 +158,13 @@ async fn run(raft: Raft, mut queues: Queues) {
         let must_wait = !in_flight.is_empty() && !wait_limit.is_terminated();
         let batch = tokio::select! {
             biased;
-            Some(()) = in_flight.next() => continue,
+            Some(()) = in_flight.next() => {
+                // A bulk proposal is a batch already, so it ends the wait for writers.
+                if in_flight.is_empty() {
+                    writers.gather(|| queues.bulk.is_empty().then(|| queues.control.len())).await;
+                }
+                continue;
+            }
             () = &mut wait_limit, if must_wait => continue,
             batch = queues.next(), if !must_wait => batch,
         };

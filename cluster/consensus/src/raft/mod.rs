@@ -36,6 +36,7 @@ mod snapshot_transfer;
 pub mod subscribers;
 mod timers;
 pub mod types;
+mod writers;
 
 /// The `tracing` target of openraft's own log messages.
 pub const LOG_TARGET: &str = "openraft";

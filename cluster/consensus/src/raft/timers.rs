@@ -4,8 +4,8 @@
 //! election is due. A leader in contact with a majority needs only one timer per heartbeat. A
 //! follower in contact with its leader needs only one per election timeout.
 //!
-//! A leader whose log has not grown for a while also skips two heartbeats after each one that a
-//! majority has answered.
+//! A leader whose log has hardly grown for a while counts as idle. It skips two heartbeats after
+//! each one that a majority has answered.
 //!
 //! The tick always runs when an election could be due, so openraft alone decides on elections.
 
@@ -16,8 +16,12 @@ use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of heartbeats without a new log entry after which the group counts as idle.
+/// The number of quiet heartbeats in a row after which the group counts as idle.
 const IDLE_AFTER_BEATS: u32 = 20;
+
+/// The most log entries between two heartbeats that still count as quiet. This covers the ticks of
+/// an open job, and one entry of lingering returns from each of five masters (ADR 100).
+const QUIET_ENTRIES_MAX: u64 = 6;
 
 /// The time between an idle leader's heartbeats, in heartbeat intervals. It applies only if the
 /// minimum election timeout is at least one interval longer.
@@ -39,7 +43,7 @@ pub(super) async fn run(
     // openraft starts a follower's election timeout only after this lease has expired.
     let leader_lease = Duration::from_millis(raft.config().election_timeout_max);
 
-    let mut last_log = None;
+    let mut last_log = 0;
     let mut idle_beats = 0_u32;
     let mut leader_changes = metrics.leader_changes();
     loop {
@@ -60,10 +64,10 @@ pub(super) async fn run(
             return;
         }
 
-        // Count the heartbeats since the log last grew.
-        let log = metrics.metrics().last_log_index;
-        idle_beats =
-            if is_healthy_leader && log == last_log { idle_beats.saturating_add(1) } else { 0 };
+        // Count the heartbeats since the last burst of writes.
+        let log = metrics.metrics().last_log_index.unwrap_or(0);
+        let is_quiet = is_healthy_leader && log.saturating_sub(last_log) <= QUIET_ENTRIES_MAX;
+        idle_beats = if is_quiet { idle_beats.saturating_add(1) } else { 0 };
         last_log = log;
 
         // Sleep until the next heartbeat or possible election, or until the leadership changes. An

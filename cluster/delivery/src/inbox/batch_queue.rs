@@ -1,7 +1,7 @@
 //! Queues items for the log and decides when to propose a batch. This part of the inbox does no
 //! I/O.
 //!
-//! No timer delays a batch. While fewer than `eager_max` batches are in flight, queued items are
+//! The queue has no timer. While fewer than `eager_max` batches are in flight, queued items are
 //! proposed at once. While fewer than `in_flight_max` are, items are proposed once they fill half a
 //! batch. Otherwise they accumulate and make the next batch larger. So a lone return is not
 //! delayed, a trickle does not cost one log entry per item, and a burst shares one fsync among
@@ -157,7 +157,8 @@ impl<T> BatchQueue<T> {
         Some(batch)
     }
 
-    fn is_half_full(&self) -> bool {
+    /// Returns whether the queued items would fill at least half of a batch.
+    pub fn is_half_full(&self) -> bool {
         self.len >= self.bounds.items_max / 2 || self.bytes >= self.bounds.bytes_max / 2
     }
 

@@ -3,6 +3,7 @@
 
 use super::batch_queue::BatchLimits;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
+use saltern_store::Tables;
 use saltern_store::command::{
     Command, JobCommand, MineAffirmation, MineCommand, MinionCommand, MinionEvents, Reply,
 };
@@ -10,6 +11,7 @@ use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The maximum number of job acceptances in one log entry. At about 40 bytes each, they stay well
 /// below the size limit of an entry.
@@ -33,6 +35,12 @@ pub(super) trait BatchKind: Send + 'static {
     fn has_own_verdict(_: &Self::Item) -> bool {
         false
     }
+    /// Returns the longest time for which `item` may wait for others to share its log entry, or
+    /// `None` if it must be written at once.
+    fn linger(_: &Self::Item, _: &Tables) -> Option<Duration> {
+        None
+    }
+
     /// Builds the command that writes a batch of items to the log.
     fn command(items: Vec<Self::Item>) -> Command;
     /// Splits the state machine's reply into one result per item, in order. `has_own_verdict` marks
@@ -71,6 +79,16 @@ const PART_WEIGHT_MIN: usize = RETURN_BATCH_BYTES_MAX / RETURNS_PER_ENTRY_MAX;
 /// entry that is full of them.
 const ACCEPT_WEIGHT: usize = RETURN_BATCH_BYTES_MAX / ACCEPTS_PER_ENTRY_MAX;
 
+/// The number of minions from which the reports of a state run wait to share log entries (ADR 100).
+pub(super) const LINGER_MINIONS_MIN: u64 = 50;
+
+/// The longest wait of a return from a state run on many minions.
+pub(super) const RETURN_LINGER: Duration = Duration::from_millis(500);
+
+/// The longest wait of an acceptance of such a run. It is below the shortest time after which a
+/// master offers a job again.
+const ACCEPT_LINGER: Duration = Duration::from_millis(100);
+
 impl BatchKind for Deliveries {
     type Item = Delivery;
     type Verdict = Delivered;
@@ -84,12 +102,22 @@ impl BatchKind for Deliveries {
     fn weight(item: &Delivery) -> usize {
         match item {
             Delivery::Accepted(..) => ACCEPT_WEIGHT,
-            Delivery::Part(_, part) => (part.body.len() + ITEM_OVERHEAD_BYTES).max(PART_WEIGHT_MIN),
+            Delivery::Part(_, part) => (part.weight() + ITEM_OVERHEAD_BYTES).max(PART_WEIGHT_MIN),
         }
     }
 
     fn has_own_verdict(item: &Delivery) -> bool {
         matches!(item, Delivery::Part(..))
+    }
+
+    fn linger(item: &Delivery, tables: &Tables) -> Option<Duration> {
+        let (jid, linger) = match item {
+            Delivery::Accepted(jid, _) => (jid, ACCEPT_LINGER),
+            Delivery::Part(_, part) if part.parts == 1 => (&part.jid, RETURN_LINGER),
+            // The minion may be waiting to send its next part.
+            Delivery::Part(..) => return None,
+        };
+        (tables.state_run_width(jid) >= LINGER_MINIONS_MIN).then_some(linger)
     }
 
     /// Builds the log command for a batch of job acceptances and parts of returns. An acceptance is

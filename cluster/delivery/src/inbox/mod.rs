@@ -11,6 +11,9 @@
 //! [`saltern_consensus::admission::budget`] limits the bytes held in memory, [`batch_queue`]
 //! decides the order of the items, and [`kind`] defines the kinds of items that are batched.
 //!
+//! Items are proposed as soon as the log has room (ADR 5). Only the reports of a state run on many
+//! minions *linger*: they wait briefly for each other, because they arrive one by one (ADR 100).
+//!
 //! Every caller gets exactly one reply: the result for its own items if they were applied, and an
 //! error otherwise. If a call's deadline passes while all its items are still queued, they are
 //! dropped and the call fails as busy. Once any of them may be in a log, the outcome is *unknown*
@@ -31,6 +34,7 @@ use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest};
+use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
 use saltern_store::command::{
@@ -165,7 +169,7 @@ impl Inbox {
         caller: InboxCaller,
         parts: Vec<ReturnPart>,
     ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
-        let weight = parts.iter().map(|part| part.body.len() + ITEM_OVERHEAD_BYTES).sum();
+        let weight = parts.iter().map(|part| part.weight() + ITEM_OVERHEAD_BYTES).sum();
         let reservation = self.reserve(caller, weight)?;
         let items = parts.into_iter().map(|part| Delivery::Part(caller.ordinal, part));
         let (verdicts, revision) =
@@ -515,6 +519,10 @@ async fn run<K: BatchKind>(
     let mut batch_queue: BatchQueue<QueuedItem<K>> = BatchQueue::new(K::BOUNDS);
     let mut in_flight = FuturesUnordered::new();
     let mut received = Vec::new();
+    // The monotonic time at which the most urgent queued item must be proposed. The other items
+    // then go with it.
+    let mut due: Option<Duration> = None;
+    let mut wait = Duration::ZERO;
     loop {
         tokio::select! {
             biased;
@@ -527,10 +535,21 @@ async fn run<K: BatchKind>(
                 }
                 for waiting in received.drain(..) {
                     let weight = K::weight(&waiting.item);
+                    let item_due = proposer.due_time(&waiting);
+                    due = Some(due.map_or(item_due, |due| due.min(item_due)));
                     batch_queue.push(waiting.caller.ordinal.0, waiting, weight);
                 }
             }
             Some(()) = in_flight.next() => batch_queue.handle_completed(),
+            () = tokio::time::sleep(wait), if !wait.is_zero() => {}
+        }
+
+        if batch_queue.is_half_full() {
+            due = Some(Duration::ZERO);
+        }
+        wait = due.unwrap_or_default().saturating_sub(proposer.clock.monotonic());
+        if !wait.is_zero() {
+            continue;
         }
 
         // Propose the batches that are due, without the items whose callers gave up.
@@ -542,10 +561,29 @@ async fn run<K: BatchKind>(
             }
             in_flight.push(proposer.write_batch(batch));
         }
+        if batch_queue.is_empty() {
+            due = None;
+        }
     }
 }
 
 impl Proposer {
+    /// Returns the monotonic time at which `waiting` must be proposed.
+    ///
+    /// An item that may linger is due when the cluster's time reaches the next multiple of its
+    /// linger. All masters then propose together, so that their entries can share a sync. The item
+    /// spends at most half of its caller's remaining time in this way.
+    fn due_time<K: BatchKind>(&self, waiting: &QueuedItem<K>) -> Duration {
+        let Some(linger) = K::linger(&waiting.item, self.replica.tables()) else {
+            return Duration::ZERO;
+        };
+
+        let now = self.clock.monotonic();
+        let cluster_time = Duration::from_micros(self.replica.now().unix_micros());
+        let time_left = waiting.caller.deadline.saturating_sub(now);
+        now + period::until_multiple(cluster_time, linger).min(time_left / 2)
+    }
+
     /// Writes one batch to the log and sends each caller its result. If a batch of several items is
     /// rejected as invalid, each item is retried on its own.
     async fn write_batch<K: BatchKind>(&self, batch: Vec<QueuedItem<K>>) {

@@ -41,13 +41,18 @@ impl InboxFixture {
     /// Opens a `test.ping` job for `targets` and returns its jid. Each `number` gives a distinct
     /// job.
     fn open_job(&self, number: u64, targets: &[Ordinal]) -> JobId {
+        self.open_job_of("test.ping", number, targets)
+    }
+
+    /// Does the same for any `function`.
+    fn open_job_of(&self, function: &str, number: u64, targets: &[Ordinal]) -> JobId {
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + number * 100);
         let job = Job {
             cluster: CLUSTER,
             generation: 1,
             jid: JobId::mint(opened, 1),
             master: MasterId(1),
-            function: "test.ping".into(),
+            function: function.into(),
             arguments: Vec::new(),
             keywords: Map::new(),
             target: Target::glob("*"),
@@ -124,6 +129,53 @@ fn return_parts(jid: JobId, text: &str) -> Vec<ReturnPart> {
     let outcome =
         Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
     ReturnPart::split(jid, &outcome).expect("a small outcome")
+}
+
+/// Lets `minions` return from one job of `function`, 20 ms apart. Returns the number of log entries
+/// that this takes, and the longest wait for an acknowledgement.
+async fn trickle(function: &str, minions: u64) -> (usize, Duration) {
+    let fixture = &start_inbox();
+    let targets: Vec<_> = (0..minions).map(|n| fixture.enrol(n.try_into().unwrap())).collect();
+    let jid = fixture.open_job_of(function, 1, &targets);
+
+    let waits = targets.iter().map(|&ordinal| async move {
+        tokio::time::sleep(Duration::from_millis(20) * ordinal.0).await;
+        let sent = fixture.master.clock().monotonic();
+        let recorded = fixture.inbox.record(caller(ordinal), return_parts(jid, "done")).await;
+        assert_eq!(recorded.unwrap().0, [ReturnVerdict::Committed]);
+        fixture.master.clock().monotonic() - sent
+    });
+    let longest = futures::future::join_all(waits).await.into_iter().max().unwrap();
+    (fixture.return_entry_sizes().len(), longest)
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_returns_of_a_wide_state_run_linger() {
+    let (entries, longest) = trickle("state.apply", kind::LINGER_MINIONS_MIN).await;
+    assert!(entries <= 3, "{entries} entries in one second");
+    assert!(longest <= kind::RETURN_LINGER + Duration::from_millis(1), "{longest:?}");
+
+    assert_eq!(trickle("state.apply", kind::LINGER_MINIONS_MIN - 1).await.1, Duration::ZERO);
+    assert_eq!(trickle("test.ping", kind::LINGER_MINIONS_MIN).await.1, Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lingering_return_delays_no_other_return_and_meets_its_deadline() {
+    let fixture = start_inbox();
+    let targets: Vec<_> = (0..60).map(|number| fixture.enrol(number)).collect();
+    let highstate = fixture.open_job_of("state.apply", 1, &targets);
+    let ping = fixture.open_job(2, &targets);
+    let started = fixture.master.clock().monotonic();
+
+    let (lingering, urgent) = tokio::join!(
+        fixture.inbox.record(caller(targets[0]), return_parts(highstate, "done")),
+        fixture.inbox.record(caller(targets[1]), return_parts(ping, "pong")),
+    );
+    assert!(lingering.is_ok() && urgent.is_ok());
+    assert_eq!(fixture.master.clock().monotonic(), started);
+
+    let hurried = InboxCaller { ordinal: targets[2], deadline: started + Duration::from_millis(8) };
+    fixture.inbox.record(hurried, return_parts(highstate, "done")).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

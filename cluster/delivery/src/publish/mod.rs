@@ -33,7 +33,7 @@ use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::frame::SealError;
-use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
+use saltern_wire::fanout::{Broadcast, Keepalive, Offer, Unrestricted};
 use saltern_wire::io::{Clock, Entropy, Io, draw};
 use saltern_wire::job::Job;
 use saltern_wire::key::{KeyRecord, KeyState};
@@ -110,6 +110,8 @@ struct PublishTask {
     newest_job: Option<JobId>,
     /// The sequence number of the last keepalive that was broadcast.
     sequence: u64,
+    /// The minions that the last keepalive named as neither frozen nor held.
+    announced: Unrestricted,
     /// Whether this master had a quorum at the last check.
     has_quorum: bool,
     /// Whether the key that encrypts broadcasts must be replaced once the pending log entries are
@@ -135,6 +137,7 @@ impl PublishTask {
             registered: RoaringBitmap::new(),
             newest_job: None,
             sequence: 0,
+            announced: Unrestricted::default(),
             has_quorum: quorum,
             rekey_due: false,
         }
@@ -144,8 +147,7 @@ impl PublishTask {
     /// yields the ordinals of accepted minions whose sessions have just started.
     async fn run(mut self, mut admitted: mpsc::Receiver<Ordinal>, cancel: CancellationToken) {
         // Subscribe before reading the tables, so that no change is missed in between.
-        let mut effects =
-            self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
+        let mut effects = self.replica.subscribe_to(concerns_publisher, LAG_MAX);
         self.reload_from_tables();
 
         // Four timers drive the periodic work. `sweep` repeats overdue job offers, and
@@ -163,6 +165,11 @@ impl PublishTask {
                 entry = effects.recv() => {
                     if !self.handle_received(entry, &mut effects) {
                         return;
+                    }
+
+                    // Runs in progress rely on keepalives to learn of a freeze.
+                    if self.unrestricted() != self.announced {
+                        keepalive.set(tokio::time::sleep(self.keepalive()));
                     }
                 }
                 Some(ordinal) = admitted.recv() => self.handle_admitted(ordinal, &mut admitted),
@@ -245,7 +252,7 @@ impl PublishTask {
                         self.ledger.settle(*jid, *ordinal, now);
                     }
                 }
-                Effect::Returned { record } => self.ledger.settle(record.jid, record.ordinal, now),
+                Effect::Returned { jid, ordinal, .. } => self.ledger.settle(*jid, *ordinal, now),
                 Effect::Settled { jid, ordinal, .. } => self.ledger.settle(*jid, *ordinal, now),
                 Effect::JobDone { jid } => self.ledger.close(*jid),
                 Effect::Key { record, deleted } => self.handle_key(record, *deleted),
@@ -584,6 +591,7 @@ impl PublishTask {
     fn keepalive(&mut self) -> Duration {
         if let Some(keepalive) = self.current_keepalive(self.sequence + 1) {
             self.sequence = keepalive.sequence;
+            self.announced = keepalive.unrestricted;
             self.publish(&Broadcast::Keepalive(keepalive.clone()));
             self.send_keepalive(keepalive, &self.sessions.roster().without_fanout());
         }
@@ -614,7 +622,14 @@ impl PublishTask {
             reconnect_window_ms: window_ms,
             next_ms: cast::millis(self.keepalive_interval()),
             level: tables.level(),
+            unrestricted: self.unrestricted(),
         })
+    }
+
+    /// Returns minions that are neither frozen nor held.
+    fn unrestricted(&self) -> Unrestricted {
+        let tables = self.replica.tables();
+        Unrestricted::without(tables.frozen().into_iter().chain(tables.held()))
     }
 
     /// Sends a keepalive through the sessions of `minions`. A session whose queue is nearly full
@@ -657,4 +672,16 @@ impl PublishTask {
             send_queue.push(Arc::clone(&message));
         }
     }
+}
+
+/// Returns whether the publisher acts on `effect`. Its thread is not woken for other effects.
+fn concerns_publisher(effect: &Effect) -> bool {
+    !matches!(
+        effect,
+        Effect::Files { .. }
+            | Effect::Event(_)
+            | Effect::Mine { .. }
+            | Effect::Settings { .. }
+            | Effect::JobStatusChanged { .. }
+    )
 }

@@ -12,11 +12,12 @@ use saltern_wire::cast;
 use saltern_wire::job::ReturnPart;
 use saltern_wire::limits::{
     FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, MINE_VALUE_BYTES_MAX,
-    RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX,
+    RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX,
 };
 use saltern_wire::mine::MineReport;
-use saltern_wire::pillar::LABELS_GRAIN;
+use saltern_wire::pillar::{LABELS_GRAIN, PillarPart};
 use saltern_wire::session::{Call, CallError, CallResponse};
+use saltern_wire::template_answers::TemplateAnswers;
 use saltern_wire::value::check_depth;
 use saltern_wire::{JobId, LogIndex, Map, MinionId, Ordinal};
 use std::sync::Arc;
@@ -62,7 +63,7 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::Accept(jobs) => jobs.len() * 32,
         // The response contains the job.
         Call::ClaimSlot(_) => JOB_BYTES_MAX,
-        Call::Return(parts) => parts.iter().map(|part| part.body.len() + RETURN_COST_BYTES).sum(),
+        Call::Return(parts) => parts.iter().map(charged_bytes).sum(),
         Call::Facts(_) => FACTS_BYTES_MAX,
         Call::MineReport(reports) => reports.len() * 1024,
         Call::Events(events) => events.iter().map(|sent| sent.event.bytes()).sum(),
@@ -77,11 +78,22 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::Pillar(_) => PILLAR_COST_BYTES,
         Call::Peer(_) => JOB_BYTES_MAX,
         Call::Freeze { .. } => return super::states::FREEZE_COST,
-        Call::Plan(_) | Call::Startup(..) => return super::states::COST,
+        Call::Plan(_) | Call::Startup(..) | Call::TemplateAnswers(_) => return super::states::COST,
         Call::MineGet { target, .. } => target.expression.len() * 16,
     };
     1 + u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX - 1)
 }
+
+/// Returns the size in bytes that is charged for one part of a return.
+fn charged_bytes(part: &ReturnPart) -> usize {
+    let saved_by_packing = part.expanded_bytes().saturating_sub(part.body.len());
+    RETURN_COST_BYTES + part.body.len() + saved_by_packing * PACKED_COST_FACTOR
+}
+
+/// The price of each byte that packing has saved, relative to a byte that was sent. Every master
+/// may have to expand those bytes, and neither the network nor the log slows their sender down.
+/// This allows a session about 30 ordinary highstates a second, or the largest one every 2 s.
+const PACKED_COST_FACTOR: usize = 32;
 
 /// Returns the up-front cost of `call` together with the part that depends on the tables.
 pub(crate) fn total_cost(shared: &SessionsState, call: &Call) -> u32 {
@@ -168,6 +180,9 @@ pub(crate) async fn execute_call(
         Call::Facts(facts) => {
             report_facts(shared, caller, facts).await.map(|revision| (CallResponse::Done, revision))
         }
+        Call::TemplateAnswers(answers) => {
+            Ok((CallResponse::Done, report_answers(shared, caller, answers).await?))
+        }
         Call::MineReport(reports) => {
             check_reports(&reports)?;
             super::mine::check_readers(shared, caller, &reports).await?;
@@ -206,10 +221,10 @@ pub(crate) async fn execute_call(
                         .into(),
                 )
             })?;
-            Ok((
-                CallResponse::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?),
-                shared.replica.revision(),
-            ))
+            let mut part = pillar.serve(caller.minion, caller.ordinal, request).await?;
+            part.is_unrestricted =
+                part != PillarPart::PENDING && super::states::is_unrestricted(shared, caller);
+            Ok((CallResponse::Pillar(part), shared.replica.revision()))
         }
         Call::MineGet { target, function } => {
             // Take the index before the read, so that the data is at least that recent.
@@ -274,6 +289,15 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
                  report it"
             )));
         }
+    }
+
+    // The size of a message does not limit what its packed parts expand to.
+    let weight: usize = parts.iter().map(ReturnPart::weight).sum();
+    if weight > SESSION_MESSAGE_BYTES_MAX {
+        return Err(CallError::Invalid(format!(
+            "the job returns in one request count as {weight} bytes, which exceeds the limit of \
+             {SESSION_MESSAGE_BYTES_MAX}; this is a bug in the minion, please report it"
+        )));
     }
 
     Ok(())
@@ -359,6 +383,43 @@ pub(crate) async fn report_facts(
         return Ok(revision);
     }
 
+    let command = Command::Minion(MinionCommand::Facts {
+        minion: caller.minion.clone(),
+        incarnation: caller.incarnation,
+        version: caller.version.to_owned(),
+        facts,
+    });
+    propose_report(shared, caller, command).await
+}
+
+/// Writes the `answers` that a host gave to its templates to the log, unless the tables already
+/// hold the same ones. Returns a log index at which they are stored.
+///
+/// Fails with `Invalid` if the answers exceed a limit, and with another `CallError` if they cannot
+/// be written before the caller's deadline.
+async fn report_answers(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    answers: Box<TemplateAnswers>,
+) -> Result<LogIndex, CallError> {
+    answers.check().map_err(|error| CallError::Invalid(error.to_string()))?;
+
+    let revision = shared.replica.revision();
+    let stored = shared.replica.tables().template_answers(caller.minion);
+    if stored.map_err(|error| unreadable_table_error(&error))?.as_ref() == Some(&*answers) {
+        return Ok(revision);
+    }
+
+    let command = MinionCommand::TemplateAnswers { minion: caller.ordinal, answers };
+    propose_report(shared, caller, Command::Minion(command)).await
+}
+
+/// Commits `command`, which carries the caller's grains or answers, and returns its log index.
+async fn propose_report(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    command: Command,
+) -> Result<LogIndex, CallError> {
     // Wait for a permit, which limits how many of these large entries are in flight.
     let time_left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
     let Ok(permit) = tokio::time::timeout(time_left(), shared.facts.acquire()).await else {
@@ -366,13 +427,6 @@ pub(crate) async fn report_facts(
     };
 
     let _permit = permit.map_err(|_| CallError::Unknown)?;
-    let command = Command::Minion(MinionCommand::Facts {
-        minion: caller.minion.clone(),
-        incarnation: caller.incarnation,
-        version: caller.version.to_owned(),
-        facts,
-    });
-
     to_call_result(shared.replica.propose(ProposeRequest::bulk(command).within(time_left())).await)
         .map(|(_, revision)| revision)
 }
@@ -407,6 +461,18 @@ mod tests {
             reason.contains("invalid grains: a value exceeds the limit of 64 levels"),
             "{reason}"
         );
+    }
+
+    #[test]
+    fn packed_returns_are_charged_and_limited_by_their_expanded_size() {
+        let jid = JobId::mint(LogicalTime::ZERO, 1);
+        let header_of_four_mib = [1, 12, 0, 0x40, 0, 0];
+        let part = ReturnPart::split_body(jid, &header_of_four_mib).remove(0);
+
+        assert_eq!(check_parts(&vec![part.clone(); 4]), Ok(()));
+        let refusal = format!("{:?}", check_parts(&vec![part.clone(); 5]));
+        assert!(refusal.contains("the job returns in one request count as"), "{refusal}");
+        assert_eq!(cost_of(&Call::Return(vec![part])), 4097);
     }
 
     #[test]

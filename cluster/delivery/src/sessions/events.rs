@@ -168,7 +168,7 @@ async fn commit(
 
     // The state machine skips these events. It is deterministic, so the report is made here.
     let tables = shared.replica.tables();
-    let patterns = tables.settings().minion_event_tags;
+    let patterns = tables.settings().minion_event_tags.clone();
     for sent in &events {
         if check_tag_owner(&sent.event.tag, minion, &patterns).is_err() {
             shared.rejections.count_and_report(Reason::EventTag, minion.as_str());
@@ -193,7 +193,7 @@ pub(super) fn check_tag(
     tag: &str,
 ) -> Result<(CallResponse, LogIndex), CallError> {
     let revision = shared.replica.revision();
-    let patterns = shared.replica.tables().settings().minion_event_tags;
+    let patterns = shared.replica.tables().settings().minion_event_tags.clone();
     event::check_tag(tag).map_err(|error| CallError::Invalid(error.to_string()))?;
 
     if let Err(error) = check_tag_owner(tag, caller.minion, &patterns) {

@@ -59,13 +59,8 @@ pub(super) async fn report(
         shared.rejections.count_and_report(Reason::UnknownReturner, caller.minion.as_str());
     }
 
-    // A state run must get every push that was acknowledged before it was due.
+    // These tables may be behind, but the state machine refuses a job that pins outdated revisions.
     let precedes_run = report.precedes_run() && number != UNNUMBERED;
-    if precedes_run {
-        let confirmed = shared.replica.confirm(caller.deadline.saturating_sub(now)).await;
-        confirmed.map_err(|error| to_call_error(&error))?;
-    }
-
     let jobs = shared.startups.jobs().ok_or(BUSY)?;
     let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report, precedes_run);
     let job = job.map_err(|error| {
@@ -82,7 +77,8 @@ pub(super) async fn report(
     let committed =
         shared.replica.propose(proposal).await.map_err(|error| to_call_error(&error))?;
 
-    // Each refusal may pass: the jid was taken, or the last open slot, or the minion's key.
+    // Each refusal may pass: a push came first, or the jid was taken, or the last open slot, or the
+    // minion's key.
     match committed.applied {
         Err(CommandError::NoTargets) => Err(CallError::NotAccepted),
         Err(_) => Err(BUSY),

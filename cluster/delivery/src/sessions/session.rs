@@ -867,7 +867,7 @@ pub(super) async fn execute_call_in_order(
         Call::Plan(_) | Call::Startup(..) | Call::Freeze { .. } => None,
         // A pillar request takes the permit too, so that it waits for grains that were sent before
         // it.
-        Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => {
+        Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) | Call::TemplateAnswers(_) => {
             match tokio::time::timeout(time_left(), write_permit.acquire()).await {
                 Ok(permit) => Some(permit.map_err(|_| CallError::Unknown)?),
                 Err(_) => return Err(deadline_expired(&shared.rejections)),

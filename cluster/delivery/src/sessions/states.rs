@@ -96,6 +96,14 @@ pub(super) async fn freezes(
     (CallResponse::Freezes(freezes), revision)
 }
 
+/// Returns whether [`freezes`] would let the calling minion start any run, without catching up.
+pub(super) fn is_unrestricted(shared: &SessionsState, caller: &Caller<'_>) -> bool {
+    let tables = shared.replica.tables();
+    shared.replica.quorum().fresh
+        && tables.freezes_of(caller.ordinal).is_empty()
+        && tables.hold_of(caller.ordinal).is_none()
+}
+
 /// Returns the hashes of the states that the calling minion reported in the dry run that made the
 /// plan `id`.
 ///

@@ -46,6 +46,9 @@ impl ValueMemory {
             let events = events.iter().map(|sent| &sent.event);
             let values = events.flat_map(|event| event.preload.values().chain([&event.data]));
             values.map(|value| 1 + count_values(value)).sum()
+        } else if let Call::TemplateAnswers(answers) = call {
+            let values: usize = answers.values().map(|value| 1 + count_values(value)).sum();
+            values + answers.withheld_options.len()
         } else if let Call::ScheduledRun { report, .. } = call {
             report.values().map(|value| 1 + count_values(value)).sum()
         } else {

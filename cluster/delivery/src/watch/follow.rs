@@ -12,7 +12,7 @@ use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::api::JobEvent;
-use saltern_wire::job::{Progress, ReturnRecord};
+use saltern_wire::job::{Progress, ReturnRecord, Unexpanded};
 use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId, Ordinal};
 use std::collections::btree_map::Entry;
@@ -59,7 +59,7 @@ pub fn follow(
     replica: Arc<dyn Replica>,
     presence: Presence,
     jid: JobId,
-) -> Result<Option<impl Stream<Item = JobEvent> + Send + 'static>, StoreError> {
+) -> Result<Option<impl Stream<Item = Unexpanded<JobEvent>> + Send + 'static>, StoreError> {
     let effects = replica.subscribe();
     let mut follower = JobFollower {
         replica,
@@ -87,16 +87,17 @@ pub fn follow(
 impl JobFollower {
     /// Waits for the job's next event. Returns `None` after `Done`, or if the job can no longer be
     /// read.
-    async fn next(&mut self) -> Option<JobEvent> {
+    async fn next(&mut self) -> Option<Unexpanded<JobEvent>> {
         loop {
             match self.queue.pop_front() {
-                Some(QueuedItem::Event(event)) => return Some(event),
+                Some(QueuedItem::Event(head)) => return Some(Unexpanded { head, states: None }),
                 // Only the minion's ordinal (its number) was queued. Read the return itself now.
                 Some(QueuedItem::Recorded(ordinal)) => {
-                    match self.replica.tables().return_of(&self.jid, ordinal) {
-                        Ok(Some(record)) => {
-                            let view = return_view(&record, self.master_list.as_ref());
-                            return Some(JobEvent::Return { minion: record.minion, view });
+                    match self.replica.tables().unexpanded_return_of(&self.jid, ordinal) {
+                        Ok(Some(Unexpanded { head, states })) => {
+                            let (minion, view) = return_view(head, self.master_list.as_ref());
+                            let head = JobEvent::Return { minion, view };
+                            return Some(Unexpanded { head, states });
                         }
                         // The return was purged in the meantime, together with its job.
                         Ok(None) => continue,
@@ -176,7 +177,9 @@ impl JobFollower {
         for effect in &entry.effects {
             match effect {
                 Effect::SnapshotInstalled => snapshot_installed = true,
-                Effect::Returned { record } if record.jid == self.jid => self.handle_return(record),
+                Effect::Returned { jid, ordinal, record } if *jid == self.jid => {
+                    self.handle_return(*ordinal, record.as_deref())
+                }
                 // The job has ended for one minion without a return, for example by expiring.
                 Effect::Settled { jid, ordinal, progress } if *jid == self.jid => {
                     self.handle_settled(*ordinal, *progress);
@@ -212,14 +215,18 @@ impl JobFollower {
         snapshot_installed
     }
 
-    fn handle_return(&mut self, record: &ReturnRecord) {
-        if self.reported.insert(record.ordinal, Sent::Returned) != Some(Sent::Returned) {
-            let view = return_view(record, self.master_list.as_ref());
-            self.queue.push_back(QueuedItem::Event(JobEvent::Return {
-                minion: record.minion.clone(),
-                view,
-            }));
+    fn handle_return(&mut self, ordinal: Ordinal, record: Option<&ReturnRecord>) {
+        if self.reported.insert(ordinal, Sent::Returned) == Some(Sent::Returned) {
+            return;
         }
+
+        self.queue.push_back(match record {
+            Some(record) => {
+                let (minion, view) = return_view(record.clone(), self.master_list.as_ref());
+                QueuedItem::Event(JobEvent::Return { minion, view })
+            }
+            None => QueuedItem::Recorded(ordinal),
+        });
     }
 
     /// Reports a minion as missing if `progress` shows that the job ended for it without a return.

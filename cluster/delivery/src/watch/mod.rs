@@ -28,6 +28,7 @@ use saltern_store::StoreError;
 use saltern_wire::JobId;
 use saltern_wire::api::JobEvent;
 use saltern_wire::event::Event;
+use saltern_wire::job::Unexpanded;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -62,7 +63,7 @@ impl Watch {
     pub fn job(
         &self,
         jid: JobId,
-    ) -> Result<Option<impl Stream<Item = JobEvent> + Send + 'static>, StoreError> {
+    ) -> Result<Option<impl Stream<Item = Unexpanded<JobEvent>> + Send + 'static>, StoreError> {
         follow::follow(Arc::clone(&self.replica), self.presence.clone(), jid)
     }
 

@@ -147,22 +147,18 @@ fn read_returns(
     // Read one return at a time, because each may be large.
     while let Some(record) = tables.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);
-        let mut view = return_view(&record, master_list);
+        let (minion, mut view) = return_view(record, master_list);
 
         // Measure the return as text, and truncate it if requested.
-        let text = record
-            .outcome
-            .value
-            .as_str()
-            .map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
+        let text = view.value.as_str().map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
         bytes += text.len();
-        if matches!(selection, Returns::Shortened(except) if except.as_ref() != Some(&record.minion))
+        if matches!(selection, Returns::Shortened(except) if except.as_ref() != Some(&minion))
             && text.len() > SHORTENED_CHARS
         {
             view.value = text.chars().take(SHORTENED_CHARS).collect::<String>().into();
         }
 
-        returns.insert(record.minion, view);
+        returns.insert(minion, view);
         match *selection {
             Returns::All(bytes_max) if bytes > bytes_max => {
                 return Err(ViewError::Large { jid, bytes_max });
@@ -251,23 +247,27 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
     }
 }
 
-/// Converts a stored return into its API representation.
-pub fn return_view(record: &ReturnRecord, master_list: Option<&MasterList>) -> ReturnView {
-    let Outcome { kind, success, retcode, value, duration_ms } = record.outcome.clone();
+/// Converts a stored return into its minion and its API representation.
+pub fn return_view(
+    record: ReturnRecord,
+    master_list: Option<&MasterList>,
+) -> (MinionId, ReturnView) {
+    let Outcome { kind, success, retcode, value, duration_ms } = record.outcome;
     let state = match kind {
         OutcomeKind::Interrupted => Progress::Interrupted,
         OutcomeKind::Finished if success => Progress::Returned,
         OutcomeKind::Finished | OutcomeKind::Refused => Progress::Failed,
     };
 
-    ReturnView {
+    let view = ReturnView {
         value,
         retcode,
         success,
         state,
         master: master_name(record.via, master_list),
         duration_ms,
-    }
+    };
+    (record.minion, view)
 }
 
 /// Builds the API entry for a minion that has not returned for the job `jid`, with the reason.

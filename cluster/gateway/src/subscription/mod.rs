@@ -6,7 +6,7 @@
 
 mod recovery;
 
-use crate::context::Minion;
+use crate::context::{Context, Minion};
 use crate::keys::Keys;
 use crate::queries::Query;
 use crate::reports;
@@ -44,6 +44,10 @@ const CLEARING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The time for which a connection stays open after another one of its minion has replaced it. A
 /// clone would otherwise reconnect at once, and the two would keep replacing each other.
 const REPLACED_LINGER: Duration = Duration::from_secs(120);
+
+/// The time for which a follower leaves a job to the leader, if the minion is attached to both. The
+/// leader learns of the job first, so the follower's claim would only be a wasted log entry.
+const LEADER_HEAD_START: Duration = Duration::from_millis(100);
 
 /// The user that a minion's log names for queries.
 const QUERY_USER: &str = "saltern";
@@ -198,9 +202,10 @@ impl Subscription<'_> {
     /// Claims `job` and publishes it, unless another master is faster or the job is refused.
     async fn publish(&self, job: &Job) -> Result<(), CallError> {
         let Services { context, claims, .. } = self.services;
-        let progress = context.tables().progress_of(&job.jid, self.minion.ordinal);
-        let progress = progress.map_err(|error| unreadable_table_error(&error))?;
-        if !matches!(progress, Some((Progress::Waiting, _))) {
+        if self.is_unclaimed(job.jid)? && self.is_also_at_leader() {
+            tokio::time::sleep(LEADER_HEAD_START).await;
+        }
+        if !self.is_unclaimed(job.jid)? {
             return Ok(());
         }
 
@@ -226,6 +231,22 @@ impl Subscription<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether job `jid` waits for a master to claim it for the minion.
+    fn is_unclaimed(&self, jid: JobId) -> Result<bool, CallError> {
+        let progress = self.services.context.tables().progress_of(&jid, self.minion.ordinal);
+        let progress = progress.map_err(|error| unreadable_table_error(&error))?;
+        Ok(matches!(progress, Some((Progress::Waiting, _))))
+    }
+
+    /// Returns whether another master is the leader, and the minion is attached to it too.
+    fn is_also_at_leader(&self) -> bool {
+        let Context { consensus, presence, .. } = &self.services.context;
+        consensus.quorum().leader.is_some_and(|leader| {
+            leader != consensus.id()
+                && presence.stock_reports(&self.minion.id).contains_key(&leader)
+        })
     }
 
     /// Fetches the minion's grains if the cluster has none, and clears its job cache daily. It

@@ -325,7 +325,7 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
         timing: settings.timing,
         mismatched_masters: mismatched,
         latency_warning: unfit,
-        preferred_region: settings.preferred_region,
+        preferred_region: settings.preferred_region.clone(),
     }
 }
 

@@ -245,6 +245,7 @@ impl MasterAccess for ReactionHost {
                 | WorkerRequest::Call(_)
                 | WorkerRequest::Foreign { .. }
                 | WorkerRequest::Hide(_)
+                | WorkerRequest::Preview(_)
                 | WorkerRequest::Gpg(_)
                 | WorkerRequest::Sops(_),
                 _,

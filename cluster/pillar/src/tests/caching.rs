@@ -105,3 +105,17 @@ async fn a_change_of_a_node_group_changes_the_pillar_and_its_version() {
     }
     assert_ne!(versions[0], versions[1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_regular_pillar_stays_cached_when_a_later_job_has_other_arguments() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("port: 80").await;
+    fixture.pillar().await.unwrap();
+
+    tokio::time::advance(Duration::from_secs(1800)).await;
+    let job = fixture.open_job(true, json!({"pillar": {"debug": true}})).await;
+    fixture.request(Some(&job), None).await.unwrap();
+    fixture.pillar().await.unwrap();
+
+    assert_eq!(fixture.pillars.renderings(), 2);
+}

@@ -97,3 +97,17 @@ async fn a_command_gets_no_shell_if_python_shell_is_zero() {
 
     assert_eq!(pillar["app"], "a; echo b");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pillar_that_may_have_values_from_outside_the_tree_is_marked_as_confidential() {
+    for host_access in [false, true] {
+        let config = PillarConfig { host_access, ..PillarConfig::default() };
+        let fixture = Fixture::with_config(config).await;
+        fixture.push_app("a: 1").await;
+
+        let part = fixture.pillars.serve(&fixture.minion, fixture.ordinal, Default::default());
+
+        let pillar: Pillar = decode(&part.await.unwrap().bytes).unwrap();
+        assert_eq!(pillar.is_confidential, host_access);
+    }
+}

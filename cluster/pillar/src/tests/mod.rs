@@ -8,6 +8,7 @@ mod jobs;
 mod merging;
 mod options;
 mod orchestrations;
+mod preview;
 mod reactions;
 mod repositories;
 mod secrets;

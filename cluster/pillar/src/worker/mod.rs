@@ -14,6 +14,7 @@
 
 mod link;
 mod orchestrations;
+pub(crate) mod preview;
 mod process;
 mod program;
 mod protocol;

@@ -2,6 +2,7 @@
 //! messages need no versioning.
 
 use super::orchestrations::OrchestrationTask;
+use super::preview::{PreviewRequest, PreviewTask, Verdict};
 use super::reactions::{Calls, ReactionTask};
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
@@ -35,6 +36,8 @@ pub(crate) enum WorkerTask {
     Evaluate { expressions: Vec<String>, variables: Map },
     /// Renders an orchestration.
     Orchestrate(Box<OrchestrationTask>),
+    /// Compares the states of one minion at the current revisions and in a branch.
+    Preview(Box<PreviewTask>),
     /// Checks the syntax of one SLS file.
     Syntax {
         path: String,
@@ -80,6 +83,8 @@ pub(crate) struct TaskOutput {
     pub conditions: Vec<Result<bool, String>>,
     /// The orchestration as JSON text, or the messages of its errors.
     pub orchestration: Option<Result<String, Vec<String>>>,
+    /// The effect of a previewed branch on the minion.
+    pub verdict: Option<Box<Verdict>>,
     /// The permit that the master took from its limit on concurrent large pillars before it decoded
     /// this message. `None` for a small message, and always in the worker.
     #[serde(skip)]
@@ -118,6 +123,7 @@ pub(crate) enum WorkerRequest {
     Hide(Vec<String>),
     Gpg(String),
     Sops(String),
+    Preview(PreviewRequest),
 }
 
 /// The master's response to a worker's request.

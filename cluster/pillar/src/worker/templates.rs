@@ -1,6 +1,7 @@
 //! Runs tasks inside a worker process, and caches compiled templates for later tasks.
 
 use super::orchestrations;
+use super::preview::StateComparer;
 use super::protocol::{MasterAccess, TaskInputs, TaskOutput, WorkerTask};
 use super::reactions::ReactionTemplates;
 use super::remote::{CachedFiles, MasterProxy, weigh};
@@ -12,6 +13,7 @@ use saltern_sls::data::{from_json, pack, to_json, unpack};
 use saltern_sls::pillar::{self, MergedPillar, PillarSourceFile};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Minion, Renderer, TemplateCache, check_syntax};
+use saltern_wire::master_options::top_file_path;
 use saltern_wire::pillar::PillarOrigin;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -30,8 +32,12 @@ type CachedTree = (Arc<CachedFiles>, Arc<TemplateCache>);
 /// A worker's task runner, with its cache of files and compiled templates.
 pub(super) struct Templates {
     master: Arc<dyn MasterAccess>,
-    trees: LruCache<Revisions, BTreeMap<Pass, CachedTree>>,
+    /// The cached trees, by their revisions and the path of the top file. That path decides which
+    /// files a pass finds.
+    trees: LruCache<(Revisions, String), BTreeMap<Pass, CachedTree>>,
     reactions: ReactionTemplates,
+    /// The caches of the one preview for which this worker was started, if it was.
+    preview: Option<StateComparer>,
     /// The data of the last rendering. It is freed only after the result has been sent.
     last_rendering: Option<(MergedPillar, Renderer)>,
 }
@@ -39,7 +45,13 @@ pub(super) struct Templates {
 impl Templates {
     pub(super) fn new(master: Arc<dyn MasterAccess>) -> Self {
         let reactions = ReactionTemplates::new(Arc::clone(&master));
-        Self { master, trees: LruCache::new(TREES_MAX), reactions, last_rendering: None }
+        Self {
+            master,
+            trees: LruCache::new(TREES_MAX),
+            reactions,
+            preview: None,
+            last_rendering: None,
+        }
     }
 
     /// Frees the data of the last task. This is a separate step so that sending the result does not
@@ -74,6 +86,14 @@ impl Templates {
             WorkerTask::Orchestrate(task) => {
                 let orchestration = Some(orchestrations::perform(Arc::clone(&self.master), *task));
                 Ok(TaskOutput { orchestration, ..TaskOutput::default() })
+            }
+            WorkerTask::Preview(task) => {
+                let comparer = match &mut self.preview {
+                    Some(comparer) => comparer,
+                    empty => empty.insert(StateComparer::open(&self.master, &task.trees)?),
+                };
+                let verdict = Some(Box::new(comparer.compare(*task)));
+                Ok(TaskOutput { verdict, ..TaskOutput::default() })
             }
             WorkerTask::Syntax { path, content } => {
                 self.master.begin_sls(&path);
@@ -118,7 +138,7 @@ impl Templates {
     /// Creates a renderer for the minion that `inputs` describes. Also returns the proxy through
     /// which its templates reach the master.
     fn renderer(&mut self, inputs: TaskInputs) -> (Renderer, Arc<MasterProxy>) {
-        let (files, compiled) = self.tree(&inputs.revisions, &inputs.pass);
+        let (files, compiled) = self.tree(&inputs);
         let proxy = Arc::new(MasterProxy::new(files, &inputs));
         let [grains, options] =
             [inputs.grains, inputs.options].map(|map| from_json(&map.into(), false));
@@ -126,13 +146,16 @@ impl Templates {
         (Renderer::with_cache(compiled, proxy.clone(), proxy.clone(), &minion), proxy)
     }
 
-    /// Returns the files and compiled templates of `pass` at `revisions`, cached if possible.
-    fn tree(&mut self, revisions: &Revisions, pass: &Pass) -> CachedTree {
+    /// Returns the files and compiled templates for `inputs`, cached if possible.
+    fn tree(&mut self, inputs: &TaskInputs) -> CachedTree {
+        let TaskInputs { revisions, pass, options, .. } = inputs;
+        let top_file = top_file_path(options.get("state_top").and_then(|path| path.as_str()));
         let open = || {
             let files = Arc::new(CachedFiles::new(Arc::clone(&self.master), revisions.clone()));
             (Arc::clone(&files), Arc::new(TemplateCache::new(files)))
         };
-        let passes = self.trees.get_or_insert_mut(revisions.clone(), BTreeMap::new);
+        let passes =
+            self.trees.get_or_insert_mut((revisions.clone(), top_file.into()), BTreeMap::new);
         passes.entry(pass.clone()).or_insert_with(open).clone()
     }
 }

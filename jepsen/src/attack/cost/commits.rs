@@ -8,6 +8,7 @@ use super::entrances::ExpensiveInput;
 use super::{Attempt, CostAttack, Verdict};
 use crate::real::{RealCluster, describe_output};
 use anyhow::{Context, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use saltern_repository::TREE_PATHS_BYTES_MAX;
@@ -50,6 +51,7 @@ const RETRY_PHRASES: [&str; 6] = [
 const GIT_PUSH: &str = "POST /git/{tree}/{service}";
 const OFFER: &str = "POST /v1/files/offer";
 const UPLOAD: &str = "POST /v1/files/push";
+const PREVIEW: &str = "POST /v1/preview";
 const UPDATE: &str = "POST /v1/files/update";
 const WEBHOOK: &str = "POST /git/update";
 
@@ -222,6 +224,23 @@ impl CommitSources {
             expect_success(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
             previous = Some(objects.commit()?.id()?);
         }
+
+        // Both preview such a tree at the same time, and then one that exceeds the limits.
+        let answers: [String; 2] =
+            tokio::try_join!(ada.preview(&first), bob.preview(&first))?.into();
+        for answer in answers {
+            expect_success(PREVIEW, "the largest tree, previewed", &answer, "\"unchanged\":");
+        }
+        let answer = ada.preview(&TreeObjects::long_paths()?).await?;
+        let message = "paths exceeds the limit";
+        record_attempt(
+            attack,
+            PREVIEW,
+            "long paths, previewed",
+            Verdict::Refused,
+            &answer,
+            message,
+        );
 
         // Both authors diff and list their huge trees at the same time.
         for route in ["diff", "list"] {
@@ -411,11 +430,12 @@ struct Author {
 
 impl Author {
     fn new(real_cluster: &RealCluster, name: &'static str) -> anyhow::Result<Self> {
-        let permission = format!("+files/{name}");
-        let output = real_cluster.saltern(
-            &[0],
-            &["token", "create", name, "--role", "operator", "--push", &permission],
-        )?;
+        // A preview needs a minion that the author may read.
+        let line = format!(
+            "token create {name} --role operator --push +files/{name} --function test.ping \
+             --target minion-1"
+        );
+        let output = real_cluster.saltern(&[0], &Vec::from_iter(line.split(' ')))?;
         ensure!(output.status.success(), "{}", describe_output(&output));
 
         let fleet = &real_cluster.cluster.fleet;
@@ -447,12 +467,6 @@ impl Author {
         objects: &TreeObjects,
         replaces: Option<ObjectId>,
     ) -> anyhow::Result<String> {
-        let mut body = Vec::new();
-        for Object { kind, content } in &objects.plain {
-            body.extend_from_slice(kind.header(content.len() as u64).as_bytes());
-            body.extend_from_slice(content);
-        }
-
         let mut route = format!(
             "/v1/files/push?environment={}&count={}&files={}",
             self.name,
@@ -462,7 +476,22 @@ impl Author {
 
         route.extend(objects.modes.map(|id| format!("&modes={id}")));
         route.extend(replaces.map(|id| format!("&replaces={id}")));
-        self.post(&route, "application/octet-stream", &body).await
+        self.post(&route, "application/octet-stream", &objects.stream()).await
+    }
+
+    /// Previews `objects` in place of the author's environment. Returns the response body.
+    async fn preview(&self, objects: &TreeObjects) -> anyhow::Result<String> {
+        let upload = serde_json::json!({
+            "files": objects.root_id()?,
+            "count": objects.plain.len(),
+            "objects": BASE64_STANDARD.encode(objects.stream()),
+        });
+        let request = serde_json::json!({
+            "environment": self.name,
+            "target": {"kind": "glob", "expression": "*"},
+            "states": {"content": {"upload": upload}},
+        });
+        self.post("/v1/preview", "application/json", request.to_string().as_bytes()).await
     }
 
     /// Asks the master which git objects it lacks, listing as many unknown object ids as fit into a
@@ -542,6 +571,16 @@ struct TreeObjects {
 }
 
 impl TreeObjects {
+    /// Returns the objects that are stored in full, in the format of an upload.
+    fn stream(&self) -> Vec<u8> {
+        let mut stream = Vec::new();
+        for Object { kind, content } in &self.plain {
+            stream.extend_from_slice(kind.header(content.len() as u64).as_bytes());
+            stream.extend_from_slice(content);
+        }
+        stream
+    }
+
     /// Builds a tree with `count` directories of 31 MB each, and a symlink into each directory. All
     /// but the first directory are stored as small deltas. The symlinks sort before the
     /// directories.

@@ -37,6 +37,7 @@ impl ExpensiveInput {
                 "POST /v1/jobs",
                 "GET /v1/jobs",
                 "GET /v1/mine",
+                "POST /v1/preview",
                 "GET /v1/statistics",
                 "GET /v1/statistics/top",
                 "GET /v1/hosts",
@@ -77,11 +78,13 @@ impl ExpensiveInput {
                 "GET /v1/minions/{id}/pillar",
                 "GET /ui/minions/{id}/pillar",
                 "GET /v1/pillar",
+                "POST /v1/preview",
             ],
             Self::Commit => &[
                 "POST /v1/files/offer",
                 "POST /v1/files/push",
                 "POST /v1/files/update",
+                "POST /v1/preview",
                 "POST /git/{tree}/{service}",
                 "POST /git/update",
             ],
@@ -106,6 +109,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::Freeze { .. }
         | Call::Events(_)
         | Call::CheckEventTag(_)
+        | Call::TemplateAnswers(_)
         | Call::ScheduledRun { .. }
         | Call::Statistics(_)
         | Call::Startup(..) => None,

@@ -44,7 +44,17 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     attack.request(attempt("GET /ui/minions/{id}/pillar"), "rogue-0", "", "").await?;
     let runner = r#"{"function": "pillar.show_pillar", "arguments": ["rogue-0"]}"#;
     attack.request(attempt("POST /v1/runners"), "", "", runner).await?;
-    attack.request(attempt("GET /v1/pillar"), "", "", "").await
+    attack.request(attempt("GET /v1/pillar"), "", "", "").await?;
+
+    // Preview a branch that changes every value of one file.
+    let dir = attack.real_cluster.dir.path().join("largest-pillar");
+    let changed = std::fs::read_to_string(dir.join("first.sls"))?.replace('v', "w");
+    std::fs::write(dir.join("first.sls"), changed)?;
+    let arguments = ["preview", &dir.to_string_lossy(), "rogue-[01]", "--pillar-dir", "."];
+    let printed = describe_output(&attack.real_cluster.saltern(&[0], &arguments)?);
+    let verdict = if printed.contains("Minions: ") { Verdict::Accepted } else { Verdict::Failed };
+    attack.record(attempt("POST /v1/preview"), verdict, &printed);
+    Ok(())
 }
 
 /// Pushes a pillar tree that gives the largest pillar to minions with the grain `large`. YAML

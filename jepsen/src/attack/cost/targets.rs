@@ -122,6 +122,10 @@ async fn send_target(
     });
     post(attack, "POST /v1/runners", description, expected, &runner.to_string()).await?;
 
+    // A preview resolves its target before it looks for the branch.
+    let preview = json!({"target": target, "states": {"content": {"environment": "absent"}}});
+    post(attack, "POST /v1/preview", description, expected, &preview.to_string()).await?;
+
     let freeze = json!({"target": target, "reason": "an expensive target"});
     post(attack, "POST /v1/freezes", description, expected, &freeze.to_string()).await?;
     let unfreeze = json!({"target": target}).to_string();

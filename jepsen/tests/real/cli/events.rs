@@ -118,7 +118,7 @@ fn check_sending(shell: &Shell) -> anyhow::Result<String> {
 
     let create = "saltern token create ping --role operator --function test.ping --target '*'";
     shell.run(&format!("{create} > $LAB/ping"))?;
-    let refusal = "this token is not allowed to send events; ask an admin for a token with --event";
+    let refusal = "you are not allowed to send events; ask an admin to allow their tags";
     let without_permission = "chmod 600 $LAB/ping; ! saltern --token-file $LAB/ping event send a";
     shell.check_output(without_permission, 0, &[refusal])?;
 

@@ -441,3 +441,8 @@ touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
     ))?;
     lab.run("! test -e $LAB/started").map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cache_gives_a_stale_answer_in_long_random_sequences() -> Result<()> {
+    crate::states::pillar::caches::check_long_sequences().await
+}

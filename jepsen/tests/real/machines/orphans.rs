@@ -4,6 +4,7 @@ use super::fixture::{Cloud, answering};
 use crate::support::backup_steps::{restore_backup, save_backup};
 use anyhow::Context;
 use saltern_jepsen::real::SETTLE_TIMEOUT;
+use saltern_lab::schema;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn orphans_are_named_and_only_prune_removes_them() -> anyhow::Result<()> {
@@ -20,6 +21,7 @@ async fn orphans_are_named_and_only_prune_removes_them() -> anyhow::Result<()> {
 
     let orphans = ["gone no longer exists", "the cluster has no record of it"];
     cloud.check("saltern machine list", 0, &orphans)?;
+    check_output_schemas(&cloud)?;
     cloud.check("saltern doctor --no-local | grep machines:", 0, &orphans)?;
     cloud.check("saltern machine create bare forgotten gone", 1, &["2 failed"])?;
     cloud.check("saltern machine prune gone", 64, &["1 orphan will be pruned"])?;
@@ -30,6 +32,31 @@ async fn orphans_are_named_and_only_prune_removes_them() -> anyhow::Result<()> {
     cloud.check("saltern machine prune --yes --destroy-unrecorded", 0, &["1 pruned"])?;
     assert_eq!(cloud.instances()?, ["fine", "gone"]);
     cloud.run("saltern doctor --no-local | grep '1 machine, and no orphans'")?;
+    Ok(())
+}
+
+/// Checks the output of the commands for machines against all of their published schemas.
+fn check_output_schemas(cloud: &Cloud) -> anyhow::Result<()> {
+    cloud.write("map", "bare: [extra]")?;
+    cloud.run("saltern schemas schemas")?;
+    let mut validated = Vec::new();
+    for (name, command) in [
+        ("machine-apply.json", "apply map --yes -o json"),
+        ("machine-list.json", "list -o json"),
+        ("machine-list.line.json", "list -o ndjson"),
+        ("machine-providers.json", "providers -o json"),
+        ("machine-providers.line.json", "providers -o ndjson"),
+    ] {
+        let output = cloud.run(&format!("saltern machine {command}"))?;
+        let documents = serde_json::Deserializer::from_str(&output).into_iter();
+        let documents: Vec<_> = documents.collect::<Result<_, _>>()?;
+        assert!(!documents.is_empty(), "{command} prints nothing");
+        schema::validate(&cloud.path("schemas").join(name), &documents)?;
+        validated.push(name);
+    }
+
+    assert_eq!(cloud.run("ls schemas | grep ^machine-")?, validated.join("\n"));
+    cloud.run("saltern machine destroy extra --yes")?;
     Ok(())
 }
 

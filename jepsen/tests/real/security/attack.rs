@@ -5,7 +5,7 @@
 use saltern_jepsen::attack::cost::entrances::ExpensiveInput;
 use saltern_jepsen::attack::report::GROWTH_KIB_MAX;
 use saltern_jepsen::attack::testbed::Testbed;
-use saltern_jepsen::attack::{Options, cost, enrol_rogues, run};
+use saltern_jepsen::attack::{Options, cost, enrol_rogues, preview, run};
 use saltern_jepsen::real::RealCluster;
 use saltern_wire::Map;
 use saltern_wire::mine::{MineReport, MineStamp, restrict};
@@ -36,6 +36,14 @@ async fn the_most_expensive_targets_crash_no_master_and_lose_no_job() -> anyhow:
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_most_expensive_pillar_crashes_no_master_and_loses_no_job() -> anyhow::Result<()> {
     assert_withstands(&[ExpensiveInput::Pillar]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_previewed_branch_gets_no_secret_and_runs_no_command() -> anyhow::Result<()> {
+    let results = preview::run().await?;
+    println!("{} checks", results.count);
+    assert!(results.breaches.is_empty(), "{}", results.breaches.join("\n"));
+    Ok(())
 }
 
 /// Sends the most expensive inputs of the given kinds to masters with little memory, and asserts

@@ -97,7 +97,7 @@ impl FreezeScenario {
         };
 
         let ci = as_token("ci", "state.apply")?;
-        let refusal = "this token is not allowed to freeze or unfreeze minions";
+        let refusal = "you are not allowed to freeze or unfreeze minions";
         self.check(&format!("{ci} unfreeze minion-1 --force"), 77, &[refusal])?;
 
         // This token may manage its own freeze of its own minion, and sees no other minion.

@@ -6,6 +6,7 @@ mod holds;
 pub mod orchestration;
 pub mod pillar;
 mod plan;
+mod preview;
 mod rollout;
 mod rollout_cut_off;
 pub mod runs;

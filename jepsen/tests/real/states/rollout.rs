@@ -112,7 +112,7 @@ impl RolloutScenario {
 
         let pinger = as_token("pinger", "--role operator --function test.ping --target '*'")?;
         self.shell.retry(&format!("cd $LAB; {pinger} show {id}"))?;
-        let refusal = "this token is not allowed to start or control rollouts; ask an admin for";
+        let refusal = "you are not allowed to start or control rollouts; ask an admin for";
         self.check(&format!("{pinger} approve {id} --wave 2"), 77, &[refusal])?;
 
         // A token for one of the minions can neither see the rollout nor end it.

@@ -14,6 +14,7 @@ mod checked_pillar;
 mod extend;
 mod gather;
 mod high;
+mod inputs;
 mod low;
 mod order;
 mod reaction;
@@ -21,6 +22,7 @@ mod requisite;
 
 pub use checked_pillar::CHECKED_PILLAR;
 pub use high::High;
+pub use inputs::affects_result;
 pub use low::{Low, State, is_global_argument};
 pub(crate) use order::Step;
 pub(crate) use reaction::Reaction;

@@ -9,9 +9,10 @@ use minijinja::value::{
     DynObject, Enumerator, Kwargs, Object, ObjectRepr, Rest, Tuple, Value, ValueKind, from_args,
 };
 use minijinja::{Error, ErrorKind, State};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::cmp::Ordering;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 
 /// Creates the template error for a mistake at which Python would raise an exception.
 pub(crate) fn template_error(message: impl Into<String>) -> Error {
@@ -22,6 +23,9 @@ pub(crate) fn template_error(message: impl Into<String>) -> Error {
 /// if templates must not read the key.
 type Fallback = fn(&str) -> Option<Result<Value, Error>>;
 
+/// A function that is told which key a template reads. It gets `None` if all values are read.
+type ReadHook = fn(Option<&str>);
+
 /// A shared, mutable map that behaves like a Python `dict`.
 #[derive(Debug, Default)]
 pub struct Map {
@@ -29,9 +33,20 @@ pub struct Map {
     /// Whether the map acts as Python's `OrderedDict` instead of a `dict`. The `yaml` filter sorts
     /// only the keys of a `dict`.
     ordered: bool,
-    /// The function that gives a template the value of a key that the map lacks. Only `opts` has
-    /// one.
-    fallback: Option<Fallback>,
+    /// The function that gives a template the value of a key that the map lacks, and the function
+    /// that is told of reads. Only `opts` has them.
+    fallback: Option<(Fallback, ReadHook)>,
+    /// The keys that have been used, if the map is being watched.
+    used: OnceLock<Box<Mutex<KeysUsed>>>,
+}
+
+/// The keys of a [`Map`] that have been used since it began to be watched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum KeysUsed {
+    /// Only these keys were looked up, whether or not the map has them.
+    Only(BTreeSet<String>),
+    /// The map was used as a whole, for example in a loop.
+    All,
 }
 
 /// A shared, mutable list that behaves like a Python `list`.
@@ -47,25 +62,58 @@ impl Map {
     /// Creates a map and wraps it in a template value. Set `ordered` for pillar and SLS data, so
     /// that the `yaml` filter keeps the order of its keys instead of sorting them.
     pub fn value(entries: IndexMap<Value, Value>, ordered: bool) -> Value {
-        Value::from_object(Self { entries: RwLock::new(entries), ordered, fallback: None })
+        Value::from_object(Self { entries: RwLock::new(entries), ordered, ..Self::default() })
     }
 
     /// Copies the map `source` into one in which templates also find the keys that `fallback` has a
-    /// value for.
-    pub(crate) fn with_fallback(source: &Value, fallback: Fallback) -> Value {
+    /// value for, and whose reads are reported to `on_read`.
+    pub(crate) fn with_fallback(source: &Value, fallback: Fallback, on_read: ReadHook) -> Value {
         let entries = RwLock::new(pairs(source).into_iter().collect());
-        Value::from_object(Self { entries, ordered: false, fallback: Some(fallback) })
+        Value::from_object(Self { entries, fallback: Some((fallback, on_read)), ..Self::default() })
     }
 
     /// Returns the value that a template reads for `key`. Fails if the fallback does.
     fn read(&self, key: &Value) -> Option<Result<Value, Error>> {
-        self.get(key).map(Ok).or_else(|| self.fallback?(key.as_str()?))
+        self.report_read(Some(key));
+        self.get(key).map(Ok).or_else(|| self.fallback?.0(key.as_str()?))
+    }
+
+    /// Reports a read of `key`, or with `None` of all values, if this map is `opts`.
+    pub(crate) fn report_read(&self, key: Option<&Value>) {
+        if let Some((_, on_read)) = self.fallback {
+            on_read(key.and_then(Value::as_str));
+        }
     }
 
     /// Returns the value that a template reads for `key`. An error becomes an invalid value, which
     /// Jinja raises.
     fn get_or_fallback(&self, key: &Value) -> Option<Value> {
         self.read(key).map(|found| found.unwrap_or_else(Value::from))
+    }
+
+    /// Starts a new record of the keys that are used.
+    pub(crate) fn watch(&self) {
+        let used = self.used.get_or_init(|| Box::new(Mutex::new(KeysUsed::All)));
+        *used.lock() = KeysUsed::Only(BTreeSet::new());
+    }
+
+    /// Returns the keys that were used since [`Self::watch`].
+    pub(crate) fn keys_used(&self) -> KeysUsed {
+        self.used.get().map_or(KeysUsed::All, |used| used.lock().clone())
+    }
+
+    /// Records the use of `key`, or of the whole map if it is `None`.
+    fn note_use(&self, key: Option<&Value>) {
+        let Some(used) = self.used.get() else { return };
+        let name = key.filter(|key| key.kind() == ValueKind::String).and_then(Value::as_str);
+        match (&mut *used.lock(), name) {
+            (KeysUsed::Only(keys), Some(name)) => {
+                if !keys.contains(name) {
+                    keys.insert(name.into());
+                }
+            }
+            (used, _) => *used = KeysUsed::All,
+        }
     }
 
     /// Removes `key`, if the map has it.
@@ -84,17 +132,21 @@ impl Map {
     /// The copy lets the caller work without holding the map's lock. While the lock is held, any
     /// other access to the map, even a comparison, could deadlock.
     pub fn entries(&self) -> IndexMap<Value, Value> {
+        self.report_read(None);
+        self.note_use(None);
         self.entries.read().clone()
     }
 
     /// Returns the value of `key`. Unlike attribute access in a template, this never returns a
     /// method such as `items`.
     pub fn get(&self, key: &Value) -> Option<Value> {
+        self.note_use(Some(key));
         self.entries.read().get(key).cloned()
     }
 
     /// Calls `operation` on the entries while holding the write lock.
     fn with_entries<T>(&self, operation: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
+        self.note_use(None);
         operation(&mut self.entries.write())
     }
 
@@ -198,6 +250,8 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
 /// Returns the key-value pairs of a map in its order. Returns an empty list if `map` is not a map.
 pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
     if let Some(map) = map.downcast_object_ref::<Map>() {
+        map.report_read(None);
+        map.note_use(None);
         let entries = map.entries.read();
         return entries.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     }
@@ -303,6 +357,10 @@ impl Object for Map {
     ) -> Result<Value, Error> {
         let this = Value::from_dyn_object(self.clone());
         let none = Value::from(());
+        if matches!(name, "pop" | "popitem" | "setdefault") {
+            self.report_read(args.first());
+        }
+
         match name {
             "get" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;

@@ -179,6 +179,7 @@ fn sources(minion: &Minion, omitted: [bool; 4], key: &str) -> Result<Vec<Value>>
 /// Returns a map in which to look for the option `key`: the minion's options, or else Salt's
 /// default. Fails if the option is unsupported.
 fn options_with(minion: &Minion, key: &str) -> Result {
+    super::record_option(Some(key));
     if get(&minion.options, key).is_some() {
         return Ok(minion.options.clone());
     }

@@ -26,6 +26,7 @@ mod header;
 mod methods;
 mod outline;
 mod provenance;
+mod reads;
 mod rewrite;
 mod salt;
 mod secrets;
@@ -39,6 +40,7 @@ pub(crate) use fields::part_read_by;
 pub use foreign::{FOREIGN_FILTERS, SlsSource};
 pub(crate) use guard::{EventGuard, free_texts};
 pub(crate) use outline::include_lines;
+pub use reads::DataReads;
 pub use salt::{MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 pub use syntax::check_syntax;
 
@@ -90,6 +92,13 @@ fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
     Ok(renderer.0.host.clone())
 }
 
+/// Calls [`Host::record_option`] for the innermost rendering on this thread, if there is one.
+fn record_option(name: Option<&str>) {
+    if let Some(renderer) = current_renderer() {
+        renderer.0.host.record_option(name);
+    }
+}
+
 /// The services that templates need from the machine that renders them, such as execution
 /// functions, the time and secrets.
 pub trait Host: Send + Sync {
@@ -133,6 +142,8 @@ pub trait Host: Send + Sync {
     fn secrets(&self) -> Option<&Secrets> {
         None
     }
+    /// Notifies the host that a template asks for a secret.
+    fn record_secret(&self) {}
     /// Returns the decrypter for gpg and sops, or `None` if this host does not decrypt.
     fn decrypter(&self) -> Option<&dyn Decrypt> {
         None
@@ -140,6 +151,9 @@ pub trait Host: Send + Sync {
     /// Notifies the host that a template imports or includes a file. This is called even if the
     /// file is already cached and is therefore not read again.
     fn record_import(&self, _environment: &str, _path: &str) {}
+    /// Notifies the host that a template looks for the minion's option `name`, in `opts` or with a
+    /// function such as `config.get`. `None` means that it reads all options at once.
+    fn record_option(&self, _name: Option<&str>) {}
 }
 
 /// The data of the minion for which templates are rendered. All three fields are maps.
@@ -244,7 +258,7 @@ impl Renderer {
     ) -> Self {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
-        let options = data::Map::with_fallback(&options, crate::options::default_of);
+        let options = data::Map::with_fallback(&options, crate::options::default_of, record_option);
         let minion = Minion { grains, pillar, options };
         Self(Arc::new(RendererInner {
             tree,

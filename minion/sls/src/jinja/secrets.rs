@@ -32,7 +32,9 @@ const UNTRACKED_FILTERS: [&str; 10] = [
 /// derived from a string that the minion controls is untrusted too.
 pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
-        current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
+        let host = current_host()?;
+        host.record_secret();
+        host.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
             let message = format!(
                 "secret '{name}' does not exist or is not given to this minion; check `saltern \
                  secret list`, and grant access with `saltern secret give`"

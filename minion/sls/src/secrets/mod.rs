@@ -393,7 +393,7 @@ fn search_patterns(text: &str) -> Vec<String> {
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"
 )]
-fn scalar_texts(value: &Value) -> Vec<String> {
+pub fn scalar_texts(value: &Value) -> Vec<String> {
     match value.kind() {
         ValueKind::Map => pairs(value).iter().flat_map(|(_, value)| scalar_texts(value)).collect(),
         ValueKind::Seq | ValueKind::Iterable => {

@@ -2,15 +2,10 @@
 
 use super::scan;
 use saltern_sls::compile::State;
-use saltern_sls::data::{Value, deep_copy, map_of, pairs, python_str};
-use saltern_sls::{BASE, Error, Renderer, SourceLocation, Tree};
+use saltern_sls::{Error, Renderer, SourceLocation, Tree};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-
-/// The state functions that concatenate all their sources, and that render them with Jinja by
-/// default.
-const CONCATENATING_FUNCTIONS: [&str; 3] = ["file.append", "file.prepend", "file.blockreplace"];
 
 /// A Jinja template in the state tree that a state names as its source.
 pub struct FileTemplate<'a> {
@@ -29,16 +24,7 @@ impl<'a> FileTemplate<'a> {
     ///
     /// Fails if the tree cannot be read.
     pub fn for_state(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
-        let argument = |name: &str| state.chunk.get(name).and_then(Value::as_str);
-        let uses_all_sources = CONCATENATING_FUNCTIONS.contains(&state.full_function().as_str());
-
-        // Only Jinja templates count. Without a `template` argument, only the concatenating states
-        // render their sources.
-        if !state
-            .chunk
-            .get("template")
-            .map_or(uses_all_sources, |engine| engine.as_str() == Some("jinja"))
-        {
+        if !state.renders_jinja() {
             return Ok(Vec::new());
         }
 
@@ -46,9 +32,8 @@ impl<'a> FileTemplate<'a> {
         let urls = ["source", "sources", "name"].map(|name| state.list(name)).concat();
         let mut templates = Vec::new();
         for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
-            let default_environment = argument("saltenv").or(argument("__env__")).unwrap_or(BASE);
             let (path, environment) =
-                url.split_once("?saltenv=").unwrap_or((url, default_environment));
+                url.split_once("?saltenv=").unwrap_or((url, state.environment()));
             let mut paths = vec![path.trim_matches('/').to_owned()];
             if state.function == "recurse" {
                 let dir = format!("{}/", paths[0]);
@@ -66,7 +51,7 @@ impl<'a> FileTemplate<'a> {
                 }));
             }
 
-            if !uses_all_sources && !templates.is_empty() {
+            if !state.uses_all_sources() && !templates.is_empty() {
                 break;
             }
         }
@@ -119,18 +104,9 @@ impl<'a> FileTemplate<'a> {
     ///
     /// Fails with the template's rendering error.
     pub fn render(&self, renderer: &Renderer) -> Result<String, Error> {
-        let chunk = &self.state.chunk;
-        let unset =
-            ["user", "group", "mode", "attrs"].map(|name| (name.to_owned(), Value::from(())));
-        let given =
-            ["defaults", "context"].into_iter().filter_map(|name| chunk.get(name)).flat_map(pairs);
-        let variables = unset
-            .into_iter()
-            .chain(chunk.clone())
-            .chain([("source".into(), format!("salt://{}", self.path).into())]);
-        let variables =
-            map_of(variables.chain(given.map(|(name, value)| (python_str(&name), value))));
-        renderer.render_file(&self.environment, &self.path, &self.source, &deep_copy(&variables))
+        let url = format!("salt://{}", self.path);
+        let variables = self.state.template_variables(&[("source", &url)]);
+        renderer.render_file(&self.environment, &self.path, &self.source, &variables)
     }
 }
 

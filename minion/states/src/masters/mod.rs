@@ -52,6 +52,12 @@ pub type Pending<'a, T = CallResponse> = Box<dyn FnOnce() -> Result<T, String> +
 /// yields the response, or `None` if the agent has stopped.
 pub type Relay = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Response>> + Send + Sync>;
 
+/// Returns whether a state run continues without the response to `call`, so that it waits only
+/// briefly for a master.
+pub fn is_optional(call: &Call) -> bool {
+    matches!(call, Call::Freeze { at_start: false } | Call::TemplateAnswers(_))
+}
+
 /// A request from a running function to the agent, the minion process that holds the session with a
 /// master.
 #[derive(Debug, Serialize, Deserialize)]

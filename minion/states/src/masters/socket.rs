@@ -9,7 +9,6 @@
 use super::{MASTER_CALL_TIMEOUT, Masters, Pending, Relay, Request, Response};
 use futures::StreamExt;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
-use saltern_wire::session::Call;
 use saltern_wire::{decode, encode};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -116,8 +115,8 @@ impl Masters for SocketMasters {
     #[expect(clippy::disallowed_methods, reason = "callers are threads that may block")]
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let is_repeatable = request.is_repeatable();
-        // A run in progress must not wait for a stopped agent just to ask about a freeze.
-        let is_optional = matches!(request, Request::Master(Call::Freeze { at_start: false }));
+        // A run in progress must not wait for a stopped agent for a call that it can do without.
+        let is_optional = matches!(&request, Request::Master(call) if super::is_optional(call));
         let retry_timeout = if is_optional { Duration::ZERO } else { self.retry_timeout };
         let request = encode(&request);
         let mut sent = self.write(&request);

@@ -60,6 +60,11 @@ impl StoredBlackout {
         let stored = data_dir(location).load_map(FILE).unwrap_or_default();
         serde_json::from_value(stored.into()).unwrap_or_default()
     }
+
+    /// Returns whether `controls` have the same blackout and restrictions on commands.
+    fn agrees_with(&self, controls: &PillarControls) -> bool {
+        self.whitelist == controls.blackout && self.commands == controls.commands
+    }
 }
 
 /// Returns the reason why the job `call` must not run, or `None` if no blackout forbids it.
@@ -172,7 +177,7 @@ impl RunContext {
     }
 
     /// Returns the controls that apply to a run of `state.<verb>` that holds the run lock.
-    /// `has_queued` is whether the run may have waited for that lock.
+    /// `has_queued` is whether the run has waited for that lock or for earlier jobs.
     ///
     /// The inner error is the reason why the run must not start. Fails if the pillar of the run
     /// cannot be rendered or fetched.
@@ -224,7 +229,10 @@ impl RunContext {
 
         // The pillar of the run may be pinned to an old revision, so only the current one may
         // replace the agent's schedules and beacons. A failure leaves them to the next run.
-        if !needs_current && self.differs_from_agent(&controls.definitions) {
+        // A scheduled run also updates the stored answer, for functions that ask no master.
+        let outdates_stored = self.location.pillar_version == Some(PillarVersion::PINNED)
+            && !StoredBlackout::load(&self.location).agrees_with(&controls);
+        if !needs_current && (outdates_stored || self.differs_from_agent(&controls.definitions)) {
             drop(self.current_controls());
         }
 
@@ -312,8 +320,7 @@ impl RunContext {
     /// already.
     fn store_blackout(&self, controls: &PillarControls) {
         let stored = StoredBlackout::load(&self.location);
-        let is_same = stored.whitelist == controls.blackout && stored.commands == controls.commands;
-        let still_valid = stored.valid_for.filter(|_| is_same);
+        let still_valid = stored.valid_for.filter(|_| stored.agrees_with(controls));
         let valid_for = validity(&self.templates.context, &self.settings, &self.location);
         let current = StoredBlackout {
             valid_for: valid_for.or(still_valid),
@@ -342,7 +349,8 @@ fn validity(
     settings: &StateSettings,
     location: &RunLocation,
 ) -> Option<PillarVersion> {
-    let version = location.pillar_version.filter(|version| *version != PillarVersion::UNKNOWN)?;
+    let placeholders = [PillarVersion::UNKNOWN, PillarVersion::PINNED];
+    let version = location.pillar_version.filter(|version| !placeholders.contains(version))?;
     let grains = saltern_modules::grains::reported(&context.grains);
     let environments = ["pillarenv", "saltenv"].map(|name| settings.options.get(name));
     let inputs = json!([version, grains, environments]);

@@ -7,6 +7,7 @@ use super::plan::RecordingTree;
 use super::prefetch::TrialRendering;
 use super::push;
 use super::roots::LocalRoots;
+use super::template_answers::{self, AnswerRecorder};
 use crate::definitions;
 use crate::files::RemoteFiles;
 use crate::live::LiveOutput;
@@ -31,11 +32,12 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::hold::RunSource;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::PillarVersion;
+use saltern_wire::template_answers::{default_options, is_built_in};
 use saltern_wire::{Map, Value, master_options};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -113,6 +115,7 @@ pub(super) struct RunContext {
     /// result.
     pub mine_cache: RefCell<Vec<(Invocation, Result<Value, String>)>>,
     pub templates: Arc<TemplateHost>,
+    pub answers: AnswerRecorder,
     /// The minion's grains, with the changes that this call has made.
     pub grains: RefCell<Arc<Map>>,
     /// The minion's options, overridden by the options of the call.
@@ -127,6 +130,9 @@ pub(super) struct RunContext {
     pub call_state_events: Cell<Option<bool>>,
     /// The pillar that a master has rendered for this call, once it has been fetched.
     pub master_pillar: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
+    /// The monotonic time at which a master said, with the pillar, that the minion is neither
+    /// frozen nor held. A run clears it when it gets the run lock.
+    pub unrestricted_at: Cell<Option<std::time::Duration>>,
     pub secrets: Arc<KnownSecrets>,
     /// The renderer of the state tree. It is created on first use, which loads the pillar.
     pub renderer: RefCell<Option<Renderer>>,
@@ -188,30 +194,7 @@ impl Engine {
             settings.options.entry("pillarenv").or_insert(saltenv);
         }
 
-        // Build the default `opts` that templates see. The configuration overrides them below.
-        let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
-            let paths =
-                |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
-            roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
-        };
-
-        let defaults = json!({
-            "id": context.id,
-            "file_client": if remote.is_some() { "remote" } else { "local" },
-            "test": false,
-            "saltenv": null,
-            "pillarenv": null,
-            "__cli": if context.job.is_some() { "salt-minion" } else { "salt-call" },
-            "file_roots": by_environment(&settings.file_roots),
-            "pillar_roots": by_environment(&settings.pillar_roots),
-            "cachedir": data_dir.to_string_lossy(),
-            "config_dir": "/etc/saltern",
-            "__role": "minion",
-            "local": remote.is_none(),
-            "user": context.grains.get("username"),
-        });
-
-        let options = defaults.as_object().into_iter().flatten().chain(&settings.options);
+        let options = minion_options(&context, &settings, &data_dir, remote.is_some());
         let secrets = Arc::new(KnownSecrets::load(&data_dir));
         let run_context = Rc::new(RunContext {
             location,
@@ -225,15 +208,15 @@ impl Engine {
                 masterless: masters.is_none() && !settings.options.contains_key("master"),
                 masters,
             }),
-            options: RefCell::new(
-                options.map(|(key, value)| (key.clone(), value.clone())).collect(),
-            ),
+            options: RefCell::new(options),
+            answers: AnswerRecorder::default(),
             grains: RefCell::new(Arc::clone(&context.grains)),
             pillar_override: RefCell::default(),
             is_mocked: Cell::default(),
             call_failhard: Cell::default(),
             call_state_events: Cell::default(),
             master_pillar: RefCell::default(),
+            unrestricted_at: Cell::default(),
             secrets,
             renderer: RefCell::default(),
             originals: RefCell::default(),
@@ -259,6 +242,35 @@ impl Engine {
     pub fn renderer(&self) -> Result<Renderer, FunctionError> {
         self.run_context.renderer()
     }
+}
+
+/// Returns the `opts` that templates see, before the call and the cluster override any of them.
+/// `is_remote` is whether the run uses the masters' files.
+pub(super) fn minion_options(
+    context: &Context,
+    settings: &StateSettings,
+    data_dir: &Path,
+    is_remote: bool,
+) -> Map {
+    let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
+        let paths =
+            |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
+        roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
+    };
+    let installation = json!({
+        "file_client": if is_remote { "remote" } else { "local" },
+        "__cli": if context.job.is_some() { "salt-minion" } else { "salt-call" },
+        "file_roots": by_environment(&settings.file_roots),
+        "pillar_roots": by_environment(&settings.pillar_roots),
+        "cachedir": data_dir.to_string_lossy(),
+        "local": !is_remote,
+        "user": context.grains.get("username"),
+    });
+
+    let mut options = default_options(&context.id);
+    options.extend(installation.as_object().cloned().unwrap_or_default());
+    options.extend(settings.options.clone());
+    options
 }
 
 impl RunContext {
@@ -472,6 +484,7 @@ impl RunContext {
 
 impl modules::Tree for RunContext {
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
+        self.answers.note_dependency();
         match &self.remote {
             Some(remote) => remote.file(saltenv, path).map_err(failed),
             None => self.roots.file(saltenv, path).map_err(failed),
@@ -479,6 +492,7 @@ impl modules::Tree for RunContext {
     }
 
     fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, FunctionError> {
+        self.answers.note_dependency();
         let Some(remote) = &self.remote else { return Ok(None) };
         remote
             .revision(saltenv)
@@ -487,6 +501,7 @@ impl modules::Tree for RunContext {
     }
 
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
+        self.answers.note_dependency();
         match &self.remote {
             Some(remote) => remote.entries(saltenv, dir).map_err(failed),
             None => self.roots.entries(saltenv, dir).map_err(failed),
@@ -509,6 +524,7 @@ impl modules::Tree for RunContext {
     }
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
+        self.answers.note_dependency();
         let names =
             data::map_of(template.context.iter().map(|(name, json)| {
                 (name.as_str(), data::deep_copy(&self.restore_from_json(json)))
@@ -553,6 +569,7 @@ impl modules::Tree for RunContext {
     }
 
     fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
+        self.answers.note_dependency();
         let refusal = limits::call_refusal(&self.settings.salt, &call.function, unsupported);
         let result = if refusal.needs_bridge() { self.call_salt(call) } else { None };
         result.unwrap_or_else(|| Err(failed(refusal)))
@@ -600,6 +617,9 @@ impl modules::Tree for RunContext {
             return Some(result.map(Into::into).map_err(failed));
         }
         if Renderer::has_function(&call.function) {
+            if call.function.starts_with("pillar.") || call.function.starts_with("cp.") {
+                self.answers.note_dependency();
+            }
             return Some(self.call_renderer_function(call));
         }
 
@@ -622,23 +642,11 @@ impl TemplateHost {
             return true;
         }
 
-        match catalog::runner_of(function) {
-            Some(Runner::Module) => true,
-            // `mine.get` also works on a minion that has no master.
-            Some(Runner::Agent) => {
-                self.masters.is_some()
-                    || function == "mine.get"
-                    || definitions::is_function(function)
-            }
-            Some(Runner::Engine) => {
-                function.starts_with("saltutil.")
-                    || function.starts_with("schedule.")
-                    || function.starts_with("event.")
-                    || function.starts_with("publish.")
-                    || function == "cp.push"
-            }
-            None => false,
+        // Only a few functions of the agent also work on a minion that has no master.
+        if self.masters.is_none() && catalog::runner_of(function) == Some(Runner::Agent) {
+            return function == "mine.get" || definitions::is_function(function);
         }
+        is_built_in(function)
     }
 }
 
@@ -744,10 +752,18 @@ impl saltern_sls::Host for TemplateHost {
             // The output of a template's command is not in the return, so it is not shown live.
             None => host
                 .run_data::<CurrentLiveTarget>()
-                .with(None, || modules::call(&host, &call))
+                .with(None, || template_answers::record_call(&call, || modules::call(&host, &call)))
                 .map_err(saltern_sls::Error::other)?,
         };
         Ok(returned.value)
+    }
+
+    /// Records an option that a template reads by name. A template that reads all options at once
+    /// must not send the credentials among them to the masters.
+    fn record_option(&self, name: Option<&str>) {
+        if let Some(name) = name {
+            template_answers::record_option(name);
+        }
     }
 
     fn now(&self) -> ZonedDateTime {

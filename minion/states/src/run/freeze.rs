@@ -2,7 +2,8 @@
 //! runs off a host that a rollout holds (ADR 85).
 //!
 //! The minion stores nothing about a freeze. It asks a master whenever states are about to run, so
-//! neither the age of a job nor the minion's clock matters.
+//! neither the age of a job nor the minion's clock matters. The usual answer, that nothing stops
+//! the run, comes with the pillar and then with the master's keepalives (ADR 103).
 //!
 //! **Invariants.** A real run starts only after a master has said that the minion is not frozen.
 //! That master needs no quorum. A run that has started stops at a freeze that it learns of, but
@@ -31,6 +32,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a run in progress asks no more after a question got no response, so that an
 /// outage hardly slows it down.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(60);
+
+/// The time for which the answer that came with a run's pillar lets that run start. Usually, the
+/// run only decodes the pillar in between.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// What a run in progress knows about a freeze.
 #[derive(Default)]
@@ -65,7 +70,11 @@ impl Engine {
             return Ok(None);
         }
 
-        let restrictions = self.run_context.require_unfrozen()?;
+        let now = self.host.context.clock.monotonic();
+        let restrictions = match self.run_context.unrestricted_at.take() {
+            Some(answered) if now < answered + ANSWER_AGE_MAX => Restrictions::default(),
+            Some(_) | None => self.run_context.require_unfrozen()?,
+        };
         if let Some(note) = self.run_context.hold_note(&restrictions) {
             // A list would be read as compile errors, and a mapping as states that have run.
             return Ok(Some(Value::from(note).into()));

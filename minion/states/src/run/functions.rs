@@ -338,7 +338,10 @@ impl Engine {
         let pillar_error = |failure: FunctionError| {
             StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
         };
-        let controls = self.run_context.controls_of_run(verb, queue).map_err(pillar_error)?;
+        let has_queued =
+            (queue && runs_after.is_some()) || lock.as_ref().is_some_and(|lock| lock.has_waited);
+        self.run_context.unrestricted_at.take();
+        let controls = self.run_context.controls_of_run(verb, has_queued).map_err(pillar_error)?;
         self.inherit_test_mode(verb, args, &controls.map_err(refuse)?).map_err(refuse)?;
         if let Some(left_out) = self.check_freeze(verb).map_err(refuse)? {
             return Ok(left_out);
@@ -350,6 +353,7 @@ impl Engine {
         }
 
         // Render the SLS into high data.
+        self.start_recording_answers(verb, args);
         let mut high = self.render_high_data(verb, &renderer, args)?;
         high.exclude_argument(args.get("exclude").unwrap_or_default());
 
@@ -391,6 +395,7 @@ impl Engine {
                     remove_unchanged_states(&mut returned.value);
                 }
                 self.warn_if_frozen_or_held(&mut returned);
+                self.report_answers();
                 Ok(returned)
             }
         }

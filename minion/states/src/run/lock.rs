@@ -27,6 +27,8 @@ pub(super) struct RunLock {
     file: File,
     /// The description of the run, with its function, process ID and jid.
     description: String,
+    /// Whether the run did not get the lock at its first attempt.
+    pub has_waited: bool,
 }
 
 impl RunLock {
@@ -78,6 +80,7 @@ impl RunLock {
         };
         let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
         let mut reported = String::new();
+        let mut has_waited = false;
         let file = loop {
             if ticket.as_ref().is_none_or(Ticket::is_first)
                 && PendingReboot::obstacle(data_dir, &host.context).is_none()
@@ -103,11 +106,13 @@ impl RunLock {
                 None => {}
             }
 
+            has_waited = true;
             host.sleep(RETRY_DELAY)?;
         };
 
         let lock = Self {
             file,
+            has_waited,
             description: format!(
                 "{BUSY_PREFIX}{verb}\" is running as PID {}{job}",
                 std::process::id()

@@ -50,6 +50,7 @@ mod roots;
 mod served_pillar;
 mod shadow;
 mod stale;
+mod template_answers;
 mod test_mode;
 pub mod testing;
 mod time_limit;

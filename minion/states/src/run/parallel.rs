@@ -177,6 +177,7 @@ impl Engine {
         let pillar = Rc::unwrap_or_clone(run_context.received_pillar()?);
         let secrets = run_context.secrets.hidden();
         let variables = self.host.run_env();
+        let recording = run_context.answers.recording.get().cloned();
 
         Ok(move || {
             let engine = Self::at(context, settings, location);
@@ -185,6 +186,9 @@ impl Engine {
             }
 
             let copy = &engine.run_context;
+            if let Some(recording) = recording {
+                copy.answers.recording.get_or_init(|| recording);
+            }
             copy.options.replace(options);
             copy.pillar_override.replace(pillar_override);
             copy.secrets.hide(secrets);

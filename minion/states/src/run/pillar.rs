@@ -8,7 +8,7 @@ use super::engine::{RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{ArgumentError, FunctionError, FunctionResult};
 use saltern_sls::data::{from_json, unpack};
-use saltern_sls::{Minion, pillar};
+use saltern_sls::{Host, Minion, pillar};
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{Pillar, PillarControls, PillarPart, PillarRequest, set_labels};
@@ -42,13 +42,15 @@ impl RunContext {
             job: context.job.filter(|jid| !jid.is_local()),
             environment,
             saltenv: self.option("saltenv").as_str().and_then(|name| name.parse().ok()),
-            asked: context.clock.wall_unix_micros(),
+            asked: self.templates.random(),
             ..PillarRequest::default()
         };
 
-        let pillar: Pillar = fetch(&*remote.masters, &request)
+        let pillar: Pillar = self
+            .fetch_for_run(&*remote.masters, &request)
             .and_then(|bytes| decode(&bytes).map_err(|error| error.to_string()))
             .map_err(|reason| failed(format!("Pillar failed to render: {reason}")))?;
+        self.answers.note_pillar(&pillar);
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.set_named(pillar.secrets.clone());
         self.save_secrets()?;
@@ -67,12 +69,26 @@ impl RunContext {
         let saltenv = self.settings.options.get("saltenv");
         let request = PillarRequest {
             environment: environment.as_str().map(Environment::new).transpose().map_err(failed)?,
-            asked: self.templates.context.clock.wall_unix_micros(),
+            asked: self.templates.random(),
             saltenv: saltenv.and_then(|name| name.as_str()?.parse().ok()),
             controls_only: true,
             ..PillarRequest::default()
         };
-        serde_json::from_slice(&fetch(masters, &request).map_err(failed)?).map_err(failed)
+        serde_json::from_slice(&self.fetch_for_run(masters, &request).map_err(failed)?)
+            .map_err(failed)
+    }
+
+    /// Fetches the bytes that `request` asks for, and notes whether the master says with them that
+    /// states may run.
+    fn fetch_for_run(
+        &self,
+        masters: &dyn Masters,
+        request: &PillarRequest,
+    ) -> Result<Vec<u8>, String> {
+        let whole = fetch(masters, request)?;
+        let now = self.templates.context.clock.monotonic();
+        self.unrestricted_at.set(whole.is_unrestricted.then_some(now));
+        Ok(whole.bytes)
     }
 
     /// Saves any new secrets to the data directory.
@@ -126,10 +142,11 @@ impl RunContext {
 }
 
 /// Fetches the encoded pillar from a master, starting again if it changes during the transfer.
-pub(super) fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Vec<u8>, String> {
+/// Returns it as a single part.
+pub(super) fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, String> {
     for _ in 0..TRANSFER_ATTEMPTS_MAX {
-        if let Some(bytes) = download_parts(masters, request)? {
-            return Ok(bytes);
+        if let Some(whole) = download_parts(masters, request)? {
+            return Ok(whole);
         }
     }
     Err("the pillar kept changing while it was being fetched; try again".into())
@@ -140,7 +157,7 @@ pub(super) fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Ve
 fn download_parts(
     masters: &dyn Masters,
     request: &PillarRequest,
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<PillarPart>, String> {
     let mut bytes = Vec::new();
     while bytes.len() < PILLAR_BYTES_MAX {
         let part = request_part(
@@ -149,7 +166,9 @@ fn download_parts(
         )?;
         bytes.extend_from_slice(&part.bytes);
         if part.bytes.is_empty() || bytes.len() as u64 >= part.len {
-            return Ok((blake3::hash(&bytes) == part.digest).then_some(bytes));
+            return Ok(
+                (blake3::hash(&bytes) == part.digest).then_some(PillarPart { bytes, ..part })
+            );
         }
     }
     Ok(None)

@@ -35,7 +35,7 @@ use saltern_wire::session::{
 };
 use saltern_wire::statistics::StatisticsVerdict;
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
+use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value};
 pub use state::{FakeClusterState, MasterFault};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -637,6 +637,7 @@ async fn serve_session(
                             quorum: true,
                             reconnect_window_ms: 0,
                             next_ms: 500,
+                            unrestricted: Default::default(),
                             level: state.level,
                         }));
                     }
@@ -689,6 +690,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
                 .ok_or(CallError::Unknown);
         }
         Call::Facts(facts) => state.facts = Some(facts),
+        Call::TemplateAnswers(_) => state.answer_reports += 1,
         Call::Return(parts) => {
             // Collect the parts of each return, and store a complete one unless it is a duplicate.
             let mut verdicts = Vec::new();
@@ -701,7 +703,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
                 }
 
                 let body: Vec<u8> = received.values().flatten().copied().collect();
-                let outcome: Outcome = decode(&body).expect("an outcome");
+                let outcome = Outcome::from_body(&body).expect("an outcome");
                 let outcomes = state.returns.entry(part.jid).or_default();
                 let duplicate = outcomes.iter().any(|(received, _)| *received == outcome);
                 verdicts.push(if duplicate {
@@ -728,7 +730,12 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             state.control_requests += 1;
             let bytes = serde_json::to_vec(&state.controls.clone()?).expect("encodes");
             let digest = blake3::hash(&bytes).into();
-            return Ok(CallResponse::Pillar(PillarPart { digest, len: bytes.len() as u64, bytes }));
+            return Ok(CallResponse::Pillar(PillarPart {
+                digest,
+                len: bytes.len() as u64,
+                bytes,
+                is_unrestricted: false,
+            }));
         }
         Call::Events(events) => {
             let last_number =
@@ -825,6 +832,7 @@ async fn run_fanout(
                     quorum,
                     reconnect_window_ms: 0,
                     next_ms: 500,
+                    unrestricted: Default::default(),
                     level,
                 })
             }

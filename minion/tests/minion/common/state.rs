@@ -32,6 +32,8 @@ pub struct FakeClusterState {
     pub unanswered_claims: Option<Vec<u64>>,
     /// The grains that the minion reported last.
     pub facts: Option<Map>,
+    /// The number of times that the minion has reported its answers to templates.
+    pub answer_reports: u32,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
     /// The committed events, without repetitions.
     pub events: Vec<NumberedEvent>,
@@ -97,6 +99,7 @@ impl Default for FakeClusterState {
             statistics_error: None,
             controls: Ok(PillarControls::default()),
             control_requests: 0,
+            answer_reports: 0,
             call_error: None,
             attaches: 0,
             credit_requests: Vec::new(),

@@ -57,10 +57,7 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
             let path = format!("/v1/config/{}", segment(&name));
             let value = from_word(&value).map_err(|error| CliError::Usage(error.to_string()))?;
             let answer = session.client.put(&path, &value).await?;
-
-            // The response holds all settings. Print only the one that was changed.
-            let mut settings: Map = session.unwrap_response(answer)?;
-            settings.retain(|known, _| *known == name);
+            let settings: Map = session.unwrap_response(answer)?;
             session.screen.show(&SettingsPage(settings))?;
         }
     }

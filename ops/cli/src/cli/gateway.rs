@@ -194,6 +194,7 @@ impl MinionConfig {
             "Trust only this cluster. The fingerprint needs Salt's default hash_type, sha256.",
             json!({"master_finger": key.master_finger}),
         );
+        config.add("Run only jobs that a master has signed.", json!({"sign_pub_messages": true}));
         config.add("Keep returns, so that any master can fetch them.", json!({"cache_jobs": true}));
         let monitor = if failover {
             "Notice a closed connection at once."

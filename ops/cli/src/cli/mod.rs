@@ -7,7 +7,7 @@
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
 //!     deploy · enrolment · freeze · unfreeze · freezes · automation · reactor · schedule · beacon
 //!     returner · peer · orchestration · rollout · window · holds · stats · ssh · machine · gateway
-//!     login · logout · access
+//!     login · logout · access · preview
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -53,6 +53,7 @@ mod minion;
 pub(crate) mod orchestration;
 mod pillar;
 mod plan;
+mod preview;
 pub mod progress;
 mod rollout;
 pub(crate) mod run;
@@ -229,6 +230,11 @@ enum ApiCommand {
     /// Start, follow, pause, resume and kill orchestrations
     #[command(subcommand, visible_alias = "orchestrate")]
     Orchestration(orchestration::OrchestrationCommand),
+    /// Show what merging a branch would change on every minion, without contacting any
+    ///
+    /// A master renders the top files, the pillar and the states of each minion, with the current
+    /// files and with those of the branch. Nothing is published or stored.
+    Preview(preview::PreviewArguments),
     #[command(flatten)]
     Plan(plan::PlanCommand),
     /// Apply a plan in waves, with health checks and a failure budget
@@ -494,6 +500,7 @@ impl Command {
                     | ApiCommand::Rollout(rollout::RolloutCommand::Follow(_))
                     | ApiCommand::Event(event::EventCommand::Watch { .. })
                     | ApiCommand::Pillar(_)
+                    | ApiCommand::Preview(_)
                     | ApiCommand::Access(
                         access::AccessCommand::Export | access::AccessCommand::Check { .. }
                     )
@@ -546,6 +553,7 @@ impl ApiCommand {
             Self::Runner(arguments) => runner::run(arguments, session).await,
             Self::Orchestration(command) => orchestration::run(command, session).await,
             Self::Machine(command) => machine::run(command, session).await,
+            Self::Preview(arguments) => preview::run(arguments, session).await,
             Self::Plan(command) => plan::run(command, session).await,
             Self::Rollout(command) => rollout::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,

@@ -105,6 +105,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("peer-list", list::<saltern_wire::api::wording::PeerPermissionView>()),
         ("plan", single::<JobChanges>()),
         ("pillar-explain", single::<saltern_wire::pillar::PillarView>()),
+        ("preview", single::<saltern_wire::api::branch::PreviewReport>()),
         ("reactor-history", list::<ReactionRecord>()),
         ("reactor-list", list::<AutomationView>()),
         ("reactor-retry", single::<ReactionRecord>()),

@@ -131,7 +131,7 @@ fn format_leftover(GroupedLeftover { leftover, minions }: &GroupedLeftover) -> S
 
 /// Formats one indented line of details. Lines that a diff adds are green, and lines that it
 /// removes are red.
-fn format_detail_line(line: &str) -> String {
+pub(crate) fn format_detail_line(line: &str) -> String {
     let style = match line.chars().next() {
         Some('+') => TEXT,
         Some('-') => BAD,
@@ -142,7 +142,7 @@ fn format_detail_line(line: &str) -> String {
 
 /// Joins the ids of the first [`NAMES_MAX`] minions with commas, and appends the number of the
 /// others.
-fn format_minion_list(minions: &[MinionId]) -> String {
+pub(crate) fn format_minion_list(minions: &[MinionId]) -> String {
     let named: Vec<_> = minions.iter().take(NAMES_MAX).map(MinionId::as_str).collect();
     let more =
         (minions.len() > NAMES_MAX).then(|| format!(" and {} more", minions.len() - NAMES_MAX));

@@ -14,7 +14,7 @@
 //! `?`, and the other formats escape them. Text is always rendered with colours, and the `Screen`
 //! strips them if they are disabled.
 
-mod changes;
+pub(crate) mod changes;
 pub mod progress;
 pub mod screen;
 pub mod table;

@@ -223,10 +223,7 @@ impl Process {
     /// Returns the process's proportional set size (PSS) in KiB, which counts shared pages in part.
     /// Returns `None` if the process has exited.
     pub fn memory_kib(&self) -> Option<u64> {
-        let process = procfs::process::Process::new(self.id().cast_signed()).ok()?;
-        let rollup = process.smaps_rollup().ok()?.memory_map_rollup;
-        let bytes = *rollup.iter().next()?.extension.map.get("Pss")?;
-        Some(bytes / 1024)
+        memory_kib(self.id())
     }
 }
 
@@ -234,6 +231,14 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill_and_wait();
     }
+}
+
+/// Returns the proportional set size of the process `pid` in KiB, or `None` if it has exited.
+pub fn memory_kib(pid: u32) -> Option<u64> {
+    let process = procfs::process::Process::new(pid.cast_signed()).ok()?;
+    let rollup = process.smaps_rollup().ok()?.memory_map_rollup;
+    let bytes = *rollup.iter().next()?.extension.map.get("Pss")?;
+    Some(bytes / 1024)
 }
 
 fn last_lines(text: &str) -> Vec<String> {

@@ -17,6 +17,7 @@ pub use roots::TREES;
 pub(crate) use sign_in::{LDAP_PASSWORD_FILE, ldap_password};
 
 use crate::read::SaltConfig;
+use crate::takeover;
 use saltern_config_loader::salt::{self, Handling, Role};
 use saltern_wire::access::AccessRules;
 use saltern_wire::migration::{self, FindingKind};
@@ -143,6 +144,7 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
         converter.convert_returners(&mut reactor.config);
         converter.convert_peers(&mut reactor.config);
         converter.convert_sign_in();
+        converter.report_obstacles_to_stock_minions();
         access = converter.convert_access();
     }
 
@@ -330,6 +332,16 @@ impl Converter<'_> {
             ("nodegroups", _) => Some(to_mapping(&value).into()),
             (_, Role::Master) => self.rewrite_for_master(key, value),
             (_, Role::Minion) => self.rewrite_for_minion(key, value),
+        }
+    }
+
+    /// Reports the keys that native minions do not need, but that the import of keys refuses.
+    fn report_obstacles_to_stock_minions(&mut self) {
+        for (key, advice) in takeover::obstacles(self.salt) {
+            if self.findings.iter().any(|each| each.key == key && each.class == Class::NotNeeded) {
+                let consequence = format!("this affects only stock minions: {advice}");
+                self.report(key, Class::Unsupported, consequence);
+            }
         }
     }
 

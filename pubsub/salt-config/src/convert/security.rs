@@ -4,6 +4,7 @@
 //! Salt trusts pillar templates and minions more than Saltern does. The conversion restores that
 //! trust only where hosts could otherwise get a different pillar.
 
+use super::sign_in::PAM_SERVICE;
 use super::{Class, Converter};
 use saltern_config_loader::FILE_BYTES_MAX;
 use saltern_config_loader::salt::Role;
@@ -81,10 +82,17 @@ impl Converter<'_> {
                            the `clients` of `salt_api` do not limit that.";
             warnings.push(warning.into());
         }
-        if keys.get("auth_pam").is_some_and(|pam| pam["service"] == "login") {
-            let warning = "The PAM service `login` may accept any password for an account that has \
-                           none. Prefer the service `saltern`; see how-to/pam.md.";
-            warnings.push(warning.into());
+        match keys.get("auth_pam").and_then(|pam| pam["service"].as_str()) {
+            Some(PAM_SERVICE) => warnings.push(format!(
+                "The PAM service `login` is not used, because it may accept any password for an \
+                 account that has none. Add your own modules and restrictions to \
+                 /etc/pam.d/{PAM_SERVICE}; see how-to/pam.md."
+            )),
+            Some(service) => warnings.push(format!(
+                "If the PAM service `{service}` uses `nullok` or `pam_rootok.so`, it may accept \
+                 any password; see how-to/pam.md."
+            )),
+            None => {}
         }
         if keys.contains_key("file_link_targets") {
             let warning = "Every minion can read the paths in `file_link_targets`, through \

@@ -12,6 +12,9 @@ use serde_json::json;
 /// The name of the file with the password for searching the directory.
 pub(crate) const LDAP_PASSWORD_FILE: &str = "ldap-password";
 
+/// The PAM service that comes with the master.
+pub(super) const PAM_SERVICE: &str = "saltern";
+
 /// The options of `rest_cherrypy` that `salt_api` has under the same names.
 const SAME_API_OPTIONS: &str =
     "host port disable_ssl ssl_crt ssl_key app app_path static static_path";
@@ -45,7 +48,9 @@ impl Converter<'_> {
             self.convert_ldap();
         }
         if self.uses_module("pam") {
-            let service = salt.get("auth.pam.service").as_str().unwrap_or("login");
+            // With Salt's default, an account without a password would accept every password.
+            let service = salt.get("auth.pam.service").as_str().filter(|name| *name != "login");
+            let service = service.unwrap_or(PAM_SERVICE);
             self.add("auth_pam", json!({"service": service}), "`external_auth` has PAM users");
         }
 

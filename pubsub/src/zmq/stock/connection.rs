@@ -7,11 +7,14 @@
 
 use super::IsCut;
 use crate::admission::limiter::{ConnectionLimiter, Permit};
+use crate::clock::SystemClock;
 use crate::zmq::disconnect::DisconnectReason;
 use crate::zmq::frame::{Frame, READY_BYTES_MAX, check_socket_type, heartbeat_reply};
 use crate::zmq::proxy::set_socket_options;
 use crate::zmq::stream::{FrameReader, StreamError, exchange_greetings, write_some};
 use bytes::Bytes;
+use parking_lot::Mutex;
+use saltern_wire::io::Clock;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -27,6 +30,10 @@ pub(super) const PING: Bytes = Bytes::from_static(b"\x04\x07\x04PING\x00\x1e");
 
 /// The interval between pings, which is a third of their time to live.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of connections that are pinged at the same moment. One wake-up of the thread serves
+/// all of them, and a large fleet still causes no long burst.
+const PING_GROUP_MAX: usize = 64;
 
 /// The number of pings after which a silent peer is disconnected. libzmq answers on a thread of its
 /// own, however busy the minion is. Counting pings instead of time keeps a master that was frozen
@@ -58,6 +65,23 @@ pub(super) struct Connection {
     pub(super) closed: CancellationToken,
     /// The number of pings that were due since the peer last sent anything.
     pub(super) unanswered_pings: AtomicU32,
+    pub(super) ping_groups: Arc<PingGroups>,
+}
+
+/// The groups of connections that are pinged together. The members of a group share a clock, and
+/// only the clock of the newest group is kept here.
+#[derive(Default)]
+pub(super) struct PingGroups(Mutex<Arc<SystemClock>>);
+
+impl PingGroups {
+    /// Returns the clock of a group that has room. Dropping it leaves the group.
+    fn join(&self) -> Arc<SystemClock> {
+        let mut newest = self.0.lock();
+        if Arc::strong_count(&newest) > PING_GROUP_MAX {
+            *newest = Arc::default();
+        }
+        Arc::clone(&newest)
+    }
 }
 
 /// The application's hold on a [`Connection`]. Dropping it closes the connection.
@@ -186,17 +210,18 @@ impl Connection {
     /// Pings the peer until it has been silent for too long. Most request connections end before
     /// their first ping.
     async fn ping(&self, queue: &Queue) -> Ended {
+        tokio::time::sleep(PING_INTERVAL).await;
+        let clock = self.ping_groups.join();
         loop {
-            tokio::time::sleep(PING_INTERVAL).await;
-
             // A peer cannot answer while an earlier ping still waits behind a long message.
-            if queue.capacity() < QUEUE_MAX {
-                continue;
-            }
-            if self.unanswered_pings.fetch_add(1, Relaxed) >= UNANSWERED_PINGS_MAX {
+            let is_idle = queue.capacity() == QUEUE_MAX;
+            if is_idle && self.unanswered_pings.fetch_add(1, Relaxed) >= UNANSWERED_PINGS_MAX {
                 return Err(DisconnectReason::Silent);
             }
             queue_command(queue, PING);
+
+            let elapsed = clock.monotonic().as_nanos() % PING_INTERVAL.as_nanos();
+            tokio::time::sleep(PING_INTERVAL - Duration::from_nanos_u128(elapsed)).await;
         }
     }
 

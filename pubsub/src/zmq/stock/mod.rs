@@ -31,7 +31,7 @@ use super::socket::PeerSocket;
 use crate::admission::limiter::ConnectionLimiter;
 use crate::admission::limits::{ConnectionLimits, STOCK_REQUEST_CONNECTIONS};
 use crate::admission::violation::ViolationLog;
-use connection::Connection;
+use connection::{Connection, PingGroups};
 use memory::RequestMemory;
 use saltern_wire::cast;
 use saltern_wire::io::{Address, TransportError};
@@ -54,6 +54,7 @@ pub struct StockTransport {
     violation_log: ViolationLog,
     is_cut: IsCut,
     memory: Arc<RequestMemory>,
+    ping_groups: Arc<PingGroups>,
 }
 
 /// The two open ports. Dropping the listener closes them and all their connections.
@@ -77,7 +78,13 @@ pub enum StockConnection {
 
 impl StockTransport {
     pub(super) fn new(limits: ConnectionLimits, violation_log: ViolationLog) -> Self {
-        Self { limits, violation_log, is_cut: Arc::new(|| false), memory: Arc::default() }
+        Self {
+            limits,
+            violation_log,
+            is_cut: Arc::new(|| false),
+            memory: Arc::default(),
+            ping_groups: Arc::default(),
+        }
     }
 
     /// Holds back all messages and pings while `is_cut` returns true, as a network partition would.
@@ -137,6 +144,7 @@ impl StockTransport {
         let limiter = ConnectionLimiter::new(limits, self.violation_log.clone(), address.port());
 
         let is_cut = Arc::clone(&self.is_cut);
+        let ping_groups = Arc::clone(&self.ping_groups);
         let closing = closing.clone();
         let started = port.start(limiter.clone(), closing.clone(), move |socket, peer, permit| {
             // The port was bound without QUIC.
@@ -149,6 +157,7 @@ impl StockTransport {
                 is_cut: Arc::clone(&is_cut),
                 closed: closing.child_token(),
                 unanswered_pings: 0.into(),
+                ping_groups: Arc::clone(&ping_groups),
             });
         });
         started.map_err(|source| TransportError::Address { address, source })

@@ -239,13 +239,14 @@ pub struct Grant {
     pub destroy_machines: Vec<String>,
 }
 
-/// The reason why a caller's grant does not allow a request. Each message also suggests a fix.
+/// The reason why a caller's grant does not allow a request. Each message also suggests a fix,
+/// which suits both an API token and a user whose grant comes from access rules.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The caller's role is insufficient.
     #[error(
-        "this request needs the role {needs}, but {who} has the role {has}; ask an admin for a \
-         token with that role"
+        "this request needs the role {needs}, but {who} has the role {has}; ask an admin for that \
+         role"
     )]
     Role {
         /// The name of the caller.
@@ -257,8 +258,8 @@ pub enum Denied {
     },
     /// The function matches none of the caller's function patterns.
     #[error(
-        "{who} is not allowed to run {function} (allowed functions: {allowed}); ask an admin for \
-         a token with a wider --function"
+        "{who} is not allowed to run {function} (allowed functions: {allowed}); ask an admin to \
+         allow this function"
     )]
     Function {
         /// The name of the caller.
@@ -271,7 +272,7 @@ pub enum Denied {
     /// The arguments match none of the caller's argument patterns for the function.
     #[error(
         "{who} is not allowed to run {function} with these arguments (allowed: {allowed}); ask an \
-         admin for a token with a wider --call"
+         admin to allow this call"
     )]
     Arguments {
         /// The name of the caller.
@@ -284,7 +285,7 @@ pub enum Denied {
     /// A targeted minion matches none of the caller's target patterns.
     #[error(
         "{who} is not allowed to access {minion} (allowed targets: {allowed}); narrow the target, \
-         or ask an admin for a token with a wider --target"
+         or ask an admin for wider targets"
     )]
     Target {
         /// The name of the caller.
@@ -297,8 +298,7 @@ pub enum Denied {
     /// Matching the job against the caller's patterns exceeded the work budget.
     #[error(
         "cannot check this job against the permissions of {who}: the check needs {over}; pass \
-         shorter arguments, target fewer minions, or ask an admin for a token with simpler \
-         patterns"
+         shorter arguments, target fewer minions, or ask an admin for simpler patterns"
     )]
     Cost {
         /// The name of the caller.
@@ -309,7 +309,7 @@ pub enum Denied {
     /// None of the caller's push patterns allows the push.
     #[error(
         "{who} is not allowed to {verb} to this environment (push permissions: {has}); ask an \
-         admin for a token with --push {needs}"
+         admin for the push permission {needs}"
     )]
     Push {
         /// The name of the caller.
@@ -524,6 +524,15 @@ impl Grant {
         }
 
         Ok(())
+    }
+
+    /// Returns whether a preview for the holder of this grant may use the answer that `minion` has
+    /// recorded for `call`.
+    ///
+    /// The answer was never in a job's return, so the permission to read returns is not enough. The
+    /// holder must be allowed to get the same answer by running the call on that minion.
+    pub fn may_read_answer(&self, minion: &MinionId, call: &Invocation) -> bool {
+        self.may_run("", call, std::iter::once(Some(minion))).is_ok()
     }
 
     /// Returns the functions that this grant allows on at least some minions, for display.

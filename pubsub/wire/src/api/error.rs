@@ -59,9 +59,7 @@ impl ApiErrorCode {
                 "send a valid API token (create one with `saltern token create`), or use a \
                  master's Unix socket"
             }
-            Self::Forbidden => {
-                "ask an admin for a token whose role and permissions allow this request"
-            }
+            Self::Forbidden => "ask an admin for a role and permissions that allow this request",
             Self::NotFound => "check the name or id against the list of existing objects",
             Self::NoMatch => {
                 "use a target that matches accepted minions; `saltern minion list` shows them"

@@ -16,6 +16,7 @@
 mod audit;
 pub mod automation;
 mod backup;
+pub mod branch;
 pub mod changes;
 mod device_login;
 pub mod drill;
@@ -34,6 +35,7 @@ pub mod login;
 pub mod member;
 pub mod moves;
 pub mod orchestration;
+pub mod preview;
 pub mod reactor;
 mod region;
 pub mod runner;
@@ -459,6 +461,25 @@ pub enum JobEvent {
         /// The last Raft log index that the master had applied.
         revision: LogIndex,
     },
+}
+
+/// Serializes the complete event, without building a value for its state results.
+impl Serialize for crate::job::Unexpanded<JobEvent> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeMap;
+
+        let Some(states) = &self.states else { return self.head.serialize(serializer) };
+        let head = serde_json::json!(self.head);
+        let mut fields = serializer.serialize_map(None)?;
+        for (key, value) in head.as_object().into_iter().flatten() {
+            if key == "return" {
+                fields.serialize_entry(key, states)?;
+            } else {
+                fields.serialize_entry(key, value)?;
+            }
+        }
+        fields.end()
+    }
 }
 
 /// The number of masters that reported their minion sessions. Information about connected minions

@@ -446,6 +446,7 @@ mod tests {
             quorum: true,
             reconnect_window_ms: 1_000,
             next_ms: 5_000,
+            unrestricted: Default::default(),
             level: crate::feature_level::LEVEL,
         })
     }

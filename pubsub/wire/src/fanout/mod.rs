@@ -101,4 +101,41 @@ pub struct Keepalive {
     pub next_ms: u64,
     /// The cluster's feature level. Every master understands the messages up to this level.
     pub level: u32,
+    /// The minions whose state runs in progress need not ask whether they are frozen.
+    #[serde(default, skip_serializing_if = "Unrestricted::is_empty")]
+    pub unrestricted: Unrestricted,
+}
+
+/// A set of minions that are certainly neither frozen nor held by a rollout (ADR 103).
+///
+/// The set has one bit for all ordinals with the same remainder modulo 64, so its size does not
+/// depend on the fleet. A minion that is not in the set has to ask. The default set is empty.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unrestricted(u64);
+
+impl Unrestricted {
+    /// Returns the largest set that contains none of the `restricted` ordinals.
+    pub fn without(restricted: impl IntoIterator<Item = u32>) -> Self {
+        let mut set = Self(u64::MAX);
+        for ordinal in restricted {
+            set.0 &= !Self::bit(ordinal);
+            if set.is_empty() {
+                break;
+            }
+        }
+        set
+    }
+
+    /// Returns whether the minion `ordinal` is in the set.
+    pub fn contains(self, ordinal: crate::Ordinal) -> bool {
+        self.0 & Self::bit(ordinal.0) != 0
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0 == 0
+    }
+
+    fn bit(ordinal: u32) -> u64 {
+        1 << (ordinal % u64::BITS)
+    }
 }

@@ -3,7 +3,10 @@
 //! The doc comment of each setting becomes its entry in `ops/docs/reference/settings.md`. Its last
 //! paragraph begins with "A change", and says when a new value takes effect.
 
+mod by_name;
 pub mod master_options;
+
+pub use by_name::ChangedSettings;
 
 use crate::Map;
 use crate::profile::{Profile, ProfileChoice};
@@ -536,7 +539,7 @@ impl Settings {
     ///
     /// Fails with `Value` if `name` is a numeric setting and `value` is not an integer in its
     /// range, if a node group is invalid, or if an option for states or pillar is not obeyed.
-    /// [`Self::with`] does not check this, because the state machine calls it, and must apply an
+    /// [`Self::set`] does not check this, because the state machine calls it, and must apply an
     /// existing log entry in the same way even if a later version changes a range.
     pub fn check_range(name: &str, value: &crate::Value) -> Result<(), SettingError> {
         if let ("nodegroups", Some(groups)) = (name, value.as_object()) {
@@ -588,11 +591,6 @@ impl Settings {
         })
     }
 
-    /// Returns the value of the setting `name`, or `None` if there is no such setting.
-    pub fn get(&self, name: &str) -> Option<crate::Value> {
-        serde_json::to_value(self).ok()?.get(name).cloned()
-    }
-
     /// Returns the keys of a master's configuration whose values differ from these settings.
     pub fn overridden(&self, configured: &ConfiguredSettings) -> Vec<OverriddenSetting> {
         let compare = |(name, configured): (&String, &crate::Value)| {
@@ -604,43 +602,6 @@ impl Settings {
             })
         };
         configured.iter().filter_map(compare).collect()
-    }
-
-    /// Returns a copy of the settings in which the setting `name` has the given `value`.
-    ///
-    /// Fails with `Unknown` if there is no such setting, and with `Value` if `value` does not
-    /// deserialize as the setting's type.
-    pub fn with(&self, name: &str, value: &crate::Value) -> Result<Self, SettingError> {
-        let invalid_value = |cause: &dyn fmt::Display| SettingError::Value {
-            name: name.into(),
-            value: value.to_string(),
-            cause: cause.to_string(),
-        };
-
-        // Go through JSON, so that the field can be looked up by name and serde validates the
-        // value.
-        let mut json = serde_json::to_value(self).map_err(|error| invalid_value(&error))?;
-        // List the names of all settings, for the error message.
-        let known = json
-            .as_object()
-            .map(|map| map.keys().cloned().collect::<Vec<_>>().join(", "))
-            .unwrap_or_default();
-        let Some(field) = json.get_mut(name) else {
-            return Err(SettingError::Unknown { name: name.into(), known });
-        };
-
-        *field = value.clone();
-        let mut changed: Self =
-            serde_json::from_value(json).map_err(|error| invalid_value(&error))?;
-
-        // The setting `profile` chooses the timing profile, the set of timeouts that suits the
-        // network's latency, and `timing` is the one in effect. A fixed choice takes effect
-        // immediately. With `auto`, the current one stays in effect.
-        if name == "profile" {
-            changed.timing = changed.profile.fixed().unwrap_or(changed.timing);
-        }
-
-        Ok(changed)
     }
 }
 

@@ -22,6 +22,7 @@ mod moves;
 mod orchestrations;
 mod output;
 mod pressure;
+mod previews;
 mod reactor;
 mod regions;
 mod remote_write;
@@ -199,6 +200,7 @@ impl Metrics {
         moves::register(&mut registry, api);
         transports::register(&mut registry, api);
         output::register(&mut registry, api);
+        previews::register(&mut registry, api);
         traffic::register(&mut registry, api);
         statistics_store::register(&mut registry, api);
         register_process(&mut registry);

@@ -187,7 +187,7 @@ impl ReturnWindow {
     /// The call is charged to the session's window (the bytes that it may send without permission)
     /// if it fits, and to the credit that it was granted otherwise.
     pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
-        let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
+        let bytes = parts.iter().map(|part| part.weight() + RETURN_PART_OVERHEAD_BYTES).sum();
 
         // Only the session's reader adds to its window, so the count cannot grow between the check
         // and the addition.

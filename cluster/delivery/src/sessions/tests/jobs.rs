@@ -30,6 +30,28 @@ pub(super) fn is_offer(message: &ToMinion) -> bool {
     matches!(message, ToMinion::Offer(_))
 }
 
+#[tokio::test(start_paused = true)]
+async fn early_and_late_watchers_get_a_packed_state_run_complete() {
+    let cluster = SessionTestCluster::new(3).await;
+    let mut minion = cluster.join(0, "web").await.0;
+    let jid = cluster.submit(0, "web", 60_000).await;
+    let watch = || cluster.masters[2].watch.job(jid).expect("readable").expect("stored");
+    let early = watch();
+
+    let entry = serde_json::json!({"result": true, "changes": {}, "duration": 0.125});
+    let value = (0..50).map(|n| (format!("test_|-{n}_|-{n}_|-nop"), entry.clone())).collect();
+    let run = Outcome { value, ..outcome() };
+    let parts = ReturnPart::split(jid, &run).expect("small");
+    minion.call(Call::Return(parts)).await.1.expect("recorded");
+
+    for stream in [early, watch()] {
+        let events: Vec<_> = stream.collect().await;
+        assert_eq!(events.len(), 2);
+        assert!(events[0].states.is_some());
+        assert_eq!(serde_json::json!(events[0])["return"], run.value);
+    }
+}
+
 /// Follows one job through a cluster of three masters with one minion each. Master indexes start at
 /// 0, whereas master ids and names (`m1`) start at 1.
 #[tokio::test(start_paused = true)]
@@ -66,10 +88,10 @@ async fn a_job_reaches_minions_at_every_master_and_watchers_see_all_returns() {
     }
 
     // The watcher sees each return once, with the master that recorded it.
-    let events: Vec<JobEvent> = stream.collect().await;
+    let events: Vec<_> = stream.collect().await;
     let names: Vec<String> = events
         .iter()
-        .map(|event| match event {
+        .map(|event| match &event.head {
             JobEvent::Return { minion, view } => format!("{minion} by {}", view.master),
             JobEvent::Missing(missing) => panic!("no minion is missing: {missing:?}"),
             JobEvent::Batch(batch) => panic!("the job is not batched: {batch:?}"),
@@ -79,7 +101,7 @@ async fn a_job_reaches_minions_at_every_master_and_watchers_see_all_returns() {
     assert_eq!(names, ["web-0 by m1", "web-1 by m2", "web-2 by m3", "done"]);
 
     // A watcher that starts after the job has finished gets a replay.
-    let replayed: Vec<JobEvent> =
+    let replayed: Vec<_> =
         cluster.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
     assert_eq!(replayed.len(), 4, "a late watcher gets the same events");
 

@@ -2,7 +2,7 @@
 //! returns.
 
 use super::*;
-use saltern_store::command::Command;
+use saltern_store::command::{Command, FreezeAction, FreezeCommand};
 use saltern_wire::api::Presence as Presentness;
 
 #[tokio::test(start_paused = true)]
@@ -71,6 +71,28 @@ async fn a_lost_quorum_is_published_at_once() {
         panic!("a keepalive, not {broadcast:?}")
     };
     assert!(!keepalive.quorum);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_freeze_is_published_at_once_and_spares_other_minions() {
+    let settings = Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() };
+    let cluster = SessionTestCluster::with_settings(1, settings).await;
+    let (_minion, grant) = cluster.join(0, "web-1").await;
+    let mut subscriber = cluster.subscribe(0, "web-1", &grant).await;
+    let replica = cluster.masters[0].consensus.replica();
+    let frozen = replica.tables().ordinal_of(&id("web-1")).expect("accepted");
+
+    let action = FreezeAction::Freeze { reason: "repair".into(), duration_ms: None };
+    let freeze = FreezeCommand { minions: [frozen.0].into(), target: "web-1".into(), action };
+    let request = saltern_consensus::handle::ProposeRequest::bulk(Command::Freeze(freeze));
+    replica.propose(request).await.expect("committed").applied.expect("applied");
+
+    let broadcast = tokio::time::timeout(Duration::from_secs(5), subscriber.recv()).await;
+    let Ok(Ok(saltern_wire::fanout::Broadcast::Keepalive(keepalive))) = broadcast else {
+        panic!("a keepalive, not {broadcast:?}")
+    };
+    assert!(!keepalive.unrestricted.contains(frozen));
+    assert!(keepalive.unrestricted.contains(Ordinal(frozen.0 + 1)));
 }
 
 /// Checks the reason that the view of a job gives for each minion without a return, before and

@@ -18,6 +18,7 @@ mod standby;
 mod statistics;
 mod storm;
 mod targets;
+mod template_answers;
 mod without_fanout;
 
 use super::*;

@@ -3,6 +3,7 @@
 
 mod authors;
 mod broken;
+pub mod caches;
 mod controls;
 mod hostile;
 mod secrets;

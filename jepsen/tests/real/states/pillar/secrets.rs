@@ -4,6 +4,8 @@
 use super::PillarLab;
 use anyhow::{Result, ensure};
 use saltern_wire::archive::{ArchiveSection, Reader};
+use saltern_wire::codec::{Encoded, decode, encode};
+use saltern_wire::job::Outcome;
 use std::fs;
 
 /// The first value of the secret `db/password`. It contains characters that YAML, JSON and shells
@@ -211,18 +213,37 @@ fn read_everything(lab: &PillarLab) -> Result<()> {
     lab.run("cd $LAB; saltern debug bundle bundle && tar -xOf bundle >> exits").map(drop)
 }
 
-/// Saves a backup and writes its rows uncompressed to a file. Backups and tables are compressed,
-/// which would hide a leaked secret from `grep`.
+/// The fields of a stored return that are needed to expand it.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct ReturnRow {
+    parts: u16,
+    body: Vec<u8>,
+}
+
+impl Encoded for ReturnRow {
+    const KIND: u8 = 65;
+}
+
+/// Saves a backup and writes its rows uncompressed to a file. Backups, tables and state runs are
+/// compressed, which would hide a leaked secret from `grep`.
 fn save_rows(lab: &PillarLab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
     let dir = lab.test_cluster.dir.path();
     let mut plain = Vec::new();
+    let mut returns = 0;
     for part in Reader::new().push(&fs::read(dir.join("archive"))?)? {
         if let ArchiveSection::Rows { rows, .. } = part {
-            plain.extend(rows.into_iter().flat_map(|(_, row)| row));
+            for (_, row) in rows {
+                if let Ok(ReturnRow { parts: 1, body }) = decode(&row) {
+                    plain.extend(encode(&Outcome::from_body(&body)?));
+                    returns += 1;
+                }
+                plain.extend(row);
+            }
         }
     }
 
+    ensure!(returns > 0, "no row of the backup was recognised as a return");
     fs::write(dir.join("rows"), plain)?;
     lab.run("grep -q db/password $LAB/rows && grep -qF '(secret)' $LAB/rows").map(drop)
 }

@@ -226,7 +226,13 @@ fn add_data_filters(environment: &mut Environment<'_>) {
 
     add_filter(environment, &["traverse"], |value, arguments| {
         let delimiter = arguments.delimiter(2);
-        let found = lookup_path(&value, &arguments.get(0, "key").unwrap_or_default(), &delimiter);
+        let key = arguments.get(0, "key").unwrap_or_default();
+        if let Some(map) = value.downcast_object_ref::<crate::data::Map>() {
+            let first = key.as_str().and_then(|path| path.split(&delimiter).next());
+            map.report_read(first.map(Value::from).as_ref());
+        }
+
+        let found = lookup_path(&value, &key, &delimiter);
         Ok(found.or(arguments.get(1, "default")).into())
     });
 

@@ -179,7 +179,12 @@ fn controls_of(pillar: &[u8]) -> MasterResult {
 /// Returns the response that has all of `bytes` in its first part.
 fn in_one_part(bytes: Vec<u8>) -> CallResponse {
     let digest = *blake3::hash(&bytes).as_bytes();
-    CallResponse::Pillar(PillarPart { digest, len: bytes.len() as u64, bytes })
+    CallResponse::Pillar(PillarPart {
+        digest,
+        len: bytes.len() as u64,
+        bytes,
+        is_unrestricted: false,
+    })
 }
 
 /// Returns the error message for a `feature` that works only in a cluster.

@@ -7,7 +7,7 @@ use super::digest::{Digest, DigestKey};
 use saltern_modules::host::BinarySource;
 use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::{FunctionError, FunctionResult, Invocation, Template, Tree, TreeEntry};
-use saltern_sls::compile::{State, is_requisite};
+use saltern_sls::compile::{State, affects_result};
 use saltern_sls::data::to_json;
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
@@ -48,10 +48,8 @@ impl Inputs {
     /// Requisites, `order` and metadata such as `__sls__` are left out, because they do not affect
     /// the state's desired result.
     pub(super) fn of_arguments(key: &DigestKey, arguments: &Map) -> Self {
-        let matters =
-            |name: &str| !name.starts_with("__") && name != "order" && !is_requisite(name);
         let sorted: BTreeMap<&String, &Value> =
-            arguments.iter().filter(|(name, _)| matters(name)).collect();
+            arguments.iter().filter(|(name, _)| affects_result(name)).collect();
         Self([key.digest_bytes(serde_json::to_vec(&sorted).unwrap_or_default())].into())
     }
 

@@ -412,7 +412,7 @@ impl Engine {
         let Some(masters) = &self.run_context.templates.masters else { return Ok(None) };
         let request =
             PillarRequest { job: Some(jid), reboot_key_only: true, ..PillarRequest::default() };
-        let bytes = pillar::fetch(&**masters, &request).map_err(failed)?;
+        let bytes = pillar::fetch(&**masters, &request).map_err(failed)?.bytes;
         serde_json::from_slice(&bytes).map_err(failed)
     }
 }

@@ -6,7 +6,8 @@ use saltern_wire::api::{GatewayState, MemberStatus, MinionView};
 use saltern_wire::stock::MinionKind;
 use saltern_wire::text::plural;
 
-const CONFIG_REMEDY: &str = "these minions may lose returns or stay away when a master fails; \
+const CONFIG_REMEDY: &str = "these minions may lose returns or stay away when a master fails, and \
+                             without `sign_pub_messages` they accept unsigned jobs; \
                              install the output of `saltern gateway minion-config` on them, unset \
                              `process_count_max`, replace `state_queue: True` with a number, and \
                              restart salt-minion; `saltern minion list` shows all of them";

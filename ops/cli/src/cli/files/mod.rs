@@ -325,7 +325,7 @@ async fn resolve_revision(
 
 /// Fetches all pages of `/v1/files/{resource}`. `path_of` returns an entry's path, and the last
 /// path of a page is the cursor for the next.
-async fn read_pages<T: DeserializeOwned>(
+pub(super) async fn read_pages<T: DeserializeOwned>(
     resource: &str,
     parameters: &str,
     path_of: fn(&T) -> &String,

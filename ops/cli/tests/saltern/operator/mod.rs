@@ -169,6 +169,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         ("assess", vec!["assess", &states]),
         ("state-test", vec!["state", "test", "--file-root", &states]),
         ("files-push", vec!["files", "push", "--pillar", pillar.path().to_str().context("UTF-8")?]),
+        ("preview", vec!["preview", "base", "--from-cluster", "pillar"]),
         ("files-environments", vec!["files", "environments"]),
         ("files-list", vec!["files", "list", "--pillar"]),
         ("files-diff", vec!["files", "diff", "--pillar"]),
@@ -305,7 +306,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         run_in("table")?;
     }
 
-    // Every published schema must have been used, except for those that need a cloud minion.
+    // Every published schema must have been used. Those that need a cloud minion are validated in
+    // jepsen/tests/real/machines/orphans.rs.
     for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_covered = name.starts_with("machine-")

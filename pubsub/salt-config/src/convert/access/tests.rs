@@ -177,10 +177,23 @@ fn salt_api_serves_only_the_enabled_clients_and_known_providers() {
 
     let expected = json!({"host": "0.0.0.0", "port": 8001, "clients": ["local"]});
     assert_eq!(conversion.keys["salt_api"], expected);
-    assert_eq!(conversion.keys["auth_pam"], json!({"service": "login"}));
     assert_eq!(conversion.access, AccessRules { token_expire_ms: 600_000, rules: Vec::new() });
     for name in ["auth:auto`", "pam:a*`", "clients:ssh`", "cherrypy:root_prefix`"] {
         assert!(losses(&conversion).contains(name), "{name}");
     }
     assert!(!convert(api).keys.contains_key("salt_api"));
+}
+
+#[test]
+fn the_pam_service_login_is_replaced_and_any_other_is_kept() {
+    for (option, service, warning) in [
+        ("", "saltern", "/etc/pam.d/saltern"),
+        ("auth.pam.service: login", "saltern", "/etc/pam.d/saltern"),
+        ("auth.pam.service: sshd", "sshd", "`sshd` uses `nullok`"),
+    ] {
+        let conversion = convert(&format!("external_auth: {{pam: {{a: ['.*']}}}}\n{option}"));
+
+        assert_eq!(conversion.keys["auth_pam"], json!({"service": service}), "{option}");
+        assert!(conversion.security_warnings.concat().contains(warning), "{option}");
+    }
 }

@@ -129,7 +129,7 @@ pub(super) fn reply<T: Reply>(
         return Ok(Err(NoReply { message, is_error: false }));
     };
 
-    let outcome = returns::record(&tx.overlay, jid, ordinal, minion, &row)?.outcome;
+    let outcome = returns::record(&tx.overlay, jid, ordinal, minion, &row)?.expand().outcome;
     let checked = match T::deserialize(&outcome.value) {
         Ok(reply) => reply.check_limits().map(|()| reply),
         Err(_) => {

@@ -17,7 +17,7 @@ pub(super) struct Observation {
 }
 
 /// Returns everything that would change if the `native` minion replaced the `stock` one. A dry run
-/// that fails proves nothing, so it counts as a difference.
+/// or a state that fails proves nothing, so it counts as a difference.
 pub(super) fn compare(
     installed: &AdoptOutput,
     stock: &Observation,
@@ -39,7 +39,7 @@ pub(super) fn compare(
     }
 
     if let (Value::Object(salt), Value::Object(ours)) = (&stock.dry_run, &native.dry_run) {
-        let states = Comparison::of(salt, ours);
+        let states = Comparison::strict(salt, ours);
         differences.extend(states.differences);
         return Comparison { same: states.same, differences };
     }
@@ -76,5 +76,24 @@ mod tests {
             r#"the dry run fails in Saltern: ["no"]"#,
         ];
         assert_eq!(compare(&installed, &stock, &native).differences, expected);
+    }
+
+    #[test]
+    fn a_state_that_fails_under_both_minions_is_a_difference() {
+        let installed = AdoptOutput {
+            public_key: PublicKey([0; 32]),
+            unsupported: Vec::new(),
+            differing_grains: Vec::new(),
+        };
+        let dry_run = json!({
+            "file_|-motd_|-/etc/motd_|-managed": {"result": true, "__sls__": "app"},
+            "pkg_|-web_|-nginx_|-installed": {"result": false, "__sls__": "app"},
+        });
+        let both = Observation { dry_run, grains: json!({}) };
+
+        let comparison = compare(&installed, &both, &both);
+
+        assert_eq!(comparison.same, 1);
+        assert_eq!(comparison.differences, ["app pkg.installed 'web': Salt and Saltern both fail"]);
     }
 }

@@ -1,0 +1,65 @@
+//! The two layers of middleware around the API's handlers.
+//!
+//! For each request, every axum layer clones all the layers inside it. So the steps share as few
+//! layers as possible, and the state of a layer is cheap to clone.
+
+use super::Api;
+use crate::http::authorise::{add_operator, require_role};
+use crate::http::cluster::require_own_ca;
+use crate::http::request_context::{DeadlineState, with_deadline};
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use saltern_wire::access::Role;
+use saltern_wire::crypto::Fingerprint;
+use std::sync::Arc;
+
+/// The conditions under which the handler of one route runs.
+pub(super) struct RouteGuard {
+    pub(super) api: Arc<Api>,
+    /// The role that the caller needs, or `None` if the route needs no authentication.
+    pub(super) role: Option<Role>,
+    /// The state for deadlines, or `None` for a stream.
+    pub(super) deadlines: Option<DeadlineState>,
+}
+
+/// Refuses a request for a cluster with another CA than `own_ca`, and records the status and the
+/// duration of every request in the metrics.
+pub(super) async fn check_cluster_and_record(
+    State((api, own_ca)): State<(Arc<Api>, Fingerprint)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let begun = api.io.clock.monotonic();
+    let response = match require_own_ca(own_ca, request.headers()) {
+        Ok(()) => next.run(request).await,
+        Err(refusal) => refusal.into_response(),
+    };
+    api.metrics.record_response(response.status(), api.io.clock.monotonic().saturating_sub(begun));
+    response
+}
+
+/// Authenticates a request, then starts its deadline, and then checks the caller's role.
+pub(super) async fn guard_route(
+    State(guard): State<Arc<RouteGuard>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let RouteGuard { api, role, deadlines } = &*guard;
+    if role.is_some()
+        && let Err(refusal) = add_operator(&api.authenticator, &mut request).await
+    {
+        return refusal.into_response();
+    }
+
+    let handler = |request| async move {
+        match *role {
+            Some(role) => require_role(State((role, api.consensus.clone())), request, next).await,
+            None => next.run(request).await,
+        }
+    };
+    match deadlines {
+        Some(deadlines) => with_deadline(deadlines, request, handler).await,
+        None => handler(request).await,
+    }
+}

@@ -1,0 +1,278 @@
+//! Records what the templates of a highstate learn from this host, and passes it to the agent for
+//! `saltern preview`.
+//!
+//! An answer is left out if it is sensitive, or if it may be wrong for another revision of the tree
+//! or the pillar. That is always safe, because a preview that misses an answer lists the host as
+//! unknown.
+
+use super::engine::{Engine, SOURCES, minion_options};
+use parking_lot::Mutex;
+use saltern_modules::{Args, FunctionResult, Invocation};
+use saltern_sls::data::unpack;
+use saltern_sls::secrets::{Secrets, scalar_texts};
+use saltern_wire::catalog::{self, Flag, Runner};
+use saltern_wire::limits::TEMPLATE_ANSWERS_BYTES_MAX;
+use saltern_wire::pillar::Pillar;
+use saltern_wire::rollback::AT_KEYWORD;
+use saltern_wire::session::Call;
+use saltern_wire::template_answers::{CallDigest, TemplateAnswers, is_public_option};
+use saltern_wire::value::check_depth;
+use saltern_wire::{Map, Value, encode};
+use serde_json::json;
+use std::cell::{Cell, OnceCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Weak;
+use std::sync::Arc;
+
+/// The option that turns the recording off if it is `false`.
+const OPTION: &str = "record_template_answers";
+
+/// The maximum number of calls that a run remembers. No more fit into a record.
+const ENTRIES_MAX: usize = 2048;
+
+/// The maximum size of one option, or of one call with its answer, in bytes of JSON. It keeps one
+/// value from taking the room of all others.
+const ENTRY_BYTES_MAX: usize = TEMPLATE_ANSWERS_BYTES_MAX / 4;
+
+/// The part of an engine that records answers.
+#[derive(Default)]
+pub(super) struct AnswerRecorder {
+    /// The recording of the run, which its parallel states share. Only a highstate has one.
+    pub recording: OnceCell<Arc<Mutex<Recording>>>,
+    /// The number of times that functions have used the tree, the pillar or stock Salt.
+    dependencies: Cell<u64>,
+    /// Whether a function is running for a template.
+    is_in_call: Cell<bool>,
+}
+
+/// Everything that the templates of one run have learned from the host.
+#[derive(Default)]
+pub(super) struct Recording {
+    /// Each call with its answer, or `None` if the call has no answer that can be reused.
+    calls: BTreeMap<CallDigest, Option<(Invocation, Value)>>,
+    /// The names of the options that templates have read.
+    options: BTreeSet<String>,
+    /// The values of a pillar that may hold decrypted ones, which the minion cannot tell apart.
+    confidential: Secrets,
+}
+
+impl AnswerRecorder {
+    /// Notes that the running function depends on the tree, the pillar or stock Salt.
+    pub(super) fn note_dependency(&self) {
+        self.dependencies.set(self.dependencies.get() + 1);
+    }
+
+    /// Keeps the values of `pillar` out of the record, if it is confidential.
+    pub(super) fn note_pillar(&self, pillar: &Pillar) {
+        if let Some(recording) = self.recording.get().filter(|_| pillar.is_confidential) {
+            recording.lock().confidential.hide(scalar_texts(&unpack(&pillar.data)));
+        }
+    }
+}
+
+/// Calls `run`, which performs a template's `call`, and records its result.
+pub(super) fn record_call(
+    call: &Invocation,
+    run: impl FnOnce() -> FunctionResult,
+) -> FunctionResult {
+    let Some(run_context) = SOURCES.with_borrow(Weak::upgrade) else { return run() };
+    let recorder = &run_context.answers;
+    let Some(recording) = recorder.recording.get() else { return run() };
+
+    let dependencies = recorder.dependencies.get();
+    let was_in_call = recorder.is_in_call.replace(true);
+    let result = run();
+    recorder.is_in_call.set(was_in_call);
+
+    let is_reusable = recorder.dependencies.get() == dependencies
+        && catalog::runner_of(&call.function) == Some(Runner::Module)
+        && !catalog::has(&call.function, Flag::RevealsSecrets)
+        && !call.function.starts_with("shadow.");
+    let answer = result.as_ref().ok().filter(|_| is_reusable);
+    recording.lock().add_call(call, answer.map(|returned| &returned.value));
+    result
+}
+
+/// Records that a template has read the option `name`. An option that an execution function reads
+/// for its own use does not count.
+pub(super) fn record_option(name: &str) {
+    if let Some(run_context) = SOURCES.with_borrow(Weak::upgrade)
+        && let Some(recording) = run_context.answers.recording.get()
+        && !run_context.answers.is_in_call.get()
+        && run_context.settings.options.contains_key(name)
+    {
+        recording.lock().options.insert(name.into());
+    }
+}
+
+impl Recording {
+    /// Adds `call` with its `answer`. A call that gets two different answers keeps neither.
+    fn add_call(&mut self, call: &Invocation, answer: Option<&Value>) {
+        let digest = CallDigest::of(call);
+        if let Some(earlier) = self.calls.get_mut(&digest) {
+            earlier.take_if(|(_, value)| Some(&*value) != answer);
+        } else if self.calls.len() < ENTRIES_MAX {
+            let answer = answer.filter(|value| is_small(&json!([call, value])));
+            self.calls.insert(digest, answer.map(|value| (call.clone(), value.clone())));
+        }
+    }
+
+    /// Builds the record of a minion with `options`. It contains none of the `secrets`, which by
+    /// now include all values that the run has derived from them.
+    fn into_answers(self, options: Map, secrets: &Secrets) -> TemplateAnswers {
+        let has_secret =
+            |value: &Value| contains(value, secrets) || contains(value, &self.confidential);
+
+        let mut answers = TemplateAnswers { options, ..TemplateAnswers::default() };
+        answers.withhold_options(|name, value| {
+            let is_shared =
+                is_public_option(name) || (self.options.contains(name) && !has_secret(value));
+            !is_shared || !is_small(value)
+        });
+
+        // Encoding each answer as a record of its own gives an upper bound of its size.
+        let empty_bytes = encode(&TemplateAnswers::default()).len();
+        let mut candidates = Vec::new();
+        for (digest, answer) in self.calls {
+            let Some((call, value)) = answer else { continue };
+            if !has_secret(&json!([call.arguments, call.keywords, value])) {
+                let calls = [(digest, value)].into();
+                let alone = TemplateAnswers { calls, ..TemplateAnswers::default() };
+                candidates.push((encode(&alone).len() - empty_bytes + 1, alone.calls));
+            }
+        }
+
+        // If not all of them fit, the largest are left out.
+        candidates.sort_by_key(|(bytes, _)| *bytes);
+        let mut total_bytes = encode(&answers).len();
+        for (bytes, calls) in candidates {
+            total_bytes += bytes;
+            if total_bytes <= TEMPLATE_ANSWERS_BYTES_MAX {
+                answers.calls.extend(calls);
+            }
+        }
+        answers
+    }
+}
+
+/// Returns whether `value` contains one of `secrets`, in any encoding that masking knows.
+fn contains(value: &Value, secrets: &Secrets) -> bool {
+    let mut masked = value.clone();
+    secrets.mask_json(&mut masked);
+    masked != *value
+}
+
+/// Returns whether `value` is small and shallow enough to be recorded.
+fn is_small(value: &Value) -> bool {
+    check_depth([value]).is_ok() && value.to_string().len() <= ENTRY_BYTES_MAX
+}
+
+impl Engine {
+    /// Starts to record if `state.<verb>` with `args` is the host's ordinary highstate, or a dry
+    /// run of it. The record of any other run would lack answers that a preview needs.
+    pub(super) fn start_recording_answers(&self, verb: &str, args: &Args) {
+        let run_context = &self.run_context;
+        let is_modified = ["mods", "pillar", "exclude", "whitelist", AT_KEYWORD]
+            .iter()
+            .any(|name| args.non_empty(name).is_some());
+        let has_own_environments = ["saltenv", "pillarenv"].iter().all(|name| {
+            run_context.option(name) == *run_context.settings.options.get(*name).unwrap_or_default()
+        });
+
+        if matches!(verb, "apply" | "highstate" | "test" | "plan" | "apply_plan" | "deploy")
+            && !is_modified
+            && has_own_environments
+            && !run_context.is_mocked.get()
+        {
+            run_context.answers.recording.get_or_init(Arc::default);
+            if let Some(pillar) = &*run_context.master_pillar.borrow() {
+                run_context.answers.note_pillar(pillar);
+            }
+        }
+    }
+
+    /// Passes the record of a finished highstate to the agent, which reports it if it has changed.
+    /// A failure does not affect the run, and the next highstate tries again.
+    pub(super) fn report_answers(&self) {
+        let run_context = &self.run_context;
+        let Some(recording) = run_context.answers.recording.get() else { return };
+        let Some(masters) = &run_context.templates.masters else { return };
+        let context = &self.host.context;
+        let is_remote = run_context.remote.is_some();
+        if self.host.is_stopped() || (!is_remote && context.job.is_none()) {
+            return;
+        }
+
+        // A record without answers is reported too, so that it replaces the earlier one.
+        let is_recorded = is_remote && run_context.option(OPTION) != false;
+        let recording =
+            if is_recorded { std::mem::take(&mut *recording.lock()) } else { Recording::default() };
+
+        // A preview predicts a job, even if this run is a `salt-call`.
+        let mut options = minion_options(context, &run_context.settings, &self.data_dir, is_remote);
+        options.insert("__cli".into(), "salt-minion".into());
+
+        let mut answers = recording.into_answers(options, &run_context.secrets);
+        answers.has_bridge = run_context.settings.salt.bridge;
+        if let Err(reason) = masters.send_and_wait(Call::TemplateAnswers(Box::new(answers))) {
+            tracing::debug!(reason, "cannot report this host's answers to templates");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn command(line: &str) -> Invocation {
+        Invocation {
+            function: "cmd.run".into(),
+            arguments: vec![line.into()],
+            keywords: Map::new(),
+        }
+    }
+
+    #[test]
+    fn a_call_with_two_different_answers_has_none() {
+        let mut recording = Recording::default();
+        for (line, answer) in [("same", 1), ("other", 1), ("same", 1), ("other", 2), ("other", 1)] {
+            recording.add_call(&command(line), Some(&json!(answer)));
+        }
+
+        let answers = recording.into_answers(Map::new(), &Secrets::default());
+
+        assert_eq!(answers.calls, [(CallDigest::of(&command("same")), json!(1))].into());
+    }
+
+    #[test]
+    fn secrets_are_left_out_of_arguments_answers_and_options() {
+        let mut recording = Recording::default();
+        recording.add_call(&command("login open-sesame"), Some(&json!("welcome")));
+        recording.add_call(&command("plain"), Some(&json!({"stdout": "it is open-sesame"})));
+        recording.add_call(&command("base64"), Some(&json!("b3Blbi1zZXNhbWU=")));
+        recording.add_call(&command("nproc"), Some(&json!("2")));
+        recording.options.insert("password".into());
+        let secrets = Secrets::default();
+        secrets.hide(["open-sesame".to_owned()]);
+
+        let options = Map::from_iter([("password".into(), json!("open-sesame"))]);
+        let answers = recording.into_answers(options, &secrets);
+
+        assert_eq!(answers.values().collect::<Vec<_>>(), [&json!("2")]);
+        assert!(answers.withheld_options.contains("password"));
+    }
+
+    #[test]
+    fn the_largest_answers_are_left_out_until_the_record_fits() {
+        let mut recording = Recording::default();
+        for number in 0..600 {
+            recording.add_call(&command(&number.to_string()), Some(&json!("x".repeat(number))));
+        }
+
+        let answers = recording.into_answers(Map::new(), &Secrets::default());
+
+        answers.check().unwrap();
+        assert!(answers.answer(&command("300")).is_some());
+        assert!(answers.answer(&command("599")).is_none());
+    }
+}

@@ -1,0 +1,133 @@
+//! `saltern preview`: shows what merging a branch would change on every minion.
+//!
+//! `branch` reads the branch on this machine, a master compares it with the current revisions, and
+//! `report` prints the result.
+
+mod branch;
+mod checkout;
+mod report;
+
+use super::files::push::is_retryable;
+use super::target::TargetOptions;
+use super::{CliError, EXIT_MISSING, Session};
+use crate::output::Format;
+use crate::output::style::sanitize;
+use branch::BranchOptions;
+use report::Report;
+use saltern_client::ClientError;
+use saltern_wire::access::Role;
+use saltern_wire::api::branch::{PreviewEvent, PreviewReport, PreviewRequest};
+use saltern_wire::api::preview::PreviewProgress;
+use saltern_wire::api::{ApiError, ApiErrorCode, WhoAmI};
+
+/// The arguments of `saltern preview`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  saltern preview HEAD\n  \
+    saltern preview HEAD --states-dir salt --pillar-dir pillar --markdown\n  \
+    saltern preview ./salt 'web-*'\n\n\
+    Exits with 0 if the effect on every minion is known, with or without changes. Exits with 1 if \
+    the branch does not render or would not be published. Otherwise exits with 3 if the effect on \
+    a minion is unknown or uncertain.")]
+pub struct PreviewArguments {
+    #[command(flatten)]
+    branch: BranchOptions,
+    /// The minions to compare: a glob of minion ids, unless a target option selects another kind of
+    /// expression
+    #[arg(value_name = "TARGET", default_value = "*")]
+    expression: String,
+    /// Print Markdown that fits into a comment on a pull request
+    #[arg(long)]
+    markdown: bool,
+    /// Also exit with 1 if anything would change, for example to check a refactoring
+    #[arg(long)]
+    fail_on_change: bool,
+    #[command(flatten)]
+    target: TargetOptions,
+}
+
+/// Previews a branch, prints the result and returns the exit code.
+///
+/// Fails if the arguments are invalid, the branch cannot be read, or no master completes the
+/// preview.
+pub async fn run(arguments: PreviewArguments, session: &mut Session) -> Result<u8, CliError> {
+    if arguments.markdown && session.screen.format() != Format::Nested {
+        let message = "--markdown cannot be combined with --output; remove one of them";
+        return Err(CliError::Usage(message.into()));
+    }
+    let target = arguments.target.target(arguments.expression)?;
+    if arguments.markdown {
+        let caller: WhoAmI = session.client.get("/v1/whoami", "").await?.value;
+        if caller.grant.role == Role::Admin {
+            session.screen.warn(
+                "an admin's preview can contain plain pillar values and the output of commands; \
+                 read it before you post it, or use a viewer's token",
+            )?;
+        }
+    }
+
+    let mut notices = Vec::new();
+    let (request, origin) = arguments.branch.to_request(target, &mut notices, session).await?;
+
+    // A preview changes nothing, so the next master can simply start it again.
+    let mut outcome = ask(&request, session).await;
+    for _ in 1..session.client.server_count() {
+        if !outcome.as_ref().is_err_and(is_retryable) {
+            break;
+        }
+        session.client.skip_current_server();
+        outcome = ask(&request, session).await;
+    }
+    session.screen.progress("")?;
+
+    // A master's refusal can quote the name of a file in the branch.
+    if let Err(CliError::Client(ClientError::Refused { failure })) = &mut outcome {
+        failure.message = sanitize(&failure.message);
+    }
+
+    let mut report = Report { origin, result: outcome? };
+    report.result.effect.notices.extend(notices);
+    if arguments.markdown {
+        session.screen.write_data(&report.markdown())?;
+    } else {
+        session.screen.show(&report)?;
+    }
+    Ok(exit_code(&report.result, arguments.fail_on_change))
+}
+
+/// Sends `request` to the current master, shows its progress and returns its result.
+async fn ask(request: &PreviewRequest, session: &mut Session) -> Result<PreviewReport, CliError> {
+    let server = session.client.server();
+    session.screen.progress(&format!("sending the branch to {server}"))?;
+    let mut events = session.client.query_events("/v1/preview", request).await?;
+
+    loop {
+        let event = events.next().await.map_err(|error| ClientError::Refused {
+            failure: ApiError::new(ApiErrorCode::Busy, format!("{error}; try again")),
+        })?;
+        let event = serde_json::from_str(&event.data).map_err(|error| ClientError::Malformed {
+            server: server.clone(),
+            cause: error.to_string(),
+        })?;
+
+        match event {
+            PreviewEvent::Progress(PreviewProgress { done, total }) => {
+                session.screen.progress(&format!("compared {done} of {total} minions"))?;
+            }
+            PreviewEvent::Done(answer) => return session.unwrap_response(*answer),
+            PreviewEvent::Error(failure) => return Err(ClientError::Refused { failure }.into()),
+        }
+    }
+}
+
+/// Returns the exit code for `report`. An unknown minion counts like one that did not return.
+fn exit_code(report: &PreviewReport, fail_on_change: bool) -> u8 {
+    let effect = &report.effect;
+    let is_broken = !report.refusals.is_empty() || !effect.failed.is_empty();
+    if is_broken || (fail_on_change && !effect.changed.is_empty()) {
+        1
+    } else if effect.unknown.is_empty() && effect.uncertain.is_empty() {
+        0
+    } else {
+        EXIT_MISSING
+    }
+}
