@@ -98,6 +98,11 @@ impl Figure {
         Self { peer: Some(peer), ratio, ..self }
     }
 
+    /// Compares the measurement with `limit`. For another product, its ratio is compared.
+    pub fn with_goal(self, side: LimitKind, limit: f64) -> Self {
+        Self { aim: Some(Goal::new(side, limit, self.ratio.unwrap_or(self.value))), ..self }
+    }
+
     /// Creates a measurement of a duration, in seconds.
     pub fn seconds(name: impl Into<String>, value: Duration) -> Self {
         Self::new(name, value.as_secs_f64(), "s")

@@ -11,6 +11,7 @@
 //!   automation ── `ops/bench automation`: the reactor, schedules, orchestrations and more
 //!   ssh    ── `ops/bench ssh`: a host without an agent
 //!   api    ── `ops/bench api`: requests through salt-api
+//!   outside ── `ops/bench highstate`, `writes`, `history` and `preview`: as users see a cluster
 //! ```
 //!
 //! Every figure is measured in the current run and printed with the machine's load average. The
@@ -23,6 +24,7 @@ pub mod fleet;
 pub mod gaps;
 pub mod idle;
 pub mod links;
+pub mod outside;
 pub mod peer;
 mod processes;
 pub mod raft;
@@ -76,6 +78,14 @@ pub enum Benchmark {
     Ssh(ssh::Arguments),
     /// The rate and latency of test.ping requests through salt-api
     Api(api::Arguments),
+    /// What a highstate without changes costs the masters for each host
+    Highstate(outside::highstate::Arguments),
+    /// The rate and latency of small writes through the API; needs wrk
+    Writes(outside::writes::Arguments),
+    /// Lists of jobs while a million returns are stored
+    History(outside::history::Arguments),
+    /// The preview of a one-line change for 10,000 hosts
+    Preview(outside::preview::Arguments),
 }
 
 /// The output format of measurements.
@@ -105,6 +115,10 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(Benchmark::Automation(arguments)) => return automation::run(arguments).await,
         Some(Benchmark::Ssh(arguments)) => return ssh::run(arguments).await,
         Some(Benchmark::Api(arguments)) => return api::run(arguments).await,
+        Some(Benchmark::Highstate(arguments)) => return outside::highstate::run(arguments).await,
+        Some(Benchmark::Writes(arguments)) => return outside::writes::run(arguments).await,
+        Some(Benchmark::History(arguments)) => return outside::history::run(arguments).await,
+        Some(Benchmark::Preview(arguments)) => return outside::preview::run(arguments).await,
         None => {}
     }
 

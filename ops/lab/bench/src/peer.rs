@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 /// The number of members in a cluster of another product, such as etcd.
 pub const MEMBERS: usize = 3;
 
-/// A running cluster of another product, such as etcd or NATS. Dropping this value stops it.
+/// A running cluster of another product, such as etcd. Dropping this value stops it.
 pub struct Peer {
     /// The product's name, as printed with its measurements.
     pub name: &'static str,

@@ -28,6 +28,11 @@ impl ThreadCounters {
         Self(threads.filter_map(|thread| read(&thread.ok()?)).collect())
     }
 
+    /// Takes the counters of the `newer` snapshot, and keeps those of threads that it lacks.
+    pub fn update(&mut self, newer: Self) {
+        self.0.extend(newer.0);
+    }
+
     /// Returns the CPU usage since the snapshot `before`, summed by thread name. Omits names whose
     /// threads did not run.
     pub fn since(&self, before: &Self) -> BTreeMap<String, Usage> {

@@ -319,7 +319,7 @@ async fn latency(cluster: &Cluster, arguments: &Arguments) -> anyhow::Result<[Fi
 
     let opened = Figure::new("event_to_job_ms", percentile(opened_ms, 50), "ms");
     let returned = Figure::new("event_to_return_ms", percentile(returned_ms, 50), "ms");
-    Ok([with_goal(opened, LimitKind::AtMost, 20.0), with_goal(returned, LimitKind::AtMost, 40.0)])
+    Ok([opened.with_goal(LimitKind::AtMost, 20.0), returned.with_goal(LimitKind::AtMost, 40.0)])
 }
 
 /// Measures how many jobs the reactor opens per second while clients send events as fast as they
@@ -343,7 +343,7 @@ async fn burst(cluster: &Cluster, arguments: &Arguments, dir: PathBuf) -> anyhow
     swarm.quit().await?;
 
     let figure = Figure::new("reactions_per_s", events as f64 / seconds, "jobs/s");
-    Ok(with_goal(figure, LimitKind::AtLeast, 1_000.0))
+    Ok(figure.with_goal(LimitKind::AtLeast, 1_000.0))
 }
 
 /// Kills the leader while a minion sends events. Counts the reactions that are lost and doubled,
@@ -382,9 +382,9 @@ async fn leader_killed(cluster: &mut Cluster) -> anyhow::Result<[Figure; 3]> {
     let doubled = opened_at.len() - tags.len();
     let pause = longest_gap(&opened_at).unwrap_or_default();
     Ok([
-        with_goal(Figure::new("killed_lost", lost as f64, "events"), LimitKind::AtMost, 0.0),
-        with_goal(Figure::new("killed_doubled", doubled as f64, "events"), LimitKind::AtMost, 0.0),
-        with_goal(Figure::seconds("killed_pause_s", pause), LimitKind::AtMost, 2.0),
+        Figure::new("killed_lost", lost as f64, "events").with_goal(LimitKind::AtMost, 0.0),
+        Figure::new("killed_doubled", doubled as f64, "events").with_goal(LimitKind::AtMost, 0.0),
+        Figure::seconds("killed_pause_s", pause).with_goal(LimitKind::AtMost, 2.0),
     ])
 }
 
@@ -418,7 +418,7 @@ async fn fleet_starts(arguments: &Arguments, dir: &Path, tree: &Path) -> anyhow:
 
     let figure = Figure::seconds("start_reactions_s", elapsed).with_minions(testbed.minions);
     testbed.swarm.quit().await?;
-    Ok(with_goal(figure, LimitKind::AtMost, 30.0))
+    Ok(figure.with_goal(LimitKind::AtMost, 30.0))
 }
 
 /// Runs the reaction file in `dir/tree` on stock Salt, and prints each measurement with the factor
@@ -441,7 +441,6 @@ fn compare_with_salt(
         let our_value = *ours.get(name).with_context(|| format!("{name} was not measured"))?;
 
         let (unit, ratio) = match name {
-            "reactions_per_s" => ("jobs/s", Some(our_value / value)),
             "event_to_job_ms" | "event_to_return_ms" => ("ms", Some(value / our_value)),
             _ => ("events", None),
         };
@@ -454,8 +453,4 @@ fn compare_with_salt(
 
     ensure!(output.status.success(), "ops/lab/bench/peers/salt exited with {}", output.status);
     Ok(())
-}
-
-fn with_goal(figure: Figure, side: LimitKind, limit: f64) -> Figure {
-    Figure { aim: Some(Goal::new(side, limit, figure.value)), ..figure }
 }

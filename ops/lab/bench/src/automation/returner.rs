@@ -1,6 +1,6 @@
 //! Measures how fast the returner `pgjsonb` writes events into a real PostgreSQL server.
 
-use super::{Arguments, push_config, send_events, with_goal};
+use super::{Arguments, push_config, send_events};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::FLEET_TIMEOUT;
 use anyhow::{Context, ensure};
@@ -61,7 +61,7 @@ pub(super) async fn throughput(
 
     let ours = Figure::new("returner_events_per_s", rate, "events/s");
     let limit = Figure::new("raw_insert_rows_per_s", raw_insert_rate(&postgres, events)?, "rows/s");
-    Ok([with_goal(ours, LimitKind::AtLeast, 5_000.0), limit.of_peer("postgresql", rate)])
+    Ok([ours.with_goal(LimitKind::AtLeast, 5_000.0), limit.of_peer("postgresql", rate)])
 }
 
 /// Copies the first `rows` events into a second table of the same form, and returns the number of

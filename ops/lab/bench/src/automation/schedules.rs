@@ -1,6 +1,6 @@
 //! Measures how late the cluster's scheduled jobs are, and what idle schedules cost.
 
-use super::{Arguments, MINION, Observer, push_config, with_goal};
+use super::{Arguments, MINION, Observer, push_config};
 use crate::figure::{Figure, LimitKind};
 use crate::fleet::testbed::FLEET_TIMEOUT;
 use crate::idle::SETTLE_TIME;
@@ -47,7 +47,7 @@ pub(super) async fn lateness(cluster: &Cluster, arguments: &Arguments) -> anyhow
     }
 
     let figure = Figure::new("schedule_late_p99_ms", percentile(late_ms, 99), "ms");
-    Ok(with_goal(figure, LimitKind::AtMost, 50.0))
+    Ok(figure.with_goal(LimitKind::AtMost, 50.0))
 }
 
 /// Defines schedules of which none is due for hours. Measures the CPU usage of the busiest master,
@@ -81,7 +81,7 @@ pub(super) async fn idle(cluster: &Cluster, arguments: &Arguments) -> anyhow::Re
     // Even without schedules, an idle cluster writes one entry a minute.
     let cpu = Figure::new("idle_schedules_cpu_percent", percent, "%");
     let log = Figure::new("idle_schedules_log_entries", entries as f64, "entries");
-    Ok([with_goal(cpu, LimitKind::AtMost, 1.0), with_goal(log, LimitKind::AtMost, 1.0)])
+    Ok([cpu.with_goal(LimitKind::AtMost, 1.0), log.with_goal(LimitKind::AtMost, 1.0)])
 }
 
 /// Returns the index of the last log entry that the first master has applied.

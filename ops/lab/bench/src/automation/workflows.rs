@@ -1,6 +1,6 @@
 //! Measures how long an orchestration of ten steps takes, and how soon a rollout stops.
 
-use super::{Arguments, Observer, push_tree, with_goal};
+use super::{Arguments, Observer, push_tree};
 use crate::figure::{Figure, Goal, LimitKind};
 use crate::fleet::testbed::FLEET_TIMEOUT;
 use crate::peer;
@@ -67,7 +67,7 @@ pub(super) fn orchestration(
 
     // The first round starts the process that renders templates, and does not count.
     let figure = Figure::new(TEN_STEPS, percentile(times_ms.split_off(1), 50), "ms");
-    Ok(with_goal(figure, LimitKind::AtMost, 300.0))
+    Ok(figure.with_goal(LimitKind::AtMost, 300.0))
 }
 
 /// Runs the orchestration in `dir/tree` on stock Salt, and compares its duration with `ours_ms`.
@@ -126,7 +126,7 @@ pub(super) async fn rollout(
     }
 
     let figure = Figure::new("failure_to_stop_max_ms", longest_ms, "ms");
-    Ok(with_goal(figure, LimitKind::AtMost, 1_000.0))
+    Ok(figure.with_goal(LimitKind::AtMost, 1_000.0))
 }
 
 /// Pushes `dir/tree` as the state tree, with `text` in its only file `name`.

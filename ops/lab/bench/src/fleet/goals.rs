@@ -53,12 +53,8 @@ const LIMITS: [Limit; 26] = [
 ];
 
 /// The factor by which Saltern should outperform stock Salt, by the name of the measurement.
-const RATIOS: [(&str, f64); 4] = [
-    ("cli_ping_25_ms", 20.0),
-    ("returns_acked_per_s", 100.0),
-    ("minion_rss_mib", 6.0),
-    ("stock_apply_cpu_ms", 10.0),
-];
+const RATIOS: [(&str, f64); 3] =
+    [("cli_ping_25_ms", 20.0), ("minion_rss_mib", 6.0), ("stock_apply_cpu_ms", 10.0)];
 
 /// Returns `figure` with its performance goal attached, if a goal applies to its number of minions.
 /// A measurement of another product is judged by its ratio to Saltern.

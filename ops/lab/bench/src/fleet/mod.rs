@@ -29,7 +29,7 @@ mod small;
 mod statistics;
 mod stock;
 pub(crate) mod testbed;
-mod work;
+pub(crate) mod work;
 
 use super::Output;
 use super::figure::Figure;

@@ -25,14 +25,13 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &SalternResults) -> anyh
         };
 
         // The suffix of the name gives the unit.
-        let units = [("_per_s", "returns/s"), ("_ms", "ms"), ("_mib", "MiB"), ("_s", "s")];
+        let units = [("_ms", "ms"), ("_mib", "MiB"), ("_s", "s")];
         let unit = units
             .into_iter()
             .find(|(ending, _)| name.ends_with(ending))
             .map_or("minions", |(_, unit)| unit);
 
-        // Higher is better for a rate, and lower is better for times and sizes. Counts of minions
-        // and values of zero get no factor.
+        // Lower is better for times and sizes. Counts of minions and values of zero get no factor.
         let value: f64 = value.parse()?;
         let our_value = ours
             .get(name)
@@ -40,10 +39,7 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &SalternResults) -> anyh
             .filter(|our_value| *our_value > 0.0 && value > 0.0 && unit != "minions");
         let mut figure = Figure::new(name, value, unit).with_minions(minions.parse()?);
         figure.peer = Some("salt");
-        figure.ratio =
-            our_value.map(
-                |our_value| if unit == "returns/s" { our_value / value } else { value / our_value },
-            );
+        figure.ratio = our_value.map(|our_value| value / our_value);
         goals::with_goal(figure).print(arguments.output);
     }
 

@@ -85,8 +85,8 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Salter
 
     // Measure the throughput of returns, a minion's start, and a job while a master is frozen.
     eprintln!("… returns of {MINIONS} minions");
-    let took =
-        work::submit_and_wait(&cluster, &clock, &jobs::for_all("test.ping", &[]), JOBS).await?;
+    let pings = vec![jobs::for_all("test.ping", &[]); JOBS];
+    let took = work::submit_and_wait(&cluster, &clock, &pings).await?;
     record("returns_acked_per_s".into(), (JOBS * MINIONS) as f64 / took, "returns/s");
     record("minion_start_s".into(), measure_minion_start(&mut cluster, &clock).await?, "s");
     let (answering, took) = ping_with_frozen_master(&mut cluster, &clock).await?;

@@ -6,7 +6,7 @@
 //! minions sample.
 
 use super::small::resident_kib;
-use super::testbed::{MASTERS, Testbed};
+use super::testbed::{MASTERS, STATISTICS_OFF, Testbed};
 use super::{Arguments, goals};
 use crate::figure::Figure;
 use crate::raft::group::process_cpu_us;
@@ -22,9 +22,6 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-/// The line of a minion's configuration that turns statistics off.
-const STATISTICS_OFF: &str = "statistics: false\n";
 
 /// The time for which the masters are watched with and without statistics. It is twice the default
 /// interval of samples.

@@ -14,7 +14,7 @@ use saltern_wire::io::Clock;
 use saltern_wire::testing::swarm::SwarmStats;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The number of masters in the fleet benchmark.
@@ -23,6 +23,9 @@ pub const MASTERS: usize = 3;
 /// The longest wait for the fleet to reach an expected state. It is ten times what Saltern
 /// promises.
 pub const FLEET_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The line of a minion's configuration that turns statistics off.
+pub const STATISTICS_OFF: &str = "statistics: false\n";
 
 /// The number of new minions that are started per second. The rate is limited because each new
 /// minion costs the masters several log entries and two handshakes.
@@ -40,7 +43,27 @@ const SETTLED_POLLS: u32 = 5;
 /// The largest share of the minions, in percent, that one master may have in a balanced fleet.
 const SPREAD_PERCENT_MAX: usize = 42;
 
-/// Three running masters and a swarm (thousands of simulated minions in a few processes), on which
+/// The size, place and configuration of a testbed.
+pub struct Layout<'a> {
+    /// The number of masters.
+    pub masters: usize,
+    /// The number of simulated minions.
+    pub minions: usize,
+    /// The number of processes that run the minions, or `None` for as many as are needed.
+    pub workers: Option<usize>,
+    /// The rate at which the minions are started.
+    pub new_minions_per_second: usize,
+    /// The directory of the masters.
+    pub dir: &'a Path,
+    /// The directory of the minions.
+    pub swarm_dir: PathBuf,
+    /// Extra lines for every master's configuration.
+    pub master_extra: &'a str,
+    /// Extra lines for every minion's configuration.
+    pub minion_extra: &'a str,
+}
+
+/// The running masters and a swarm (thousands of simulated minions in a few processes), on which
 /// the fleet benchmark runs.
 pub struct Testbed {
     /// The masters.
@@ -72,27 +95,42 @@ pub struct MinionMove {
 }
 
 impl Testbed {
-    /// Starts the masters and the simulated minions in `dir`, accepts every minion key, and waits
-    /// until all minions are attached.
+    /// Starts the testbed of the fleet benchmark in `dir`, as [`Self::start`] describes.
+    pub async fn lay(arguments: &Arguments, dir: &Path) -> anyhow::Result<Self> {
+        let layout = Layout {
+            masters: MASTERS,
+            minions: arguments.minions(),
+            workers: arguments.workers,
+            new_minions_per_second: NEW_MINIONS_PER_SECOND,
+            dir,
+            swarm_dir: dir.join("swarm"),
+            master_extra: &arguments.extra,
+            minion_extra: &arguments.minion_extra,
+        };
+        Self::start(layout).await
+    }
+
+    /// Starts the masters and the simulated minions, accepts every minion key, and waits until
+    /// all minions are attached.
     ///
     /// Fails if a process cannot be started or the minions do not attach in time.
-    pub async fn lay(arguments: &Arguments, dir: &Path) -> anyhow::Result<Self> {
-        let minions = arguments.minions();
+    pub async fn start(layout: Layout<'_>) -> anyhow::Result<Self> {
+        let minions = layout.minions;
         let plan = FleetPlan {
-            masters: MASTERS,
-            dir: dir.to_path_buf(),
+            masters: layout.masters,
+            dir: layout.dir.to_path_buf(),
             // All minions connect from one address, and all may end up on one master.
             master_extra: format!(
                 "connections_per_address_max: {}\n{}",
                 minions * 4,
-                arguments.extra
+                layout.master_extra
             ),
             ..FleetPlan::default()
         };
 
         let mut cluster =
             Cluster::bring_up_masters(plan, &mut |progress| eprintln!("… {progress}")).await?;
-        cluster.wait_for_voters(MASTERS).await?;
+        cluster.wait_for_voters(layout.masters).await?;
         let masters_alone_kib = memory_kib(&cluster);
 
         // Describe the swarm, the program that runs all simulated minions.
@@ -101,16 +139,16 @@ impl Testbed {
         let swarm_plan = SwarmPlan {
             program: fleet.binaries().swarm.clone(),
             count: minions,
-            workers: arguments.workers,
-            dir: dir.join("swarm"),
+            workers: layout.workers,
+            dir: layout.swarm_dir,
             masters: fleet
                 .masters
                 .iter()
                 .map(|master| format!("{}:{port}", master.address))
                 .collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
-            extra: minion_config(&arguments.minion_extra),
-            per_second: NEW_MINIONS_PER_SECOND,
+            extra: minion_config(layout.minion_extra),
+            per_second: layout.new_minions_per_second,
         };
 
         // Start the minions gradually, and keep accepting their keys until all are attached.

@@ -358,7 +358,7 @@ pub async fn jobs_to_one(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     let count = if arguments.quick { JOBS_TO_ONE / 10 } else { JOBS_TO_ONE };
     let job = jobs::job(TargetKind::List, "web-1", "test.ping", &[]);
     let baseline = BurstBaseline::begin(testbed).await?;
-    let took = submit_and_wait(&testbed.cluster, &testbed.clock, &job, count).await?;
+    let took = submit_and_wait(&testbed.cluster, &testbed.clock, &vec![job; count]).await?;
     arguments.print_figure("jobs_per_s_one", count as f64 / took, "jobs/s", testbed.minions);
     baseline.print_cost(arguments, testbed, "jobs_to_one", count).await
 }
@@ -372,9 +372,8 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     let count = (returns / testbed.minions).clamp(2, JOBS_TO_ALL_MAX);
     eprintln!("… {count} jobs to all");
     let baseline = BurstBaseline::begin(testbed).await?;
-    let took =
-        submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count)
-            .await?;
+    let pings = vec![jobs::for_all("test.ping", &[]); count];
+    let took = submit_and_wait(&testbed.cluster, &testbed.clock, &pings).await?;
     arguments.print_figure("jobs_per_s_all", count as f64 / took, "jobs/s", testbed.minions);
 
     arguments.print_figure(
@@ -386,7 +385,7 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     baseline.print_cost(arguments, testbed, "jobs_to_all", count * testbed.minions).await
 }
 
-/// Submits `job` `count` times from concurrent clients, waits until no job is open, and returns the
+/// Submits all `requests` from concurrent clients, waits until no job is open, and returns the
 /// elapsed time in seconds.
 ///
 /// Fails if a submission fails, if jobs stay open too long, or if one of the last 100 jobs lacks a
@@ -394,20 +393,16 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
 pub async fn submit_and_wait(
     cluster: &Cluster,
     clock: &SystemClock,
-    job: &SubmitJobRequest,
-    count: usize,
+    requests: &[SubmitJobRequest],
 ) -> anyhow::Result<f64> {
     // Divide the jobs evenly among the clients, and the clients among the masters.
     let began = clock.monotonic();
     let mut submitters = JoinSet::new();
     for number in 0..SUBMITTERS {
-        let mut client = cluster.client(number % MASTERS);
-        let job = job.clone();
-
-        // The first `count % SUBMITTERS` clients submit one job more.
-        let share = (count + SUBMITTERS - 1 - number) / SUBMITTERS;
+        let mut client = cluster.client(number % cluster.fleet.masters.len());
+        let share: Vec<_> = requests.iter().skip(number).step_by(SUBMITTERS).cloned().collect();
         submitters.spawn(async move {
-            for _ in 0..share {
+            for job in share {
                 jobs::submit(&mut client, &job).await?;
             }
             anyhow::Ok(())
@@ -432,7 +427,8 @@ pub async fn submit_and_wait(
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
 
     // Check, outside the measured time, that the latest jobs have all their returns.
-    let page = client.get::<JobPage>("/v1/jobs", &format!("limit={}", count.min(100))).await?.value;
+    let query = format!("limit={}", requests.len().min(100));
+    let page = client.get::<JobPage>("/v1/jobs", &query).await?.value;
     for job in page.jobs {
         ensure!(
             job.returned == job.targeted,

@@ -199,7 +199,7 @@ pub fn process_cpu_us(process: u32) -> Option<f64> {
 }
 
 /// Returns the number of bytes that a process has written to disk, as the kernel counts them.
-fn written_by(process: u32) -> Option<f64> {
+pub(crate) fn written_by(process: u32) -> Option<f64> {
     let io = procfs::process::Process::new(process.cast_signed()).ok()?.io().ok()?;
     Some(io.write_bytes as f64)
 }

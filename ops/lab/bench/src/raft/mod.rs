@@ -2,10 +2,9 @@
 //! files and real disk syncs.
 //!
 //! ```text
-//!   disk_limit          ── the sync rate that the disk allows
-//!   group, member       ── the member processes, and requests to them
-//!   gaps, snapshot      ── leader changes and large snapshots
-//!   etcd, nats, writers ── the same writes on other products, with --peers
+//!   disk_limit     ── the sync rate that the disk allows
+//!   group, member  ── the member processes, and requests to them
+//!   gaps, snapshot ── leader changes and large snapshots
 //! ```
 //!
 //! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`). On a busy
@@ -15,26 +14,20 @@
 //! process, so that no client is measured. Measurements go to stdout, one JSON object per line, and
 //! progress goes to stderr.
 //!
-//! Only measurements from the current run are printed. A measurement of another product has that
-//! product's name in `peer`, and Saltern's value divided by the product's in `ratio`. All processes
-//! and directories are removed when the run ends.
+//! No other product can be driven in that way, so `ops/bench writes` makes the comparison with
+//! etcd. All processes and directories are removed when the run ends.
 
 pub mod disk_limit;
-pub mod etcd;
 pub mod gaps;
 pub mod group;
 pub mod member;
-pub mod nats;
 pub mod snapshot;
-mod writers;
 
 use super::Output;
 use super::figure::Figure;
-use etcd::Etcd;
 use gaps::LeaderChange;
 use group::{MEMBERS, REQUEST_TIMEOUT, RaftGroup};
 use member::MemberResponse;
-use nats::Nats;
 use saltern_lab::relay::Distances;
 use saltern_pubsub::clock::SystemClock;
 use serde_json::json;
@@ -43,9 +36,6 @@ use std::time::Duration;
 
 /// The size of a write's payload, in bytes.
 const PAYLOAD_BYTES: f64 = 256.0;
-
-/// The number of concurrent writers at which etcd's own load generator is run as well.
-const ETCD_CHECK_PERF_WRITERS: u32 = 256;
 
 /// The number of concurrent writers at which write amplification is measured.
 const WRITE_AMPLIFICATION_WRITERS: u32 = 256;
@@ -121,9 +111,6 @@ pub struct Arguments {
     /// Size of the large replicated state, in MiB
     #[arg(long, value_parser = clap::value_parser!(u64).range(16..=65_536))]
     pub mib: Option<u64>,
-    /// Also run the writes on etcd and NATS, if they are installed
-    #[arg(long)]
-    pub peers: bool,
     /// Parent of the members' data directories, which selects the disk to measure
     #[arg(long)]
     pub dir: Option<PathBuf>,
@@ -163,12 +150,10 @@ impl Arguments {
     }
 }
 
-/// One run of the Raft benchmark: its arguments, and the other products that it compares with.
+/// One run of the Raft benchmark.
 struct RaftBenchmark<'a> {
     arguments: &'a Arguments,
     clock: SystemClock,
-    etcd: Option<Etcd>,
-    nats: Option<Nats>,
 }
 
 /// Takes the selected Raft measurements and prints each as soon as it is known.
@@ -176,12 +161,7 @@ struct RaftBenchmark<'a> {
 /// Fails if a cluster cannot be started, or a member reports an error or does not respond in time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
-    let mut benchmark =
-        RaftBenchmark { arguments, clock: SystemClock::new(), etcd: None, nats: None };
-    if arguments.peers && arguments.wants(Part::Writes) {
-        benchmark.etcd = Etcd::start(dir.path()).await?;
-        benchmark.nats = Nats::start(dir.path()).await?;
-    }
+    let benchmark = RaftBenchmark { arguments, clock: SystemClock::new() };
 
     // All measurements without network latency share one Raft group.
     let local_parts =
@@ -191,8 +171,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         benchmark.measure_local(&mut group).await?;
     }
 
-    // Stop etcd and NATS. Each remaining measurement starts its own group.
-    (benchmark.etcd, benchmark.nats) = (None, None);
+    // Each remaining measurement starts its own group.
     if arguments.wants(Part::Geo) {
         // The `geo` timing profile has Raft timeouts for masters that are far apart.
         let extra = format!("profile: geo\n{}", arguments.extra);
@@ -212,19 +191,6 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 impl RaftBenchmark<'_> {
     fn print_figure(&self, name: impl Into<String>, value: f64, unit: &'static str) {
         Figure::new(name, value, unit).print(self.arguments.output);
-    }
-
-    /// Prints the measurement `value` of the other product `peer`, with its ratio to Saltern's
-    /// value `ours`.
-    fn print_peer_figure(
-        &self,
-        peer: &'static str,
-        name: impl Into<String>,
-        value: f64,
-        ours: f64,
-        unit: &'static str,
-    ) {
-        Figure::new(name, value, unit).of_peer(peer, ours).print(self.arguments.output);
     }
 
     /// Takes the selected measurements that run without simulated latency between the members.
@@ -275,7 +241,7 @@ impl RaftBenchmark<'_> {
     }
 
     /// Measures the disk's sync rate, and then single-entry writes for each number of concurrent
-    /// writers. Repeats the writes on etcd and NATS if they are running.
+    /// writers.
     async fn measure_writes(&self, group: &RaftGroup) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
         let dir = self.arguments.dir();
@@ -310,32 +276,10 @@ impl RaftBenchmark<'_> {
                 "switches",
             );
 
-            // Compare with the disk's limit and with the other products.
+            // Compare with the disk's limit.
             if writers == 1 {
-                self.print_peer_figure("fdatasync", &name, syncs_per_s, rate, "syncs/s");
-            }
-            if let Some(nats) = &self.nats {
-                eprintln!("… the same on NATS");
-                let peer_rate =
-                    nats.publish(writers, self.arguments.write_duration(), &self.clock).await?;
-                self.print_peer_figure(nats.name(), &name, peer_rate, rate, "writes/s");
-            }
-
-            let Some(etcd) = &self.etcd else { continue };
-            eprintln!("… the same on etcd");
-            let peer_rate = etcd
-                .measure_gateway_writes(writers, self.arguments.write_duration(), &self.clock)
-                .await?;
-            self.print_peer_figure(etcd::NAME, &name, peer_rate, rate, "writes/s");
-
-            if writers == ETCD_CHECK_PERF_WRITERS && !self.arguments.quick {
-                self.print_peer_figure(
-                    etcd::CHECK_PERF_NAME,
-                    &name,
-                    etcd.check_perf().await?,
-                    rate,
-                    "writes/s",
-                );
+                let limit = Figure::new(name, syncs_per_s, "syncs/s");
+                limit.of_peer("fdatasync", rate).print(self.arguments.output);
             }
         }
 
