@@ -275,6 +275,7 @@ impl PermissionAttack<'_> {
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let delete_key = json!({"function": "key.delete", "arguments": [VICTIM]}).to_string();
         let destroy = json!({"destroy": [VICTIM]}).to_string();
+        let destroy_fields = format!("operation=destroy&names={VICTIM}");
         let mut revealing_requests = 0;
 
         // Fill the placeholders of each route so that the request refers to the victim.
@@ -286,7 +287,8 @@ impl PermissionAttack<'_> {
 
             // A request id that another form has used would be refused before any permission is.
             let request = format!("{:032}", self.results.count);
-            let form = format!("form_key={}&{query}&request={request}", restricted.form_key);
+            let fields = if route == "/ui/machines/change" { &destroy_fields } else { &query };
+            let form = format!("form_key={}&{fields}&request={request}", restricted.form_key);
             let body = if route.starts_with("/ui") { &form } else { &submit };
             let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
             let body = if route == "/v1/machines/operations" { &destroy } else { body };
