@@ -268,7 +268,8 @@ impl Scenario {
         self.shell.retry(&self.script("both HEAD web-4"))?;
         self.check("both HEAD", 3, &["1 change on 1 minion: web-4", "Unknown on 1 minion: web-5"])?;
 
-        self.run("saltern run -t 120 web-5 state.apply")?;
+        // This also applies the earlier merges, which the plan would otherwise show.
+        self.run("saltern run -t 120 '*' state.apply")?;
         self.shell.retry(&self.script("both HEAD"))?;
         assert_eq!(self.intended_in_preview("both HEAD")?, "4");
         self.run("merge")?;
