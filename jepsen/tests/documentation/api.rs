@@ -68,10 +68,18 @@ fn referenced_name(schema: &Value) -> Option<&str> {
     schema["$ref"].as_str()?.rsplit('/').next()
 }
 
+/// Describes a response envelope whose result has the type `value`.
+fn in_envelope(value: &str) -> String {
+    format!("{value}, in the [response envelope](#response-envelope)")
+}
+
 /// Returns the type of `schema` in words, with links to the named types.
 fn type_name(schema: &Value) -> String {
     if let Some(name) = referenced_name(schema) {
-        return format!("[{name}]({})", anchor(name));
+        return match name.strip_prefix(ENVELOPE_PREFIX) {
+            Some(value) => in_envelope(&format!("[{value}]({})", anchor(value))),
+            None => format!("[{name}]({})", anchor(name)),
+        };
     }
     if let Some(constant) = schema.get("const") {
         return format!("`{constant}`");
@@ -160,10 +168,7 @@ fn body_type(body: &Value, schemas: &Value) -> Option<String> {
     }
 
     Some(match referenced_name(schema).filter(|name| name.starts_with(ENVELOPE_PREFIX)) {
-        Some(envelope) => {
-            let value = type_name(&schemas[envelope]["properties"]["value"]);
-            format!("{value}, in the [response envelope](#response-envelope)")
-        }
+        Some(envelope) => in_envelope(&type_name(&schemas[envelope]["properties"]["value"])),
         None => type_name(schema),
     })
 }
