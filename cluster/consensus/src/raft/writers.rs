@@ -17,11 +17,11 @@ const WRITERS_MIN: usize = 4;
 /// The largest number of proposals that a batch waits for. More would save almost nothing.
 const WRITERS_MAX: usize = 128;
 
-/// The time without a new proposal that ends the wait. It is the resolution of the timers.
+/// The wait ends if no writer comes or goes for this long. It is the resolution of the timers.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The longest wait, as a multiple of [`PAUSE`].
-const PAUSES_MAX: u32 = 4;
+const PAUSES_MAX: u32 = 8;
 
 /// The count of the writers that wait for a result. It affects only when a batch begins.
 #[derive(Default)]
@@ -62,12 +62,15 @@ impl Writers {
         let mut previous = None;
         for _ in 0..PAUSES_MAX {
             let gathered = self.gathered.notified();
-            let count = queued();
-            if count.is_none_or(|count| count >= expected) || count == previous {
+            let Some(count) = queued().filter(|count| *count < expected) else { return };
+
+            // A busy master sends all of its responses before it reads the next requests, so
+            // writers that leave are progress too.
+            let progress = (count, self.current.load(Ordering::Relaxed));
+            if previous.replace(progress) == Some(progress) {
                 return;
             }
 
-            previous = count;
             let _ = tokio::time::timeout(PAUSE, gathered).await;
         }
     }
@@ -116,6 +119,19 @@ mod tests {
         }
 
         assert!(gathering.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_waits_while_the_previous_writers_take_their_results() {
+        let writers = Writers::default();
+        let answered = Vec::from_iter((1..=WRITERS_MIN).map(|queued| writers.enter(queued)));
+        let mut gathering = pin!(writers.gather(|| Some(0)));
+
+        for writer in answered {
+            assert!(gathering.as_mut().now_or_never().is_none());
+            drop(writer);
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]
