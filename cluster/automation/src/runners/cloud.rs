@@ -16,7 +16,7 @@ use saltern_wire::cloud::operation::{
 };
 use saltern_wire::cloud::{ENROL_WITHIN, MachineRequest, MachineSpec};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::Environment;
+use saltern_wire::files::{Environment, SaltUrl};
 use saltern_wire::{Map, MinionId, Value, cast};
 
 /// The maximum size of `vm_overrides`, in bytes of JSON. Each machine of the call gets a copy.
@@ -45,18 +45,18 @@ impl MapFileCall {
         }
 
         let url = arguments.text_or("path", "")?;
-        let Some(path) = url.strip_prefix("salt://") else {
+        let Some(SaltUrl { path, saltenv }) = SaltUrl::parse(&url) else {
             let advice = "publish the map in the state tree and give its salt:// URL, or run \
                           `saltern machine apply` with a local file";
             return Err(arguments.wrong("path", advice));
         };
-        let (path, saltenv) = match path.split_once("?saltenv=") {
-            Some((path, name)) => (path, Environment::new(name).map_err(invalid)?),
-            None => (path, arguments.parsed("saltenv")?.unwrap_or_default()),
+        let saltenv = match saltenv {
+            Some(name) => Environment::new(name).map_err(invalid)?,
+            None => arguments.parsed("saltenv")?.unwrap_or_default(),
         };
 
         Ok(Some(Self {
-            path: path.trim_start_matches('/').into(),
+            path: path.into(),
             saltenv,
             pillar: arguments.map("pillar")?,
             options: apply(&arguments, Vec::new())?,

@@ -13,7 +13,7 @@ use saltern_sls::pillar::RUNNER_FUNCTIONS;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::MASTER_ID;
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, SaltUrl, TreeKind};
 use saltern_wire::io::draw;
 use saltern_wire::{Map, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,16 +54,16 @@ impl FileReference {
     ///
     /// Fails if a `salt://` URL has an invalid query.
     pub(super) fn parse(name: &str) -> Result<Self, String> {
-        let Some(url) = name.strip_prefix("salt://") else {
+        let Some(url) = SaltUrl::parse(name) else {
             let path = name.strip_prefix(REACTOR_DIR).unwrap_or(name).trim_start_matches('/');
             let version = TreeVersion { tree: TreeKind::Reactor, ..TreeVersion::default() };
             return Ok(Self { name: name.into(), version, path: path.into() });
         };
 
-        let (path, environment) = url.split_once("?saltenv=").unwrap_or((url, "base"));
+        let environment = url.saltenv.unwrap_or("base");
         let environment = Environment::new(environment).map_err(|error| error.to_string())?;
         let version = TreeVersion { tree: TreeKind::Files, environment, commits: Vec::new() };
-        Ok(Self { name: name.into(), version, path: path.trim_start_matches('/').into() })
+        Ok(Self { name: name.into(), version, path: url.path.into() })
     }
 
     /// Returns the reference to the file at `path`, which this reference's glob has matched.

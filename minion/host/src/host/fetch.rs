@@ -8,6 +8,7 @@ use super::{Host, cannot, read};
 use crate::paths::{LastLink, Resolver};
 use crate::process::{self, Program};
 use crate::{ArgumentError, FunctionError};
+use saltern_wire::files::SaltUrl;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
@@ -35,24 +36,22 @@ pub enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Parses a URL or an absolute path. A `?saltenv=` in a `salt://` URL overrides `saltenv`. A
-    /// `|` at the start of its path is Salt's escape for unusual file names, and is dropped.
+    /// Parses a URL or an absolute path. A `?saltenv=` in a `salt://` URL overrides `saltenv`.
     ///
     /// Fails if the scheme is unsupported, a local path is relative, a `salt://` path contains
     /// `..`, or a remote URL contains a control character.
     pub fn parse(url: &'a str, saltenv: &'a str) -> Result<Self, ArgumentError> {
-        match url.split_once("://").filter(|_| !url.starts_with('/')).unwrap_or(("file", url)) {
-            ("salt", rest) => {
-                let (path, saltenv) = rest.split_once("?saltenv=").unwrap_or((rest, saltenv));
-                let path = path.trim_start_matches('|');
-                if path.split('/').any(|part| part == "..") {
-                    return Err(ArgumentError(format!(
-                        "invalid source {url}: the path could lead outside the file root; write \
-                         it without `..`"
-                    )));
-                }
-                Ok(Self::Tree { saltenv, path: path.trim_matches('/') })
+        if let Some(SaltUrl { path, saltenv: named }) = SaltUrl::parse(url) {
+            if path.split('/').any(|part| part == "..") {
+                return Err(ArgumentError(format!(
+                    "invalid source {url}: the path could lead outside the file root; write it \
+                     without `..`"
+                )));
             }
+            return Ok(Self::Tree { saltenv: named.unwrap_or(saltenv), path });
+        }
+
+        match url.split_once("://").filter(|_| !url.starts_with('/')).unwrap_or(("file", url)) {
             ("file", path) if path.starts_with('/') => Ok(Self::Local(path)),
             ("http" | "https" | "ftp", rest) if !rest.contains(char::is_control) => {
                 Ok(Self::Remote)

@@ -5,6 +5,7 @@ use super::{Packages, Pip, packages_from_json, packages_not_in, parse, version_o
 use crate::host::cannot;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
+use saltern_wire::files::SaltUrl;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -234,11 +235,9 @@ pub(crate) fn requirement_options(
     let dir = tempfile::Builder::new().permissions(private).tempdir().map_err(&failed)?;
     let mut options = Vec::new();
     for url in args.items("requirements")? {
-        let path = match url.strip_prefix("salt://") {
-            Some(path) => {
-                let (path, saltenv) =
-                    path.split_once("?saltenv=").unwrap_or((path, args.saltenv()));
-                copy_with_includes(host, path, saltenv, dir.path())?
+        let path = match SaltUrl::parse(&url) {
+            Some(SaltUrl { path, saltenv }) => {
+                copy_with_includes(host, path, saltenv.unwrap_or(args.saltenv()), dir.path())?
             }
             None => url.into(),
         };

@@ -17,6 +17,7 @@ use crate::data::{
 use crate::error::{Error, ErrorKind};
 use crate::matcher::parse_network;
 use saltern_wire::catalog;
+use saltern_wire::files::SaltUrl;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::TargetError;
 use std::net::IpAddr;
@@ -254,7 +255,7 @@ impl CallScope<'_> {
     /// Reads the file at `url`, as [`CallScope::read_file`] does. `environment` applies unless the
     /// URL names its own.
     fn read_path(&self, url: &str, environment: &str) -> Result<Option<Vec<u8>>> {
-        let Some(path) = url.strip_prefix("salt://") else {
+        let Some(SaltUrl { path, saltenv }) = SaltUrl::parse(url) else {
             let call = Invocation {
                 function: "file.read".into(),
                 arguments: vec![url.into()],
@@ -265,7 +266,7 @@ impl CallScope<'_> {
             return Ok(content.as_str().map(Vec::from));
         };
 
-        let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, environment));
+        let environment = saltenv.unwrap_or(environment);
         self.renderer.tree().read(environment, path).map_err(to_template_error)
     }
 }

@@ -3,6 +3,7 @@
 use super::scan;
 use saltern_sls::compile::State;
 use saltern_sls::{Error, Renderer, SourceLocation, Tree};
+use saltern_wire::files::SaltUrl;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -31,10 +32,9 @@ impl<'a> FileTemplate<'a> {
         // Read the sources that are in the state tree.
         let urls = ["source", "sources", "name"].map(|name| state.list(name)).concat();
         let mut templates = Vec::new();
-        for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
-            let (path, environment) =
-                url.split_once("?saltenv=").unwrap_or((url, state.environment()));
-            let mut paths = vec![path.trim_matches('/').to_owned()];
+        for url in urls.iter().filter_map(|url| SaltUrl::parse(url.as_str()?)) {
+            let environment = url.saltenv.unwrap_or(state.environment());
+            let mut paths = vec![url.path.to_owned()];
             if state.function == "recurse" {
                 let dir = format!("{}/", paths[0]);
                 paths = tree.list(environment)?;

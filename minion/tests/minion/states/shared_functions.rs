@@ -87,6 +87,7 @@ fn a_module_and_the_renderer_give_the_same_result() {
     let sandbox = sandbox();
     for (function, argument) in [
         ("cp.hash_file", "salt://web/map.jinja"),
+        ("cp.hash_file", "salt://|web/map.jinja"),
         ("grains.get", "kernel"),
         ("grains.get", "no:such"),
         ("grains.item", "kernel"),

@@ -18,10 +18,12 @@
 mod name;
 mod object;
 mod tree;
+mod url;
 
 pub use name::{Environment, TreeKind, check_name, entries_below, split_path};
 pub use object::{Commit, Object, ObjectHasher, ObjectId, ObjectKind};
 pub use tree::{Entry, EntryKind, Modes, Root, Tree};
+pub use url::SaltUrl;
 
 /// An error for a malformed name, path or git object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -9,14 +9,15 @@ use super::host::StateHost;
 use saltern_sls::compile::{State, affects_result};
 use saltern_sls::data::{Value, ValueKind, fnmatch, lookup_path, pack, pairs, python_str};
 use saltern_sls::{Error, Renderer};
-use saltern_wire::files::ObjectId;
+use saltern_wire::files::{ObjectId, SaltUrl};
 use std::collections::BTreeMap;
 use std::io;
 
 /// The prefix of an argument that gets its value only when its state runs.
 const SLOT: &str = "__slot__:";
 
-/// The data that one state reads, by a description such as its URL.
+/// The files, rendered templates and pillar values that one state reads when it runs. The key
+/// describes the input, for example by its URL.
 pub(super) type Inputs = BTreeMap<String, Input>;
 
 /// One piece of data that a state reads.
@@ -32,7 +33,7 @@ pub(super) enum Input {
     Broken(Error),
 }
 
-/// The target of a `salt://` URL.
+/// The location of a file or directory in the state tree.
 struct TreePath {
     environment: String,
     path: String,
@@ -304,13 +305,12 @@ impl Collector<'_> {
         }
     }
 
-    /// Returns the target of `url`, or `None` if it is not a `salt://` URL.
+    /// Returns the file or directory that `url` names, by default in the state's environment.
+    /// Returns `None` if it is not a `salt://` URL.
     fn parse(&self, url: &str) -> Option<TreePath> {
-        let rest = url.strip_prefix("salt://")?;
-        let (path, environment) =
-            rest.split_once("?saltenv=").unwrap_or((rest, self.state.environment()));
-        let path = normalize(path.trim_start_matches('|').trim_matches('/'));
-        Some(TreePath { environment: environment.into(), path })
+        let url = SaltUrl::parse(url)?;
+        let environment = url.saltenv.unwrap_or(self.state.environment());
+        Some(TreePath { environment: environment.into(), path: normalize(url.path) })
     }
 
     fn text(&self, argument: &str) -> Option<&str> {
