@@ -21,6 +21,7 @@ use saltern_wire::event::{Event, Origin};
 use saltern_wire::io::draw;
 use saltern_wire::job::Job;
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
+use saltern_wire::text::truncate_bytes;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, RequestId, Value};
 
@@ -271,12 +272,8 @@ fn key_of(event: &Event) -> Option<(MinionId, Fingerprint)> {
 }
 
 /// Returns the action that records a failure, with `message` cut to a bounded length.
-pub(crate) fn fail(mut message: String) -> Action {
-    if message.len() > MESSAGE_BYTES_MAX {
-        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
-        message.push('…');
-    }
-    Action::Fail(message)
+pub(crate) fn fail(message: impl AsRef<str>) -> Action {
+    Action::Fail(truncate_bytes(message.as_ref(), MESSAGE_BYTES_MAX))
 }
 
 /// Returns whether any of `actions` does more than record a failure.

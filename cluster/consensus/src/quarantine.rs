@@ -109,11 +109,7 @@ impl Quarantine {
 /// 2,000 bytes.
 pub fn sanitize_reason(text: &str) -> String {
     let mut reason = text.replace(['\n', '\r'], " ");
-    if reason.len() > CAUSE_BYTES_MAX {
-        let end =
-            (0..=CAUSE_BYTES_MAX).rev().find(|end| reason.is_char_boundary(*end)).unwrap_or(0);
-        reason.truncate(end);
-    }
+    reason.truncate(reason.floor_char_boundary(CAUSE_BYTES_MAX));
     reason
 }
 

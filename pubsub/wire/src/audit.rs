@@ -215,12 +215,15 @@ impl ChainVerifier {
 
 /// Truncates `text` to at most [`AUDIT_TEXT_BYTES_MAX`] bytes, at a character boundary.
 pub fn truncate_audit_text(text: &str) -> String {
-    let end = (0..=text.len().min(AUDIT_TEXT_BYTES_MAX))
-        .rev()
-        .find(|end| text.is_char_boundary(*end))
-        .unwrap_or(0);
-    text.get(..end).unwrap_or_default().to_owned()
+    text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)].to_owned()
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    crate::codec,
+    "wire-audit-entry" => AuditEntry,
+    "wire-audit-head" => AuditHead,
+);
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ use super::Transaction;
 use crate::error::StoreError;
 use crate::table::health;
 use saltern_wire::api::host::GrainChange;
+use saltern_wire::text::truncate_bytes;
 use saltern_wire::{LogicalTime, Map, Ordinal, Value};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -79,7 +80,7 @@ fn shorten(value: &Value) -> Value {
     if text.len() <= VALUE_BYTES_MAX {
         return value.clone();
     }
-    format!("{}…", &text[..text.floor_char_boundary(VALUE_BYTES_MAX)]).into()
+    truncate_bytes(&text, VALUE_BYTES_MAX).into()
 }
 
 /// Returns the position of the change to forget first: the oldest one of the grain that has the

@@ -9,7 +9,6 @@ use super::html::Path;
 use super::job_form::JobForm;
 use super::layout::{Freshness, Page, Tab};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::truncate;
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use crate::routes::{Api, saved_command};
@@ -20,7 +19,7 @@ use maud::{Markup, html};
 use saltern_wire::RequestId;
 use saltern_wire::access::Role;
 use saltern_wire::saved_command::{SaveCommandRequest, SavedCommand};
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use std::sync::Arc;
 
 /// The most characters of a call or a target that the list shows. The preview shows all of it.

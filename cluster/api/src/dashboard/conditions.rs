@@ -2,13 +2,13 @@
 //! runs, labels and shares in percent.
 
 use super::components::{Tone, badge, code, minion_path};
-use super::text::{NO_VALUE, truncate};
+use super::text::NO_VALUE;
 use maud::{Markup, html};
 use saltern_wire::api::Presence;
 use saltern_wire::api::host::{Condition, HostView, StateRun};
 use saltern_wire::api::statistics::{CheckStatus, DISK_WARNING_PERCENT, FailingCheck};
 use saltern_wire::pillar::Labels;
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::human;
 use saltern_wire::{LogicalTime, MinionId};
 

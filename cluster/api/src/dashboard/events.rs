@@ -7,7 +7,6 @@ use super::components::{event_link, glob_field, labelled, table, timestamp};
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use super::text::truncate;
 use crate::http::{HttpError, Operator, Query};
 use crate::routes::Api;
 use crate::routes::event_history::{self, HistoryQuery};
@@ -18,6 +17,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_wire::api::event::EventHistory;
 use saltern_wire::event::Cursor;
+use saltern_wire::text::truncate;
 use serde::Deserialize;
 use std::sync::Arc;
 

@@ -9,7 +9,6 @@ use super::html::Path;
 use super::job_filter::ListParameters;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::truncate;
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
@@ -28,7 +27,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::{human, human_millis};
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
 use serde::Deserialize;

@@ -3,9 +3,9 @@
 //! Strings appear without quotes, other scalars as Python prints them, and lists and maps as
 //! indented JSON. Long values are truncated.
 
-use super::text::truncate;
 use maud::{Markup, html};
 use saltern_wire::Value;
+use saltern_wire::text::truncate;
 
 /// The most characters of a value that a table cell shows.
 const PREVIEW_CHARS_MAX: usize = 2_000;

@@ -7,7 +7,7 @@ use super::components::{
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::{NO_VALUE, truncate};
+use super::text::NO_VALUE;
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::Api;
 use crate::routes::extract::{ClientRequestId, Fresh};
@@ -25,7 +25,7 @@ use saltern_wire::automation::rollout::{
 use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::freeze::name_some;
 use saltern_wire::io::draw;
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, RequestId};
 use serde::Deserialize;

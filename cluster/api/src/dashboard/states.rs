@@ -3,7 +3,6 @@
 use super::components::{Tone, badge, code, fact, job_path, result_link, timestamp_with_age};
 use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
-use super::text::truncate;
 use crate::http::{HttpError, Operator};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, changes};
@@ -15,7 +14,7 @@ use saltern_wire::access::Role;
 use saltern_wire::api::changes::{Drift, JobChanges, Leftover, StateStatus, StateSummary};
 use saltern_wire::api::grouping::parse_state_results;
 use saltern_wire::catalog::{self, Flag};
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use saltern_wire::{JobId, LEFT_OUT, LogicalTime, MinionId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;

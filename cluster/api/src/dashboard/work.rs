@@ -4,7 +4,6 @@ use super::components::{code, job_path, table, workflow_path};
 use super::conditions::age;
 use super::html::Path;
 use super::layout::Freshness;
-use super::text::truncate;
 use super::{jobs, orchestrations, rollouts};
 use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
@@ -20,7 +19,7 @@ use saltern_wire::api::{JobState, JobSummary};
 use saltern_wire::automation::orchestration::OrchestrationSummary;
 use saltern_wire::automation::rollout::{RolloutStatus, RolloutSummary};
 use saltern_wire::automation::workflow::WorkflowKind;
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate};
 use std::sync::Arc;
 
 /// The most entries of each kind that are shown. Their own lists have the others.
@@ -79,25 +78,27 @@ impl Work {
         })
     }
 
-    /// Describes the rollouts and orchestrations that wait for an operator.
-    pub(super) fn warnings(&self) -> Vec<Markup> {
+    /// Describes the rollouts and orchestrations that wait for an operator, each with its id.
+    pub(super) fn warnings(&self) -> Vec<(String, Markup)> {
         let mut warnings = Vec::new();
 
         for rollout in &self.rollouts {
             let path = workflow_path(WorkflowKind::Rollout, rollout.id);
             let link = html! { "Rollout " a href=(path) { (rollout.id) } };
+            let id = rollout.id.to_string();
             if rollout.needs_dismissal() {
                 let held = plural(rollout.held, "host");
-                warnings.push(html! { (link) " has ended, and still holds " (held) "." });
+                warnings.push((id, html! { (link) " has ended, and still holds " (held) "." }));
             } else if rollout.status == RolloutStatus::AwaitingApproval {
-                warnings.push(html! { (link) " is waiting for approval." });
+                warnings.push((id, html! { (link) " is waiting for approval." }));
             }
         }
 
         for summary in self.orchestrations.iter().filter(|summary| summary.blocked.is_some()) {
             let path = workflow_path(WorkflowKind::Orchestration, summary.jid);
             let link = html! { a href=(path) { (summary.jid) } };
-            warnings.push(html! { "Orchestration " (link) " is blocked." });
+            let id = summary.jid.to_string();
+            warnings.push((id, html! { "Orchestration " (link) " is blocked." }));
         }
         warnings
     }

@@ -96,7 +96,6 @@ impl ScheduleKind {
     }
 }
 
-#[async_trait::async_trait]
 impl Kind for ScheduleKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let schedule = &self.schedule;
@@ -303,7 +302,7 @@ pub(crate) async fn plan_run(
         if bytes <= reaction::STEP_BYTES_MAX {
             return action;
         }
-        fail("the run does not fit into a log entry; pass smaller arguments".into())
+        fail("the run does not fit into a log entry; pass smaller arguments")
     });
     let action = action.map(|action| (source, action)).ok_or(SkipReason::MaxRunning);
     Ok(Decision { cause, ..decision(id, occurrence, action) })

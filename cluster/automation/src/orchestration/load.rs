@@ -1,7 +1,7 @@
 //! Creates the leader's session of an orchestration, from its files or from the tables.
 
 use super::execution::{Execution, JournalEntry};
-use super::session::{COMMENT_CHARS_MAX, Session, Upload, cut};
+use super::session::{COMMENT_CHARS_MAX, Session, Upload};
 use super::states;
 use crate::context::{Blocked, Context};
 use crate::runners::OrchestrateCall;
@@ -13,6 +13,7 @@ use saltern_wire::access::Grant;
 use saltern_wire::automation::orchestration::{Ending, OrchestrationRequest, SealedPart, Wait};
 use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::text::truncate;
 
 /// The size of one stored part of the compiled states, in bytes.
 const PART_BYTES: usize = 128 * 1024;
@@ -153,5 +154,5 @@ fn options(stored: &StoredOrchestration) -> StateRunOptions {
 /// Returns the ending for `errors`, which a template can make as long as it likes.
 fn invalid(errors: &[String]) -> Ending {
     let errors = errors.iter().take(ERRORS_MAX);
-    Ending::Invalid(errors.map(|error| cut(error, 2 * COMMENT_CHARS_MAX)).collect())
+    Ending::Invalid(errors.map(|error| truncate(error, 2 * COMMENT_CHARS_MAX)).collect())
 }

@@ -29,6 +29,7 @@ use saltern_wire::automation::workflow::{Workflow, WorkflowChange};
 use saltern_wire::automation::{Automation, Step};
 use saltern_wire::event::Cursor;
 use saltern_wire::io::draw;
+use saltern_wire::text::truncate;
 use session::{Progress, Round, Session};
 use std::collections::BTreeSet;
 
@@ -73,7 +74,6 @@ impl OrchestrationKind {
     }
 }
 
-#[async_trait::async_trait]
 impl Kind for OrchestrationKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let tables = context.tables();
@@ -107,7 +107,7 @@ impl Kind for OrchestrationKind {
     }
 
     fn note_blocked(&mut self, reason: &str) {
-        self.blocked = Some(session::cut(reason, session::COMMENT_CHARS_MAX));
+        self.blocked = Some(truncate(reason, session::COMMENT_CHARS_MAX));
     }
 
     fn position(&self, _: &Automation) -> Option<Cursor> {

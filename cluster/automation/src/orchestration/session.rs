@@ -26,6 +26,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cursor;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::minion_event::shorten_tag;
+use saltern_wire::text::truncate;
 use saltern_wire::value::{MASK, check_return_depth};
 use saltern_wire::{JobId, LogicalTime, Value, cast};
 use serde_json::json;
@@ -542,10 +543,10 @@ fn pending_step(state: &State) -> StepRecord {
     let has_source = !state.location.file.is_empty();
     let source = if has_source { state.location.to_string() } else { String::new() };
     let step = OrchestrationStep {
-        id: cut(&state.id, NAME_CHARS_MAX),
-        name: if is_hidden { MASK.into() } else { cut(&state.name, NAME_CHARS_MAX) },
-        function: cut(&state.full_function(), NAME_CHARS_MAX),
-        source: cut(&source, NAME_CHARS_MAX),
+        id: truncate(&state.id, NAME_CHARS_MAX),
+        name: if is_hidden { MASK.into() } else { truncate(&state.name, NAME_CHARS_MAX) },
+        function: truncate(&state.full_function(), NAME_CHARS_MAX),
+        source: truncate(&source, NAME_CHARS_MAX),
         status: StepStatus::Pending,
         changed: false,
         started: None,
@@ -565,7 +566,7 @@ fn result_tag(state: &State) -> String {
         return tag;
     }
     let parts = [&state.module, &state.id, &state.name, &state.function];
-    parts.map(|part| cut(part, COMMENT_CHARS_MAX)).join("_|-")
+    parts.map(|part| truncate(part, COMMENT_CHARS_MAX)).join("_|-")
 }
 
 /// Builds the entry in Salt's return value for `finished`, the state of `step`.
@@ -584,7 +585,8 @@ fn result_entry(round: &Round<'_>, finished: &FinishedState, step: &Orchestratio
     let is_too_large = |value: &Value| value.to_string().len() > RESULT_BYTES_MAX * 3 / 2;
     if is_too_large(&entry) {
         for key in ["comment", "name", "__id__"] {
-            entry[key] = cut(entry[key].as_str().unwrap_or_default(), 4 * COMMENT_CHARS_MAX).into();
+            entry[key] =
+                truncate(entry[key].as_str().unwrap_or_default(), 4 * COMMENT_CHARS_MAX).into();
         }
     }
     if is_too_large(&entry) {
@@ -598,13 +600,5 @@ fn result_entry(round: &Round<'_>, finished: &FinishedState, step: &Orchestratio
 fn comment_of(entry: &Value) -> String {
     let warnings = entry["warnings"].as_array().into_iter().flatten();
     let lines = std::iter::once(&entry["comment"]).chain(warnings).filter_map(Value::as_str);
-    cut(&lines.collect::<Vec<_>>().join("\n"), COMMENT_CHARS_MAX)
-}
-
-/// Returns the first `chars_max` characters of `text`, followed by an ellipsis if there are more.
-pub(super) fn cut(text: &str, chars_max: usize) -> String {
-    match text.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    truncate(&lines.collect::<Vec<_>>().join("\n"), COMMENT_CHARS_MAX)
 }

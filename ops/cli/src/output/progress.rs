@@ -7,6 +7,7 @@
 use super::{Screen, style};
 use anstyle::Style;
 use indicatif::{ProgressBar, ProgressStyle};
+use saltern_wire::text::fit_width;
 use saltern_wire::time::human;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -203,11 +204,7 @@ impl Frame {
 
 /// Sanitizes `text`, and shortens it with an ellipsis if it has more than `width` characters.
 fn fit(text: &str, width: usize) -> String {
-    let text = style::sanitize(text);
-    if text.chars().count() <= width {
-        return text;
-    }
-    text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
+    fit_width(&style::sanitize(text), width)
 }
 
 /// Sanitizes `text`, and breaks it at spaces into a few lines of at most `width` characters. The

@@ -6,7 +6,6 @@ use crate::dashboard::components::{
 };
 use crate::dashboard::html::Path;
 use crate::dashboard::jobs::{command_line, progress_badge};
-use crate::dashboard::text::truncate;
 use crate::http::{HttpError, Query};
 use crate::routes::job::JobListQuery;
 use axum::response::Response;
@@ -14,6 +13,7 @@ use maud::{Markup, html};
 use saltern_wire::JobId;
 use saltern_wire::api::JobSummary;
 use saltern_wire::job::Progress;
+use saltern_wire::text::truncate;
 use serde::Deserialize;
 
 /// The number of jobs on one page.

@@ -14,7 +14,6 @@ use crate::dashboard::html::Path;
 use crate::dashboard::jobs::job_badge;
 use crate::dashboard::json;
 use crate::dashboard::session::Viewer;
-use crate::dashboard::text::truncate;
 use crate::http::{HttpError, Query};
 use crate::routes::event_history::{self, HistoryQuery};
 use crate::routes::extract::Fresh;
@@ -27,6 +26,7 @@ use saltern_wire::api::wording::{
     field_text, millis_text, minion_schedule_state, minion_schedule_timing,
 };
 use saltern_wire::event::Event;
+use saltern_wire::text::truncate;
 use saltern_wire::{LogicalTime, Map, Value, run_report};
 
 /// The function that returns a minion's schedules with their status.

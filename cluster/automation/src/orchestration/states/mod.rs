@@ -36,7 +36,7 @@ use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::automation::salt_states;
 use saltern_wire::catalog::Parameter;
 use saltern_wire::test_states::{self, Inputs, TestState};
-use saltern_wire::text::plural;
+use saltern_wire::text::{plural, truncate_bytes};
 use saltern_wire::{JobId, Map, StateResult, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -418,5 +418,5 @@ fn would(comment: String) -> Task {
 /// Returns the message for a `problem` of `state`, with the state's file, line and ID.
 fn describe(state: &State, problem: &ArgumentError) -> String {
     let message = format!("state '{}' ({}): {problem}", state.id, state.full_function());
-    size::cut(state.location.error(message).to_string(), RESULT_BYTES_MAX / 32)
+    truncate_bytes(&state.location.error(message).to_string(), RESULT_BYTES_MAX / 32)
 }

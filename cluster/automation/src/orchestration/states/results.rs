@@ -1,8 +1,9 @@
 //! Reads what became of a job on each of its minions, in bounded memory.
 
-use super::size::{CHANGES_BYTES_MAX, cut};
+use super::size::CHANGES_BYTES_MAX;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress};
+use saltern_wire::text::truncate_bytes;
 use saltern_wire::value::{check_depth, repr};
 use saltern_wire::{JobId, LEFT_OUT, Value, catalog, has_changed_state, has_no_failed_state};
 use std::collections::BTreeMap;
@@ -191,7 +192,7 @@ fn detail_of(value: &Value) -> Option<String> {
     };
 
     // The text is kept for every minion, so its buffer must shrink too.
-    let mut detail = cut(detail, DETAIL_BYTES_MAX);
+    let mut detail = truncate_bytes(&detail, DETAIL_BYTES_MAX);
     detail.shrink_to_fit();
     Some(detail)
 }

@@ -1,7 +1,7 @@
 //! `salt.runner`, `salt.wheel` and `salt.parallel_runners`, which call functions on the masters.
 
 use super::job::with_keywords;
-use super::size::{changes_or_note, cut, fits, list};
+use super::size::{changes_or_note, fits, list};
 use super::{Task, would};
 use saltern_sls::compile::State;
 use saltern_sls::run::StateCall;
@@ -10,6 +10,7 @@ use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::function::Invocation;
+use saltern_wire::text::truncate_bytes;
 use saltern_wire::{JobId, Map, OMITTED, StateResult, Value, parameters};
 use serde_json::json;
 
@@ -133,7 +134,7 @@ pub(super) fn conclude(
     let value = match result {
         Ok(value) => value,
         Err(error) => {
-            let error = cut(error, ERROR_BYTES_MAX);
+            let error = truncate_bytes(&error, ERROR_BYTES_MAX);
             return StateResult::failure(format!("{subject} failed.\n{error}"));
         }
     };
@@ -166,7 +167,7 @@ pub(super) fn conclude_parallel(
             failed.push(id.clone());
         }
 
-        let value = result.unwrap_or_else(|error| cut(error, ERROR_BYTES_MAX).into());
+        let value = result.unwrap_or_else(|error| truncate_bytes(&error, ERROR_BYTES_MAX).into());
         let part = if are_orchestrations { changes_in(&value["data"]) } else { Some(value) };
         parts.extend(part.map(|part| (id, jid, part)));
     }

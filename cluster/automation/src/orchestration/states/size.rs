@@ -1,5 +1,6 @@
 //! Keeps the result of a state small enough for one log entry.
 
+use saltern_wire::text::truncate_bytes;
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, OMITTED, StateResult, Value};
 use serde_json::json;
@@ -23,9 +24,13 @@ pub(super) fn bounded(mut result: StateResult) -> StateResult {
     let bytes = serde_json::to_string(&result).map_or(usize::MAX, |text| text.len());
     if bytes > RESULT_BYTES_MAX {
         // JSON may need six bytes for each byte of a text.
-        result.comment = cut(result.comment, 3000);
-        result.warnings =
-            result.warnings.into_iter().take(8).map(|warning| cut(warning, 250)).collect();
+        result.comment = truncate_bytes(&result.comment, 3000);
+        result.warnings = result
+            .warnings
+            .into_iter()
+            .take(8)
+            .map(|warning| truncate_bytes(&warning, 250))
+            .collect();
     }
     result
 }
@@ -42,15 +47,6 @@ pub(super) fn changes_or_note(changes: Value, jid: JobId) -> Value {
     }
     let comment = format!("The changes are too large; see `salt-run jobs.lookup_jid {jid}`");
     json!({OMITTED: {"jid": jid, "comment": comment}})
-}
-
-/// Returns `text` with at most `bytes_max` bytes, followed by an ellipsis if it was longer.
-pub(super) fn cut(mut text: String, bytes_max: usize) -> String {
-    if text.len() > bytes_max {
-        text.truncate(text.floor_char_boundary(bytes_max));
-        text.push('…');
-    }
-    text
 }
 
 /// Joins `names` with commas. A long list ends with the number of names that it leaves out.

@@ -4,6 +4,7 @@
 use crate::output::style::{self, BAD, HEAD, KEY, TEXT, WARN};
 use saltern_wire::LogicalTime;
 use saltern_wire::api::{ClusterStatus, JobSummary, MemberStatus};
+use saltern_wire::text::fit_width;
 use saltern_wire::time::{human, latency};
 use std::time::Duration;
 
@@ -272,21 +273,12 @@ fn job_lines(view: &TopView, Columns { user, function }: Columns) -> Vec<Line> {
         Line::default().add(KEY, &job.jid.to_string()).plain(&format!(
             " {:>8}  {returned:>9}  {:user$}  {:function$}  {}",
             human(Duration::from_secs(age)),
-            ellipsize(&job.user, user),
-            ellipsize(&job.function, function),
+            fit_width(&job.user, user),
+            fit_width(&job.function, function),
             job.target
         ))
     };
     jobs.iter().map(line).collect()
-}
-
-/// Shortens `text` to `width` characters, ending with an ellipsis if it was longer.
-fn ellipsize(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        text.to_owned()
-    } else {
-        text.chars().take(width - 1).collect::<String>() + "…"
-    }
 }
 
 #[cfg(test)]
