@@ -2,7 +2,7 @@
 //!
 //! The client secret is a file, so that it appears neither in the configuration nor in its errors.
 
-use saltern_wire::automation::runner::is_http_url;
+use saltern_wire::automation::runner::is_http_url_without_login;
 use serde::Deserialize;
 use std::path::PathBuf;
 
@@ -32,9 +32,8 @@ pub struct OidcConfig {
 impl OidcConfig {
     /// Returns the first problem with the options and its remedy, or `None` if they are valid.
     pub(crate) fn problem(&self) -> Option<String> {
-        let host = self.issuer.strip_prefix("https://").and_then(|rest| rest.split('/').next());
-        let has_host = host.is_some_and(|host| !host.is_empty() && !host.contains('@'));
-        if !has_host || !is_http_url(&self.issuer) || self.issuer.contains('?') {
+        let is_https = self.issuer.starts_with("https://");
+        if !is_https || !is_http_url_without_login(&self.issuer) || self.issuer.contains('?') {
             return Some(
                 "`issuer` must be an https:// URL without a login or a query; copy it from the \
                  provider's discovery document"

@@ -2,7 +2,7 @@
 //!
 //! Credentials are files, so that they appear neither in the configuration nor in its errors.
 
-use saltern_wire::automation::runner::{is_http_url, is_sendable_header};
+use saltern_wire::automation::runner::{is_http_url_without_login, is_sendable_header};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -51,8 +51,7 @@ impl RemoteWrite {
 
     /// Returns the first problem with the options and its remedy, or `None` if they are valid.
     pub(crate) fn problem(&self) -> Option<String> {
-        let host = self.url.split('/').nth(2).unwrap_or_default();
-        if !is_http_url(&self.url) || host.is_empty() || host.contains('@') {
+        if !is_http_url_without_login(&self.url) {
             return Some(
                 "`url` must begin with https:// or http:// and a host; put a login into \
                  `username` and `password_file`"

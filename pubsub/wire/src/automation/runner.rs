@@ -141,6 +141,12 @@ pub fn is_http_url(url: &str) -> bool {
     has_scheme && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
+/// Returns whether `url` passes [`is_http_url`], names a host, and has no user name or password.
+pub fn is_http_url_without_login(url: &str) -> bool {
+    let host = url.split('/').nth(2).unwrap_or_default();
+    is_http_url(url) && !host.is_empty() && !host.contains('@')
+}
+
 /// Returns whether a master may send the HTTP header `name` with `value`.
 ///
 /// Some headers could make a request reach another site than its URL names. `curl` would read a

@@ -5,7 +5,7 @@
 
 use super::postgres::{given, number, path, text};
 use super::{Returner, SECRET_KEY, secret_name};
-use crate::automation::runner::{is_http_url, is_sendable_header};
+use crate::automation::runner::{is_http_url_without_login, is_sendable_header};
 use crate::{Map, Value};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -102,7 +102,7 @@ impl HttpOptions {
 
         // A password in the URL would be stored unencrypted.
         let url = text(options, "url")?.unwrap_or_default();
-        if !is_http_url(url) || url.split('/').nth(2).is_some_and(|host| host.contains('@')) {
+        if !is_http_url_without_login(url) {
             return Err("the option url must begin with https:// or http://, and have no spaces; \
                         put a login into username and password"
                 .into());
@@ -301,6 +301,7 @@ mod tests {
     fn invalid_options_are_refused_at_the_push() {
         let secret = json!({"secret": "key"});
         for (module, mut options, expected) in [
+            ("http", json!({"url": "https:///ci:secret@host"}), "put a login into username"),
             ("http", json!({"url": null}), "the option url must begin with https://"),
             ("http", json!({"url": "http://me:pw@a/"}), "put a login into username and password"),
             ("http", json!({"method": "PUT"}), "\"method\" is unknown; use url, headers"),
