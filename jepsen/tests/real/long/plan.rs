@@ -64,9 +64,9 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     push_21_revisions("dev")?;
 
     // A directory in place of the minion's temporary file keeps it from recording the plan.
-    run("saltern files remove --pillar --env dev --yes; mkdir minion-1/data/states.applied.new")?;
+    run("saltern files remove --pillar --env dev --yes; mkdir minion-1/data/states.applied.tmp~")?;
     expect_output(&apply, 1, &["cannot record the plan in the minion's data directory"])?;
-    run("test ! -e host/log; rmdir minion-1/data/states.applied.new")?;
+    run("test ! -e host/log; rmdir minion-1/data/states.applied.tmp~")?;
     run(&apply)?;
     assert_eq!(run("cat host/{port,notes,log} | xargs")?, "80 one a80 b80 drain watch listen");
 

@@ -43,7 +43,6 @@ mod prefetch;
 mod publish;
 mod push;
 mod reboot;
-mod record_file;
 mod requests;
 mod required_files;
 mod roots;

@@ -18,9 +18,11 @@ use super::engine::{Engine, failed};
 use super::lock::RunLock;
 use super::plan::Digest;
 use saltern_modules::{Args, FunctionError, FunctionResult, find_state};
+use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::compile::{ReactionKind, State};
 use saltern_sls::data::{fnmatch, python_str};
 use saltern_sls::run::{FinishedState, OwedReaction, Run};
+use saltern_wire::io::Disk;
 use saltern_wire::{StateResult, Value, fault_point};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -522,7 +524,7 @@ fn update(data_dir: &Path, edit: impl FnOnce(&mut Vec<Entry>)) -> io::Result<()>
     if entries != before && entries.is_empty() {
         std::fs::remove_file(path)?;
     } else if entries != before {
-        super::record_file::replace(data_dir, FILE, &serde_json::to_vec(&entries)?)?;
+        return SystemDisk.replace(&path, &serde_json::to_vec(&entries)?);
     }
 
     // Sync an unchanged record too, because a run may have been killed right after its rename.

@@ -133,7 +133,7 @@ fn a_dismissed_leftover_stays_on_the_host_and_is_not_reported() {
     let sandbox = applied("files: {file.managed: [names: [/kept, /kept.conf, /other]]}");
     sandbox.write("salt/a.sls", "/kept: file.managed");
 
-    let temporary = sandbox.path("data/states.applied.new");
+    let temporary = sandbox.path("data/states.applied.tmp~");
     std::fs::create_dir(&temporary).expect("made");
     sandbox.assert_fails("state.dismiss_leftovers '*'", 1, &["cannot record the dismissal"]);
     std::fs::remove_dir(&temporary).expect("removed");

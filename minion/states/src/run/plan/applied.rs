@@ -13,13 +13,14 @@ use super::leftovers::ManagedResources;
 use super::overtaken::SlsUse;
 use super::{StateObservation, would_change};
 use saltern_modules::Host;
+use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::compile::State;
 use saltern_sls::run::FinishedState;
 use saltern_wire::JobId;
+use saltern_wire::io::Disk;
 use saltern_wire::plan::ChangeCause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -91,8 +92,7 @@ impl AppliedRecord {
     ) -> io::Result<()> {
         let mut applied = Self::load(data_dir);
         change(&mut applied);
-        applied.save(data_dir)?;
-        File::open(data_dir)?.sync_all()
+        applied.save(data_dir)
     }
 
     /// Applies `change` to the record on disk. A write error is only logged, so that it does not
@@ -197,10 +197,10 @@ impl AppliedRecord {
         Some(if overwrites { ChangeCause::IntendedOverDrift } else { ChangeCause::Intended })
     }
 
-    /// Replaces the record's file atomically, through a temporary file.
+    /// Replaces the record's file atomically and durably.
     fn save(&self, data_dir: &Path) -> io::Result<()> {
         let content = rmp_serde::to_vec(self).map_err(io::Error::other)?;
-        crate::run::record_file::replace(data_dir, FILE, &content)
+        SystemDisk.replace(&data_dir.join(FILE), &content)
     }
 }
 
