@@ -404,7 +404,7 @@ impl Sources {
     /// those who may read all minions. The permission covers an entire tree, because environments
     /// share objects and include each other.
     ///
-    /// Fails with `Forbidden`, which is recorded in the audit log.
+    /// Fails with `Forbidden` if `reader` has neither permission, and audits the refusal.
     pub(crate) async fn require_read_permission(
         &self,
         reader: &Pusher,

@@ -353,7 +353,7 @@ pub fn check_custom_tag(tag: &str) -> Result<(), EventError> {
 
 /// Checks the length and the characters of a tag. It does not check who may use the tag.
 ///
-/// Fails with [`EventError::Tag`].
+/// Fails with [`EventError::Tag`] if the tag is empty or too long, or has an invisible character.
 pub fn check_tag(tag: &str) -> Result<(), EventError> {
     let is_visible = !tag.chars().any(|character| character.is_control() || is_hidden(character));
     if is_visible && (1..=EVENT_TAG_BYTES_MAX).contains(&tag.len()) {

@@ -34,7 +34,8 @@ pub(super) struct HighstateRenderer {
 pub(super) struct Highstate {
     /// The states in the order in which they run, or the first error.
     pub states: Result<Arc<[CompiledState]>, Error>,
-    /// The data that each of the states reads.
+    /// The files, rendered templates and pillar values that each state would read when it runs, in
+    /// the order of `states`.
     pub inputs: Vec<Inputs>,
     /// The step that has rendered the top and SLS files.
     pub compiling: Step,
