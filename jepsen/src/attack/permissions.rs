@@ -278,6 +278,10 @@ impl PermissionAttack<'_> {
         let destroy_fields = format!("operation=destroy&names={VICTIM}");
         let mut revealing_requests = 0;
 
+        let (_, response) = self.request_as(viewer, "GET /v1/openapi.json", "").await?;
+        let (_, document) = response.split_once("\r\n\r\n").unwrap_or_default();
+        let document: Value = serde_json::from_str(document)?;
+
         // Fill the placeholders of each route so that the request refers to the victim.
         for (route, handlers) in routes().filter(|(route, _)| *route != JOIN_ROUTE) {
             let path =
@@ -292,6 +296,7 @@ impl PermissionAttack<'_> {
             let body = if route.starts_with("/ui") { &form } else { &submit };
             let body = if route == RUNNERS_ROUTE { &delete_key } else { body };
             let body = if route == "/v1/machines/operations" { &destroy } else { body };
+            let query = accepted_query(&document["paths"][route]["get"], &query);
             for (method, query, body) in [
                 ("GET", "", ""),
                 ("GET", &query, ""),
@@ -543,4 +548,15 @@ fn job(kind: TargetKind, target: &str, function: &str, arguments: &[&str]) -> Su
 pub fn between<'a>(text: &'a str, before: &str, after: &str) -> anyhow::Result<&'a str> {
     let (_, rest) = text.split_once(before).with_context(|| format!("no {before} in {text}"))?;
     Ok(rest.split_once(after).context("it does not end")?.0)
+}
+
+/// Returns the parameters in `query` that the OpenAPI `operation` has, because the API refuses any
+/// others before it checks a permission. A page of the web UI has no operation, and gets them all.
+fn accepted_query(operation: &Value, query: &str) -> String {
+    let Some(parameters) = operation["parameters"].as_array() else { return query.to_owned() };
+    let is_accepted = |pair: &&str| {
+        let name = pair.split('=').next();
+        parameters.iter().any(|one| one["in"] == "query" && one["name"].as_str() == name)
+    };
+    query.split('&').filter(is_accepted).collect::<Vec<_>>().join("&")
 }

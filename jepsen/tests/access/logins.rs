@@ -1,8 +1,8 @@
 //! Tests of logins on several masters, and of the defences of `POST /v1/login`.
 
 use crate::fixture::{Fixture, Response, curl, curl_command};
-use crate::slapd::{PASSWORD, Slapd};
 use anyhow::{Context, ensure};
+use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read};
@@ -227,7 +227,7 @@ async fn viewers_and_admins_are_limited_in_how_often_they_sign_in() -> anyhow::R
         let token = fixture.create_token(&format!("{role} --role {role}"))?;
         let body = json!({ "provider": "token", "user": role, "password": token });
         let responses = fixture.shell.run(&format!(
-            "curl -qs --unix-socket {} --json '{body}' 'http://master/v1/login?[1-500]'",
+            "curl -qs --unix-socket {} --json '{body}' 'http://master/v1/login?revision=[1-500]'",
             socket.display()
         ))?;
 

@@ -61,7 +61,14 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
-        let parsed = axum::extract::Query::<T>::try_from_uri(&parts.uri);
+        Self::parse(&parts.uri)
+    }
+}
+
+impl<T: DeserializeOwned> Query<T> {
+    /// Parses the query string of `uri`. Fails with `Invalid` if it does not fit `T`.
+    pub(crate) fn parse(uri: &axum::http::Uri) -> Result<Self, HttpError> {
+        let parsed = axum::extract::Query::<T>::try_from_uri(uri);
         let to_error = |error: axum::extract::rejection::QueryRejection| {
             HttpError::new(
                 ApiErrorCode::Invalid,

@@ -4,6 +4,7 @@
 //! layers as possible, and the state of a layer is cheap to clone.
 
 use super::Api;
+use super::openapi::QueryParameters;
 use crate::http::authorise::{add_operator, require_role};
 use crate::http::cluster::require_own_ca;
 use crate::http::request_context::{DeadlineState, with_deadline};
@@ -21,6 +22,8 @@ pub(super) struct RouteGuard {
     pub(super) role: Option<Role>,
     /// The state for deadlines, or `None` for a stream.
     pub(super) deadlines: Option<DeadlineState>,
+    /// The accepted query parameters, or `None` if the route accepts any, as a webhook does.
+    pub(super) parameters: Option<QueryParameters>,
 }
 
 /// Refuses a request for a cluster with another CA than `own_ca`, and records the status and the
@@ -39,15 +42,20 @@ pub(super) async fn check_cluster_and_record(
     response
 }
 
-/// Authenticates a request, then starts its deadline, and then checks the caller's role.
+/// Authenticates a request, checks its query, starts its deadline, and checks the caller's role.
 pub(super) async fn guard_route(
     State(guard): State<Arc<RouteGuard>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let RouteGuard { api, role, deadlines } = &*guard;
+    let RouteGuard { api, role, deadlines, parameters } = &*guard;
     if role.is_some()
         && let Err(refusal) = add_operator(&api.authenticator, &mut request).await
+    {
+        return refusal.into_response();
+    }
+    if let Some(parameters) = parameters
+        && let Err(refusal) = parameters.check(request.uri())
     {
         return refusal.into_response();
     }

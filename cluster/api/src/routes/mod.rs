@@ -65,6 +65,7 @@ pub mod oidc;
 mod openapi;
 pub mod orchestration;
 pub mod output;
+mod patterns;
 pub mod pillar;
 mod preview;
 mod remote_write;
@@ -520,26 +521,29 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
     };
 
     // Wraps a handler in its middleware. Without a `role`, the route needs no authentication.
-    let guard = |handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
+    let guard = |handler: MethodRouter<Arc<Api>>, role, has_deadline: bool, parameters| {
         let deadlines = has_deadline.then(|| deadlines.clone());
-        let guard = Arc::new(RouteGuard { api: Arc::clone(&api), role, deadlines });
+        let guard = Arc::new(RouteGuard { api: Arc::clone(&api), role, deadlines, parameters });
         handler.route_layer(from_fn_with_state(guard, guard_route))
     };
 
     let mut router = Router::new();
     for route in table::routes() {
         let has_deadline = route.stream.is_none();
-        router = router.route(route.path, guard(route.handler, route.role, has_deadline));
+        let parameters = Some(route.query_parameters());
+        let handler = guard(route.handler, route.role, has_deadline, parameters);
+        router = router.route(route.path, handler);
     }
 
-    let has_deadline = true;
+    // Monitoring systems and the senders of webhooks may add query parameters of their own.
+    let guard = |handler, role| guard(handler, role, /* has_deadline */ true, None);
     router
-        .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), has_deadline))
-        .route("/metrics/hosts/{id}", guard(get(scrape::host), Some(Role::Viewer), has_deadline))
-        .route("/readyz", guard(get(health::readyz), None, has_deadline))
-        .route("/hook/{name}", guard(post(hook::receive), None, has_deadline))
-        .route("/hook/{name}/", guard(post(hook::receive), None, has_deadline))
-        .route("/hook/{name}/{*path}", guard(post(hook::receive), None, has_deadline))
+        .route("/metrics", guard(get(health::metrics), Some(Role::Viewer)))
+        .route("/metrics/hosts/{id}", guard(get(scrape::host), Some(Role::Viewer)))
+        .route("/readyz", guard(get(health::readyz), None))
+        .route("/hook/{name}", guard(post(hook::receive), None))
+        .route("/hook/{name}/", guard(post(hook::receive), None))
+        .route("/hook/{name}/{*path}", guard(post(hook::receive), None))
         .merge(git::router(&api))
         .merge(pages(&api, deadlines))
         .route("/livez", get(health::livez))

@@ -14,19 +14,20 @@ use crate::http::origin::SameSite;
 use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::extract::State;
 use axum::handler::Handler;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use axum::routing::MethodRouter;
 use axum::{Extension, Json};
 use saltern_wire::access::Role;
 use saltern_wire::api::branch::{PreviewEvent, PreviewRequest};
-use saltern_wire::api::{ApiErrorBody, DEADLINE_HEADER, REQUEST_HEADER};
+use saltern_wire::api::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, REQUEST_HEADER};
+use saltern_wire::text::truncate;
 use saltern_wire::{JobId, RequestId, Value};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::json;
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The general description of the API at the top of the OpenAPI document.
 const ABOUT: &str = "The HTTP API of a Saltern cluster. Every master serves the same API.\n\n\
@@ -39,7 +40,11 @@ const ABOUT: &str = "The HTTP API of a Saltern cluster. Every master serves the 
                      To retry a write safely, send the same request id in the `saltern-request` \
                      header. The master then returns the original result and does not repeat the \
                      write.\n\nIf a request has a `saltern-ca` header, the master rejects it \
-                     unless the header lists the fingerprint of this cluster's CA.";
+                     unless the header lists the fingerprint of this cluster's CA.\n\n\
+                     A request with an unknown query parameter is rejected.";
+
+/// The query parameters that every route accepts, because clients add them to all requests.
+const FRESHNESS_PARAMETERS: [&str; 2] = ["revision", "consistent"];
 
 /// One API route: an HTTP method and a path, with its handler, access rule and documentation.
 pub(super) struct Route {
@@ -105,6 +110,11 @@ impl Route {
         Self { header: Some((name, description)), ..self }
     }
 
+    /// Returns the query parameters that the route's handler reads.
+    pub(super) fn query_parameters(&self) -> QueryParameters {
+        QueryParameters { describe: self.describe, names: OnceLock::new() }
+    }
+
     /// Builds the OpenAPI operation object for this route, and adds the schemas that it uses to
     /// `schemas`.
     fn operation(&self, schemas: &mut SchemaGenerator) -> Value {
@@ -165,6 +175,45 @@ impl Route {
         (self.describe)(&mut operation);
         operation.fields["parameters"] = operation.parameters.into();
         operation.fields
+    }
+}
+
+/// The query parameters of one route. Several extractors of a handler share the query string, so
+/// none of them can tell that a parameter is unknown.
+pub(super) struct QueryParameters {
+    describe: fn(&mut Operation<'_>),
+    /// The names, which are derived on first use because that builds all schemas of the route.
+    names: OnceLock<Vec<String>>,
+}
+
+impl QueryParameters {
+    /// Fails with `Invalid` if `uri` has a query parameter that the route would ignore.
+    pub(super) fn check(&self, uri: &Uri) -> Result<(), HttpError> {
+        let Query(given) = Query::<Vec<(String, String)>>::parse(uri)?;
+        for (name, _) in given {
+            if FRESHNESS_PARAMETERS.contains(&name.as_str()) || self.names().contains(&name) {
+                continue;
+            }
+
+            let remedy = match self.names() {
+                [] => "remove it".to_owned(),
+                names => format!("use one of {}", names.join(", ")),
+            };
+            let message = format!("unknown query parameter {:?}; {remedy}", truncate(&name, 80));
+            return Err(HttpError::new(ApiErrorCode::Invalid, message));
+        }
+        Ok(())
+    }
+
+    fn names(&self) -> &[String] {
+        self.names.get_or_init(|| {
+            let schemas = &mut SchemaGenerator::default();
+            let mut operation = Operation { schemas, fields: json!({}), parameters: Vec::new() };
+            (self.describe)(&mut operation);
+
+            let in_query = operation.parameters.iter().filter(|one| one["in"] == "query");
+            in_query.filter_map(|one| one["name"].as_str().map(str::to_owned)).collect()
+        })
     }
 }
 

@@ -367,6 +367,11 @@ pub(super) fn routes() -> Vec<Route> {
             "Transfer leadership to another master",
         ),
         Route::post(
+            "/v1/cluster/activate-level",
+            member::activate_level,
+            "Activate a feature level after an upgrade of all masters",
+        ),
+        Route::post(
             "/v1/cluster/rotate-secrets",
             member::rotate,
             "Rotate the cluster encryption key",
@@ -460,6 +465,22 @@ mod tests {
         for rest in document.to_string().split("\"$ref\":\"#").skip(1) {
             let pointer = rest.split('"').next().expect("it ends");
             assert!(document.pointer(pointer).is_some(), "{pointer} leads nowhere");
+        }
+    }
+
+    #[test]
+    fn a_route_accepts_the_query_parameters_of_all_its_extractors_and_no_others() {
+        let list = routes().into_iter().find(|route| route.path == "/v1/files/list");
+        let parameters = list.expect("the route exists").query_parameters();
+        for (uri, is_accepted) in [
+            ("/", true),
+            ("/?", true),
+            ("/?&environment=dev&p%61th=web&after=a&revision=7", true),
+            ("/?saltenv=dev", false),
+            ("/?path=web&from", false),
+        ] {
+            let checked = parameters.check(&uri.parse().expect("a URI"));
+            assert_eq!(checked.is_ok(), is_accepted, "{uri}");
         }
     }
 

@@ -133,17 +133,18 @@ async fn send_target(
 
     // Send it through the web UI's form, which needs the anti-CSRF form key and a unique request
     // id.
-    let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
+    let selection = format!("kind=compound&target={}", escaped(&target.expression));
+    let query = format!("{selection}&function=test.ping");
     post(attack, "POST /ui/run", description, expected, &ui_form(attack, &query)).await?;
     post(attack, "POST /ui/plan", description, expected, &ui_form(attack, &query)).await?;
 
     // GET requests carry the target in the URL, where long ones do not fit.
     if target.expression.len() <= QUERY_BYTES_MAX {
         get(attack, "GET /v1/mine", description, expected, &query).await?;
-        get(attack, "GET /v1/statistics", description, expected, &query).await?;
-        get(attack, "GET /v1/statistics/top", description, expected, &query).await?;
+        get(attack, "GET /v1/statistics", description, expected, &selection).await?;
+        get(attack, "GET /v1/statistics/top", description, expected, &selection).await?;
         for entrance in ["GET /v1/hosts", "GET /v1/inventory.csv", "GET /v1/inventory.json"] {
-            get(attack, entrance, description, expected, &query).await?;
+            get(attack, entrance, description, expected, &selection).await?;
         }
         get(attack, "GET /ui/run", description, expected, &query).await?;
         for entrance in ["GET /ui/minions", "GET /ui/inventory", "GET /ui/statistics"] {

@@ -195,9 +195,10 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&page)?;
         }
         FilesCommand::List { path, at, which } => {
-            let page = FileListOutput(
-                list_files(&which.query(&[("path", path.map(strip_scheme))]), at, session).await?,
-            );
+            let at = resolve_revision(&which.query(&[]), at, session).await?;
+            let parameters = which.query(&[("path", path.map(strip_scheme)), ("at", Some(at))]);
+            let files = read_pages("list", &parameters, |file: &FileView| &file.path, session);
+            let page = FileListOutput(files.await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Show { path, at, which } => {
@@ -286,25 +287,6 @@ async fn reread_sources(session: &mut Session) -> Result<bool, CliError> {
         session.screen.error(&sanitize(problem))?;
     }
     Ok(problems.is_empty())
-}
-
-/// Fetches the list of the files that the query string `parameters` selects, in the commit `at` of
-/// the file tree, or else in its current commit.
-///
-/// Fails if a request fails.
-pub(crate) async fn list_files(
-    parameters: &str,
-    at: Option<String>,
-    session: &mut Session,
-) -> Result<Vec<FileView>, CliError> {
-    let at = resolve_revision(parameters, at, session).await?;
-    read_pages(
-        "list",
-        &format!("{parameters}&{}", query(&[("at", at.as_str())])),
-        |file: &FileView| &file.path,
-        session,
-    )
-    .await
 }
 
 /// Returns `revision`, a commit id of a file tree, if it is given. Otherwise fetches the current

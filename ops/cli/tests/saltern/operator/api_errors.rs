@@ -74,6 +74,12 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             (INVALID, "invalid", "invalid query string: "),
         ),
         (
+            "GET /v1/files/log?saltenv=dev",
+            &[],
+            no_body(),
+            (INVALID, "invalid", "unknown query parameter "),
+        ),
+        (
             "GET /v1/jobs?limit=5000",
             &[],
             no_body(),
