@@ -23,6 +23,9 @@ pub const KILL_JOB: &str = "saltutil.kill_job";
 /// Another name for [`KILL_JOB`]. Salt sends a different signal for each.
 pub const TERM_JOB: &str = "saltutil.term_job";
 
+/// The functions that end the job whose jid is their first argument.
+pub const KILL_FUNCTIONS: [&str; 3] = [KILL_JOB, TERM_JOB, "saltutil.signal_job"];
+
 /// The keyword of `mine.send` that names the function to run, if the first argument is an alias.
 const MINE_FUNCTION: &str = "mine_function";
 
@@ -249,7 +252,7 @@ impl Invocation {
         let keywords = keyword("job_kwargs").map(|value| value.as_object().cloned());
         let function = keyword("function")?.as_str();
         Some(Self {
-            function: function.filter(|name| !matches!(*name, KILL_JOB | TERM_JOB))?.to_owned(),
+            function: function.filter(|name| !KILL_FUNCTIONS.contains(name))?.to_owned(),
             arguments: arguments.unwrap_or(Some(Vec::new()))?,
             keywords: keywords.unwrap_or(Some(Map::new()))?,
         })
@@ -340,11 +343,11 @@ impl Invocation {
         })
     }
 
-    /// Returns the unparsed jid of the job that this call of [`KILL_JOB`] or [`TERM_JOB`] kills.
+    /// Returns the unparsed jid of the job that this call of one of [`KILL_FUNCTIONS`] kills.
     ///
     /// Returns `None` for other functions, or if the jid is missing or not a string.
     pub fn killed_job(&self) -> Option<&str> {
-        if !matches!(self.function.as_str(), KILL_JOB | TERM_JOB) {
+        if !KILL_FUNCTIONS.contains(&self.function.as_str()) {
             return None;
         }
         self.first_argument("jid")?.as_str()
@@ -648,6 +651,7 @@ mod tests {
         assert_eq!(nested_functions("schedule.modify", &["a", "job_args=[id]"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=test.arg", "job_args=id"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=saltutil.kill_job"]), ["cmd.run"]);
+        assert_eq!(add(&["a", "function=saltutil.signal_job"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=saltutil.term_job"]), ["cmd.run"]);
     }
 

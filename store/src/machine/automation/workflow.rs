@@ -27,7 +27,7 @@ use saltern_wire::automation::workflow::{
     Interruption, Starter, WORKFLOWS_MAX, Workflow, WorkflowChange, WorkflowKind,
 };
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
-use saltern_wire::function::{KILL_JOB, TERM_JOB};
+use saltern_wire::function::KILL_FUNCTIONS;
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime};
 use std::collections::BTreeMap;
@@ -426,7 +426,7 @@ pub(in crate::machine) fn retain_jobs(
 /// Refuses a job that asks minions to kill a workflow. No minion knows that id, so the job would
 /// report success and stop nothing.
 pub(crate) fn refuse_kill_on_minions(index: &Index, job: &Job) -> Result<(), CommandError> {
-    if !matches!(job.function.as_str(), KILL_JOB | TERM_JOB) {
+    if !KILL_FUNCTIONS.contains(&job.function.as_str()) {
         return Ok(());
     }
 
