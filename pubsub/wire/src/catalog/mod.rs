@@ -23,9 +23,10 @@ mod tests;
 pub use flag::Flag;
 pub use parameter::{ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value};
 
-/// The modules in which Salt has further functions that can run any function, or reveal the
-/// configuration or the pillar. A permission such as `test.*` is not meant to allow that.
-const SENSITIVE_MODULES: [&str; 4] = ["config", "cp", "pillar", "test"];
+/// The modules in which Salt has further functions that can run any function or command, or reveal
+/// secrets of the host. A permission such as `test.*` or `virt.list*` is not meant to allow that.
+const SENSITIVE_MODULES: [&str; 8] =
+    ["config", "cp", "git", "http", "lxc", "pillar", "test", "virt"];
 
 /// A row of the catalog, which describes one built-in execution function.
 #[derive(Debug)]

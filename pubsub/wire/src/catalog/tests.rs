@@ -206,6 +206,10 @@ fn salts_further_functions_of_sensitive_modules_need_the_grant_for_any_command()
     assert!(
         names("config.custom cp.custom pillar.custom test.custom").into_iter().all(needs_grant)
     );
+
+    // Their built-in counterparts need the grant, always or for arguments such as `connection`.
+    let twins = "git.remote_refs http.wait_for_successful_query lxc.run_all virt.list_inactive_vms";
+    assert!(names(twins).into_iter().all(needs_grant));
     assert!(!names("test.ping pillar.ls lvm.version").into_iter().any(needs_grant));
 }
 
