@@ -158,8 +158,9 @@ impl Operator {
             }
         }
 
-        // A string `id` at the top level names a minion too.
-        if let Some(id) = event.data.get("id").filter(|id| id.is_string()) {
+        // A string `id` at the top level names a minion too, and so does the name of a machine.
+        let id_field = if event.tag.starts_with("salt/cloud/") { "name" } else { "id" };
+        if let Some(id) = event.data.get(id_field).filter(|id| id.is_string()) {
             named += 1;
             readable += usize::from(is_readable(id));
         }
@@ -176,9 +177,12 @@ impl Operator {
             return;
         }
 
-        // An error message stays. A failed orchestration returns the results of its steps instead.
-        let is_error = event.data["success"] == false && event.data["return"].is_string();
-        for (field, is_masked) in [("fun_args", true), ("return", !is_error)] {
+        // An error message stays, unless it is an automation's, whose history hides it too. A
+        // failed orchestration returns the results of its steps instead.
+        let is_public_error = event.data["success"] == false
+            && event.data["return"].is_string()
+            && !matches!(event.origin, Origin::Automation(_));
+        for (field, is_masked) in [("fun_args", true), ("return", !is_public_error)] {
             if let Some(value) = event.data.get_mut(field).filter(|_| is_masked) {
                 *value = MASK.into();
             }
@@ -251,6 +255,8 @@ mod tests {
             ),
             ("salt/presence/change", json!({ "new": [], "lost": ["db-1"] }), false),
             ("salt/key", json!({ "id": "db-1", "act": "accept" }), false),
+            ("salt/cloud/db-1/created", json!({ "name": "db-1", "profile": "large" }), false),
+            ("salt/cloud/web-1/created", json!({ "name": "web-1", "profile": "small" }), true),
             ("salt/job/1/done", json!({ "jid": "1" }), true),
             ("salt/master/m1", json!({ "id": 1, "name": "m1" }), true),
             ("saltern/notice/session_rate", json!({ "who": "db-1" }), false),
@@ -277,17 +283,21 @@ mod tests {
     }
 
     #[test]
-    fn a_viewer_sees_errors_but_not_what_the_steps_of_an_orchestration_have_returned() {
+    fn a_viewer_sees_an_operators_errors_but_no_result_and_no_error_of_an_automation() {
         let viewer = Operator { role: Role::Viewer, ..operator(&[]) };
+        let user = Origin::User("ops".into());
+        let rule = Origin::Automation(saltern_wire::automation::AutomationId("notify".into()));
         let result = json!({ "changes": { "return": "marker" } });
-        for (tag, data, is_visible) in [
-            ("salt/run/1/ret", json!({ "success": false, "return": "marker" }), true),
-            ("salt/run/1/ret", json!({ "success": false, "return": { "data": result } }), false),
-            ("salt/state_result/1/saltern_master/a", json!({ "data": { "ret": result } }), false),
+        let failed = |value: Value| json!({ "success": false, "return": value });
+        let of_step = json!({ "data": { "ret": result } });
+        for (origin, tag, data, is_visible) in [
+            (&user, "salt/run/1/ret", failed(json!("marker")), true),
+            (&rule, "salt/run/1/ret", failed(json!("marker")), false),
+            (&user, "salt/run/1/ret", failed(json!({ "data": result })), false),
+            (&rule, "salt/state_result/1/saltern_master/a", of_step, false),
         ] {
-            let id = saltern_wire::automation::AutomationId("orchestration/1".into());
             let sent = Event::unlogged(tag, data, LogicalTime::ZERO);
-            let event = Event { origin: Origin::Automation(id), ..sent };
+            let event = Event { origin: origin.clone(), ..sent };
 
             let shown = viewer.filter_event(event).expect("the event is shown").data.to_string();
             assert_eq!(shown.contains("marker"), is_visible, "{shown}");
