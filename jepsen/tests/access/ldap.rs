@@ -2,10 +2,10 @@
 
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
-use crate::slapd::{PASSWORD, Slapd};
 use anyhow::{Context, ensure};
 use saltern_identity::{Ldap, LoginError};
 use saltern_jepsen::real::eventually;
+use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::Value;
@@ -199,6 +199,26 @@ async fn no_password_is_sent_to_a_server_that_has_not_proven_its_name() -> anyho
 
         let received = server.join().expect("the server does not panic");
         assert!(!String::from_utf8_lossy(&received).contains("password"));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_server_can_exhaust_neither_the_stack_nor_the_memory() -> anyhow::Result<()> {
+    let header = |tag: u8, length: u32| [&[tag, 0x84][..], &length.to_be_bytes()].concat();
+    let deep = (0..50_000).rev().flat_map(|inner| header(0x30, inner * 6)).collect();
+    let wide = [header(0x30, 400_000), b"\x04\x00".repeat(200_000)].concat();
+    // The library skips this message, because no request has its id.
+    let large = [header(0x30, 1_000_009), vec![2, 1, 99], header(4, 1_000_000), vec![0; 1_000_000]];
+
+    for response in [deep, wide, header(0x30, u32::MAX), large.concat().repeat(5)] {
+        let (url, _server) = hostile_server(response)?;
+        let options = json!({
+            "urls": [url], "insecure_clear_text": true, "base_dn": "dc=org", "timeout_seconds": 20,
+        });
+        let ldap = Ldap::new(serde_json::from_value(options)?, Arc::new(SystemDisk));
+
+        check_unavailable(&ldap, "too large or nested too deeply").await;
     }
     Ok(())
 }

@@ -1,14 +1,15 @@
 //! Connects to an LDAP server, and contains the failures of that connection.
 //!
 //! The LDAP library panics on some malformed responses, and does not limit their size or depth. So
-//! this module negotiates StartTLS itself, and the library's connection begins with the TLS
-//! handshake. The library also gets no task of its own, so that its panics can be caught.
+//! this module opens and encrypts the connection itself, and the library reaches it through
+//! [`relay`]. The library also gets no task of its own, so that its panics can be caught.
 
+use super::relay;
 use crate::LoginError;
 use ldap3::asn1::{StructureTag, parse_tag};
 use ldap3::{LdapConnAsync, LdapConnSettings, LdapError, StdStream};
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use saltern_config::auth::{LdapConfig, LdapUrl};
 use saltern_pubsub::panic;
@@ -17,8 +18,9 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
 
 /// The StartTLS request with the message id 1, in BER (RFC 4511, section 4.14.1).
 const START_TLS_REQUEST: &[u8] = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.1.1466.20037";
@@ -32,6 +34,11 @@ const CA_FILE_BYTES_MAX: u64 = 8 << 20;
 /// The authorities that the system trusts. They are read once, because they are hundreds of files.
 static SYSTEM_AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> =
     LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
+
+/// A connection to a server, with or without TLS.
+trait ServerStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> ServerStream for S {}
 
 /// Returns the TLS settings for the servers of `config`, or `None` if it asks for clear text.
 ///
@@ -67,12 +74,13 @@ pub(super) async fn run<T, F: Future<Output = Result<T, LoginError>>>(
     operations: impl FnOnce(ldap3::Ldap) -> F,
 ) -> Result<T, LoginError> {
     let exchange = async {
-        let (connection, client) = connect(url, tls)
-            .await
-            .map_err(|error| LoginError::Unavailable(format!("cannot connect: {error}")))?;
+        let server = connect(url, tls).await.map_err(cannot_connect)?;
+        let (connection, client, library) = start_library().await.map_err(cannot_connect)?;
 
         // The connection ends when the client is dropped. If it ends earlier, an operation fails.
-        match tokio::join!(operations(client), connection.drive()) {
+        let (result, driven, relayed) =
+            tokio::join!(operations(client), connection.drive(), relay::run(server, library));
+        match (result, relayed.map_err(LdapError::from).and(driven)) {
             (Err(LoginError::Unavailable(cause)), Err(error)) => {
                 Err(LoginError::Unavailable(format!("{cause} ({error})")))
             }
@@ -91,19 +99,28 @@ pub(super) async fn run<T, F: Future<Output = Result<T, LoginError>>>(
 async fn connect(
     url: &LdapUrl,
     tls: Option<Arc<ClientConfig>>,
-) -> Result<(LdapConnAsync, ldap3::Ldap), LdapError> {
+) -> io::Result<Box<dyn ServerStream>> {
     let mut stream = TcpStream::connect((url.address.host(), url.address.port())).await?;
     stream.set_nodelay(true)?;
-    if tls.is_some() && !url.is_ldaps {
+    let Some(tls) = tls else { return Ok(Box::new(stream)) };
+    if !url.is_ldaps {
         start_tls(&mut stream).await?;
     }
 
-    let url = LdapUrl { is_ldaps: tls.is_some(), address: url.address.clone() };
-    let mut settings = LdapConnSettings::new().set_std_stream(StdStream::Tcp(stream.into_std()?));
-    if let Some(tls) = tls {
-        settings = settings.set_config(tls);
-    }
-    LdapConnAsync::with_settings(settings, &url.to_string()).await
+    let name = ServerName::try_from(url.address.host().to_owned()).map_err(io::Error::other)?;
+    Ok(Box::new(TlsConnector::from(tls).connect(name, stream).await?))
+}
+
+/// Creates the library's connection and client on a pair of sockets. Also returns the other socket.
+async fn start_library() -> Result<(LdapConnAsync, ldap3::Ldap, UnixStream), LdapError> {
+    let (inner, outer) = UnixStream::pair()?;
+    let settings = LdapConnSettings::new().set_std_stream(StdStream::Unix(inner.into_std()?));
+    let (connection, client) = LdapConnAsync::with_settings(settings, "ldapi:///").await?;
+    Ok((connection, client, outer))
+}
+
+fn cannot_connect(error: impl std::fmt::Display) -> LoginError {
+    LoginError::Unavailable(format!("cannot connect: {error}"))
 }
 
 /// Asks the server to expect a TLS handshake. Fails unless it agrees.

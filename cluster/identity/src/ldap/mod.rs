@@ -12,6 +12,7 @@
 //! passwords to servers that the operator has not named.
 
 mod connection;
+mod relay;
 
 pub(crate) use connection::read_certificates;
 
