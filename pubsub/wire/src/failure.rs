@@ -4,7 +4,8 @@
 //! is not safe for a terminal: the caller must still replace control characters.
 
 use crate::Value;
-use crate::text::plural;
+use crate::state_table::StateTable;
+use crate::text::{plural, truncate};
 
 /// The maximum number of reasons that are shown for one minion, so that they fit on a screen.
 const REASONS_MAX: usize = 20;
@@ -38,6 +39,26 @@ pub fn reasons(value: &Value) -> Vec<String> {
     reasons.iter().map(|reason| one_line(reason)).collect()
 }
 
+/// Returns the first of the [`reasons`] for the state run in `table`, without expanding the run.
+///
+/// The state machine stores the result, so it must be the same as that of the expanded run.
+pub fn first_reason(table: &StateTable) -> String {
+    let failed = table.shapes().enumerate().filter(|(_, (_, shape))| shape["result"] == false);
+    let first = failed
+        .filter_map(|(position, (tag, _))| Some((position, state_title(tag)?)))
+        .min_by_key(|(position, _)| table.field(*position, "__run_num__").as_u64());
+    if let Some((position, title)) = first {
+        let field = |key| table.field(position, key);
+        return one_line(&describe_state(&title, &field("__source__"), &field("comment")));
+    }
+
+    // Otherwise the reason is the beginning of the run's JSON. Writing fails only when the buffer
+    // is full, and it then has more characters than a reason shows.
+    let mut buffer = [0; (REASON_CHARS_MAX + 1) * size_of::<char>()];
+    let _ = serde_json::to_writer(&mut buffer[..], table);
+    truncate(String::from_utf8_lossy(&buffer).trim_end_matches('\0'), REASON_CHARS_MAX)
+}
+
 /// Describes the failed states in `value`, in the order in which they ran. The result is empty if
 /// `value` is not the return of a state run.
 fn failed_states(value: &Value) -> Vec<String> {
@@ -48,18 +69,25 @@ fn failed_states(value: &Value) -> Vec<String> {
         .filter(|(_, data)| data["result"] == false)
         .collect();
     failed.sort_by_key(|(_, data)| data["__run_num__"].as_u64());
-    failed.into_iter().filter_map(|(tag, data)| describe_state(tag, data)).collect()
+    let describe = |(tag, data): (&String, &Value)| {
+        Some(describe_state(&state_title(tag)?, &data["__source__"], &data["comment"]))
+    };
+    failed.into_iter().filter_map(describe).collect()
 }
 
-/// Describes one state by its file and line, ID, function and comment. Returns `None` if `tag` does
-/// not have Salt's form `module_|-id_|-name_|-function`.
-fn describe_state(tag: &str, data: &Value) -> Option<String> {
+/// Names a state by its ID and function. Returns `None` if `tag` does not have Salt's form
+/// `module_|-id_|-name_|-function`.
+fn state_title(tag: &str) -> Option<String> {
     let (module, rest) = tag.split_once("_|-")?;
     let (id, rest) = rest.split_once("_|-")?;
     let (_, function) = rest.rsplit_once("_|-")?;
-    let source =
-        data["__source__"].as_str().map(|source| format!("{source}: ")).unwrap_or_default();
-    Some(format!("{source}{id} ({module}.{function}): {}", to_text(&data["comment"])))
+    Some(format!("{id} ({module}.{function})"))
+}
+
+/// Describes one state by its file and line, its title and its comment.
+fn describe_state(title: &str, source: &Value, comment: &Value) -> String {
+    let source = source.as_str().map(|source| format!("{source}: ")).unwrap_or_default();
+    format!("{source}{title}: {}", to_text(comment))
 }
 
 /// Keeps the first `items`, because later failures are often caused by earlier ones.
@@ -91,12 +119,9 @@ fn to_text(value: &Value) -> String {
 
 /// Joins the lines of `text`, and shortens the result if it is too long.
 fn one_line(text: &str) -> String {
-    let mut line = text.trim().lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    if let Some((end, _)) = line.char_indices().nth(REASON_CHARS_MAX) {
-        line.truncate(end);
-        line.push('…');
-    }
-    line
+    // Each line adds at least a space, so further lines would be cut off anyway.
+    let lines = text.trim().lines().take(REASON_CHARS_MAX + 2);
+    truncate(&lines.map(str::trim).collect::<Vec<_>>().join(" "), REASON_CHARS_MAX)
 }
 
 #[cfg(test)]

@@ -112,10 +112,10 @@ fn summarize(
     let changed = states.iter().filter(|state| state.status == StateStatus::Changed).count();
     let failed = states.iter().filter(|state| state.status.is_failure()).count();
     let success = success && failed == 0;
-    let reasons = match &outcome.states {
-        _ if success => Vec::new(),
-        Some(table) => failure::reasons(&table.to_value()),
-        None => failure::reasons(&outcome.head.value),
+    let reason = match &outcome.states {
+        _ if success => None,
+        Some(table) => Some(failure::first_reason(table)),
+        None => failure::reasons(&outcome.head.value).into_iter().next(),
     };
 
     StateRun {
@@ -126,7 +126,7 @@ fn summarize(
         states: cast::saturating::<u32>(states.len()),
         changed: cast::saturating::<u32>(changed),
         failed: cast::saturating::<u32>(failed),
-        error: reasons.first().map(|reason| reason.chars().take(ERROR_CHARS_MAX).collect()),
+        error: reason.map(|reason| reason.chars().take(ERROR_CHARS_MAX).collect()),
     }
 }
 

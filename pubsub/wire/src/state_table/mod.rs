@@ -15,6 +15,7 @@ pub(crate) use packed::{pack, stated_bytes, unpack};
 
 use crate::Value;
 use serde::{Serialize, Serializer};
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// The fields that have a column. The order of the text columns is part of the stored format.
@@ -127,6 +128,17 @@ impl StateTable {
     /// fields that decide the state's status.
     pub(crate) fn shapes(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.rows.iter().map(|row| (self.text_of(row, TAG), &self.shapes[row.shape].entry))
+    }
+
+    /// Returns the field `key` of the state at `position` in [`Self::shapes`], or null if the state
+    /// has no such field.
+    pub(crate) fn field(&self, position: usize, key: &str) -> Cow<'_, Value> {
+        let row = &self.rows[position];
+        let in_shape = &self.shapes[row.shape].entry[key];
+        match Column::of(key).filter(|_| *in_shape == MOVED) {
+            Some(column) => Cow::Owned(serde_json::json!(self.cell(row, column))),
+            None => Cow::Borrowed(in_shape),
+        }
     }
 
     fn text_of(&self, row: &Row, column: usize) -> &str {

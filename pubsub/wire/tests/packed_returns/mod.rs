@@ -6,6 +6,7 @@ use flate2::read::{DeflateDecoder, DeflateEncoder};
 use proptest::prelude::*;
 use proptest::sample::select;
 use saltern_wire::api::{JobEvent, ReturnView};
+use saltern_wire::failure::{first_reason, reasons};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, Unexpanded, body_weight, expanded_bytes};
 use saltern_wire::limits::{PACKED_RETURN_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_WINDOW_BYTES};
 use saltern_wire::state_run::{fingerprint, outline, was_not_attempted};
@@ -76,6 +77,7 @@ fn is_packed_and_consistent(body: &[u8]) -> bool {
     assert_eq!(expanded_bytes(body), encode(&outcome).len().max(body.len()));
     assert_eq!(packed.outline(), outline(&outcome.value));
     assert_eq!(packed.was_not_attempted(), was_not_attempted(&outcome));
+    assert_eq!(first_reason(packed.states.as_ref().expect("packed")), reasons(&outcome.value)[0]);
 
     let event = |value| JobEvent::Return {
         minion: "web".parse().expect("an id"),
@@ -155,6 +157,21 @@ fn an_unchanged_highstate_is_small_and_is_checked_without_allocating_for_each_st
     assert!(body.len() < 1500);
     assert!(body_weight(&body) < RETURN_WINDOW_BYTES / 2);
     assert!(allocations.count_total < 100);
+}
+
+#[test]
+fn the_reason_for_a_failure_is_found_without_expanding_the_run() {
+    for result in [false, true] {
+        let entry = json!({"result": result, "comment": "no", "changes": vec![0; 5000]});
+        let value = (0..20).map(|id| (format!("a_|-{id}_|-b_|-c"), entry.clone())).collect();
+        let body = Outcome { value, ..crate::outcome() }.to_body().unwrap();
+        let table = Unexpanded::decode(&body).unwrap().states.unwrap();
+
+        let memory = allocation_counter::measure(|| drop(first_reason(&table)));
+
+        assert!(memory.bytes_total < 20_000, "{memory:?}");
+        assert!(is_packed_and_consistent(&body));
+    }
 }
 
 #[test]
