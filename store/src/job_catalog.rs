@@ -25,6 +25,10 @@ const BYTES_MAX: usize = 92 * 1024 * 1024;
 /// The maximum number of kinds. Jobs of further kinds pass every filter on kinds.
 const KINDS_MAX: u16 = 16_384;
 
+/// The maximum number of kinds that one user, or the schedules of one minion, can add. A job may
+/// name any function, so one of them could otherwise use up all kinds.
+const KINDS_PER_AUTHOR_MAX: u16 = 256;
+
 /// The approximate memory that a bitmap needs in addition to its serialized size.
 const BITMAP_OVERHEAD_BYTES: usize = 160;
 
@@ -35,8 +39,14 @@ pub struct JobKind {
     pub function: String,
     /// The name of the user or token that submitted the jobs.
     pub user: String,
-    /// Whether the jobs are runs of minions' own schedules.
-    pub is_scheduled: bool,
+}
+
+/// The party that has chosen a job's function.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Author {
+    User(String),
+    /// The minion with this ordinal, which has reported a run of its own schedule.
+    Minion(u32),
 }
 
 /// The conditions by which a search may skip jobs. The default skips none.
@@ -46,6 +56,8 @@ pub struct JobSearch<'a> {
     pub minions: Option<&'a RoaringBitmap>,
     /// The outcome that a job must have, on all of its minions or on some of them.
     pub outcome: Option<JobOutcome>,
+    /// Whether a job must be a run of a minion's own schedule, or must not be one.
+    pub is_scheduled: Option<bool>,
     /// The earliest time at which a job may have been opened.
     pub since: Option<LogicalTime>,
     /// The latest time at which a job may have been opened.
@@ -62,6 +74,8 @@ pub(crate) struct JobCatalog {
     kinds: Vec<JobKind>,
     /// The position of each kind in `kinds`.
     kind_numbers: BTreeMap<JobKind, u16>,
+    /// The number of kinds that each author has added.
+    kinds_by_author: BTreeMap<Author, u16>,
     /// The approximate memory of `entries`.
     bytes: usize,
 }
@@ -73,6 +87,7 @@ struct Entry {
     targets: Targets,
     /// The position of the job's kind in the catalog, or `None` if there are too many kinds.
     kind: Option<u16>,
+    is_scheduled: bool,
     /// The counts of a finished job, or `None` while it is open.
     end: Option<End>,
 }
@@ -100,6 +115,7 @@ impl JobCatalog {
             unlisted_upto: newest_job,
             kinds: Vec::new(),
             kind_numbers: BTreeMap::new(),
+            kinds_by_author: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -134,6 +150,7 @@ impl JobCatalog {
             if search.since.is_none_or(|since| entry.opened >= since)
                 && search.until.is_none_or(|until| entry.opened <= until)
                 && search.outcome.is_none_or(|outcome| entry.may_have(outcome))
+                && search.is_scheduled.is_none_or(|wanted| wanted == entry.is_scheduled)
                 && is_targeted()
                 && entry.kind.map(usize::from).is_none_or(is_wanted)
             {
@@ -223,13 +240,15 @@ impl JobCatalog {
     /// Lists a job as open.
     fn insert(&mut self, jid: JobId, row: &JobRow) -> Result<(), StoreError> {
         let Job { function, user, scheduled, targets, .. } = job::decode_job(jid, &row.job)?;
-        let kind = self.kind_number(JobKind { function, user, is_scheduled: scheduled.is_some() });
+        let is_scheduled = scheduled.is_some();
+        let reporter = targets.min().filter(|_| is_scheduled);
+        let kind = self.kind_number(JobKind { function, user }, reporter);
         let targets = match targets.min() {
             Some(target) if targets.len() == 1 => Targets::One(target),
             Some(_) | None => Targets::Many(Box::new(targets)),
         };
 
-        let entry = Entry { jid, opened: row.opened, targets, kind, end: None };
+        let entry = Entry { jid, opened: row.opened, targets, kind, is_scheduled, end: None };
         self.bytes += entry.bytes();
         self.entries.insert(self.position(jid), entry);
         Ok(())
@@ -255,12 +274,20 @@ impl JobCatalog {
     }
 
     /// Returns the position of `kind`, or `None` if it is new and there is no room for it.
-    fn kind_number(&mut self, kind: JobKind) -> Option<u16> {
+    /// `reporter` is the ordinal of the minion, if the job is a run of that minion's own schedule.
+    fn kind_number(&mut self, kind: JobKind, reporter: Option<u32>) -> Option<u16> {
         if let Some(number) = self.kind_numbers.get(&kind) {
             return Some(*number);
         }
 
         let number = u16::try_from(self.kinds.len()).ok().filter(|number| *number < KINDS_MAX)?;
+        let author = reporter.map_or_else(|| Author::User(kind.user.clone()), Author::Minion);
+        let added = self.kinds_by_author.entry(author).or_default();
+        if *added == KINDS_PER_AUTHOR_MAX {
+            return None;
+        }
+
+        *added += 1;
         self.kinds.push(kind.clone());
         self.kind_numbers.insert(kind, number);
         Some(number)
@@ -285,5 +312,27 @@ impl Entry {
                 Targets::One(_) => 0,
                 Targets::Many(targets) => BITMAP_OVERHEAD_BYTES + targets.serialized_size(),
             }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_minion_or_user_cannot_use_up_the_kinds() {
+        let mut catalog = JobCatalog::new(None);
+        let mut add = |function: &str, user: &str, reporter| {
+            catalog.kind_number(JobKind { function: function.into(), user: user.into() }, reporter)
+        };
+
+        for number in 0..KINDS_MAX {
+            add(&format!("made.up{number}"), "schedule", Some(1));
+            add(&format!("made.up{number}"), "mallory", None);
+        }
+
+        assert!(add("test.ping", "schedule", Some(2)).is_some());
+        assert!(add("test.ping", "schedule", Some(1)).is_some());
+        assert!(add("test.ping", "root", None).is_some());
     }
 }

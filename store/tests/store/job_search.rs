@@ -45,7 +45,8 @@ fn a_search_follows_jobs_from_opening_to_deletion() {
     let opened = replica.tables.job_opened_at(&bad).unwrap();
     let any = JobSearch::default();
     assert_eq!(found(&replica, &JobSearch { since: opened, until: opened, ..any }), [bad]);
-    assert_eq!(replica.tables.search_jobs(None, 9, &any, |kind| kind.is_scheduled).unwrap(), []);
+    assert_eq!(replica.tables.search_jobs(None, 9, &any, |_| false).unwrap(), []);
+    assert_eq!(found(&replica, &JobSearch { is_scheduled: Some(true), ..any }), []);
 
     replica.advance_seconds(3 * 3600);
     replica.run(Command::Tick).unwrap();

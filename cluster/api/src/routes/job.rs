@@ -230,7 +230,8 @@ fn job_page(
     let only_failed = query.failed || query.outcome == Some(JobOutcome::Failed);
     let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
     let outcome = if only_failed { Some(JobOutcome::Failed) } else { query.outcome };
-    let search = JobSearch { minions, outcome, since: query.since, until: query.until };
+    let search =
+        JobSearch { minions, outcome, is_scheduled: None, since: query.since, until: query.until };
 
     // Scan backwards in chunks. `before` is the cursor: the jid of the last job examined.
     loop {
@@ -241,10 +242,10 @@ fn job_page(
         } else {
             // Scheduled runs are skipped only after one of them has set `omits_scheduled`. A glob
             // that exceeds its budget skips nothing, and fails again below.
-            let scheduled = query.scheduled.filter(|wanted| *wanted || omits_scheduled);
+            let is_scheduled = query.scheduled.filter(|wanted| *wanted || omits_scheduled);
+            let search = JobSearch { is_scheduled, ..search };
             tables.search_jobs(before, chunk_size + 1, &search, |kind| {
-                scheduled.is_none_or(|wanted| wanted == kind.is_scheduled)
-                    && query.user.as_ref().is_none_or(|user| *user == kind.user)
+                query.user.as_ref().is_none_or(|user| *user == kind.user)
                     && function_filter
                         .as_mut()
                         .is_none_or(|filter| filter.matches(&kind.function).unwrap_or(true))
