@@ -12,6 +12,7 @@ use futures::FutureExt;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use saltern_config::pillar::{PillarConfig, WorkerConfig};
+use saltern_consensus::admission::rate::Buckets;
 use saltern_consensus::pki::keyring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_fileserver::Files;
@@ -70,6 +71,16 @@ const RUNNER_TIMEOUT: Duration = Duration::from_secs(REACTION_TIMEOUT_SECONDS - 
 /// The number of changed or deleted secrets whose former values are remembered for masking.
 const FORMER_SECRETS_MAX: usize = 1024;
 
+/// The number of minions whose external pillars one caller's previews may read at once. It allows
+/// two previews of 10,000 minions.
+const PREVIEW_READS_BURST: u32 = 20_000;
+
+/// The rate at which a caller regains those reads.
+const PREVIEW_READS_PER_SECOND: u32 = 5;
+
+/// The maximum number of callers whose recent reads are counted. A cluster has as many API tokens.
+const PREVIEW_CALLERS_MAX: usize = 1024;
+
 /// The configuration, caches and helper processes that all pillar renderings of one master share.
 pub(crate) struct PillarMaster {
     pub config: PillarConfig,
@@ -85,6 +96,8 @@ pub(crate) struct PillarMaster {
     pub reaction_permits: Arc<Semaphore>,
     /// The permits for renderings of orchestrations.
     pub orchestration_permits: Arc<Semaphore>,
+    /// The reads of external pillars that previews may still cause, by the name of their caller.
+    pub preview_reads: Mutex<Buckets<String>>,
     /// The runners that templates may call, once the master has started them.
     pub runners: OnceLock<Arc<dyn ReadingRunners>>,
     pub cache: Mutex<Cache>,
@@ -132,6 +145,11 @@ impl PillarMaster {
             reaction_permits: Arc::new(Semaphore::new(REACTION_RENDERINGS_MAX)),
             orchestration_permits: Arc::new(Semaphore::new(ORCHESTRATION_RENDERINGS_MAX)),
             reaction_snapshots: Mutex::new(LruCache::new(REACTION_SNAPSHOTS_MAX)),
+            preview_reads: Mutex::new(Buckets::new(
+                PREVIEW_READS_PER_SECOND,
+                PREVIEW_READS_BURST,
+                PREVIEW_CALLERS_MAX,
+            )),
             runners: OnceLock::new(),
             config,
             files,

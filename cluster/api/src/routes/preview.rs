@@ -105,7 +105,9 @@ pub async fn create(
 
     let grant = api.pusher(&operator).grant;
     let mut report = PreviewReport { environment: environment.clone(), ..PreviewReport::default() };
-    let mut comparison = Comparison { environment, files: None, pillar: None, minions, grant };
+    let caller = operator.name.clone();
+    let mut comparison =
+        Comparison { environment, files: None, pillar: None, minions, caller, grant };
     if !operator.scope.is_unrestricted() {
         let scope = &operator.scope;
         let notice = format!("this preview covers only the minions that you may read ({scope})");

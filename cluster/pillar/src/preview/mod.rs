@@ -44,6 +44,8 @@ pub struct Comparison {
     pub pillar: Option<Branch>,
     /// The minions to compare.
     pub minions: Vec<MinionId>,
+    /// The name of the user or token, against whose rate the reads of external pillars count.
+    pub caller: String,
     /// The caller's permissions, which decide the values that the branch's templates get.
     pub grant: Grant,
 }

@@ -27,6 +27,10 @@ use tokio::sync::OwnedSemaphorePermit;
 /// as long as a worker may take.
 const DURATION_MAX: Duration = Duration::from_secs(15 * 60);
 
+/// The same limit for a caller other than an admin. It is well below the time for which the next
+/// caller waits for a slot.
+const NON_ADMIN_DURATION_MAX: Duration = Duration::from_secs(3 * 60);
+
 /// The options that every minion has, and whose values only its record tells.
 const INSTALLATION_OPTIONS: [&str; 6] =
     ["cachedir", "file_roots", "master", "master_port", "pillar_roots", "user"];
@@ -46,8 +50,10 @@ pub(crate) struct Session {
     pub(super) has_sources: bool,
     /// Whether the branch changes a file that one of those sources may read.
     may_change_sources: bool,
+    caller: String,
     grant: Grant,
-    deadline: Duration,
+    /// The monotonic time at which the preview began.
+    started: Duration,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -76,7 +82,7 @@ impl Session {
         revisions: Revisions,
         permit: OwnedSemaphorePermit,
     ) -> Result<Self, RenderError> {
-        let Comparison { environment, files, pillar, grant, .. } = comparison;
+        let Comparison { environment, files, pillar, caller, grant, .. } = comparison;
         let open = |tree: TreeKind, branch: Option<Branch>| {
             let mut commits = revisions.for_tree(tree).clone();
             let current = Arc::new(Snapshot::open(&master.files, tree, &commits)?);
@@ -101,7 +107,7 @@ impl Session {
         let _entered = runtime.enter();
         Ok(Self {
             frozen: Frozen { unix_micros: clock.wall_unix_micros().cast_signed() },
-            deadline: clock.monotonic() + DURATION_MAX,
+            started: clock.monotonic(),
             workers: Workers::new(master.config.worker.clone(), clock),
             scope: grant.read_scope(),
             master,
@@ -111,6 +117,7 @@ impl Session {
             revisions,
             has_sources,
             may_change_sources,
+            caller,
             grant,
             _permit: permit,
         })
@@ -145,12 +152,7 @@ impl Session {
         self: &Arc<Self>,
         minion: &MinionId,
     ) -> Result<(PreviewTask, Arc<dyn MasterAccess>), Stop> {
-        if self.master.io.clock.monotonic() > self.deadline {
-            return Err(Stop::unknown(format!(
-                "the preview reached its limit of {} minutes; preview fewer minions at a time",
-                DURATION_MAX.as_secs() / 60
-            )));
-        }
+        self.admit_minion()?;
 
         let grains = self.master.tables().grains(minion)?;
         if !has_reported_grains(&grains) {
@@ -204,6 +206,28 @@ impl Session {
     /// Collects the inputs of a real rendering of the current pillar.
     pub(super) fn prepare(&self, request: &RenderRequest) -> Result<Rendering, RenderError> {
         Rendering::prepare(&self.master, request.clone(), RenderPermit::new(None))
+    }
+
+    /// Checks that the preview has the time for another minion, and counts that minion's read of
+    /// the external sources against the caller's rate.
+    pub(crate) fn admit_minion(&self) -> Result<(), Stop> {
+        let now = self.master.io.clock.monotonic();
+        let duration_max = if self.is_admin() { DURATION_MAX } else { NON_ADMIN_DURATION_MAX };
+        if now > self.started + duration_max {
+            return Err(Stop::unknown(format!(
+                "the preview reached its limit of {} minutes; preview fewer minions at a time",
+                duration_max.as_secs() / 60
+            )));
+        }
+
+        let is_counted = self.has_sources && !self.is_admin();
+        if is_counted && !self.master.preview_reads.lock().take(self.caller.clone(), now) {
+            return Err(Stop::unknown(
+                "your previews have read the external pillars too often; preview fewer minions, \
+                 or try again later",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns a reason why the branch may affect `minion` in a way that no rendering shows.

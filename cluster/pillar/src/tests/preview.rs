@@ -3,6 +3,7 @@
 use super::*;
 use crate::preview::{Branch, Comparison};
 use crate::worker::preview::StateComparer;
+use saltern_consensus::admission::rate::Buckets;
 use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::preview::{Preview, PreviewProgress};
 use saltern_wire::function::Invocation;
@@ -50,6 +51,7 @@ impl Fixture {
             files: (tree == TreeKind::Files).then(|| branch.clone()),
             pillar: (tree == TreeKind::Pillar).then_some(branch),
             minions: accepted.into_iter().map(|(_, minion)| minion).collect(),
+            caller: "ci".into(),
             grant,
         }
     }
@@ -192,6 +194,23 @@ async fn each_kind_of_change_is_labelled() {
         effect(&[("app.sls", current)], &[("app.sls", &moved)]).await,
         "web-1:\nReordered a"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_unknown_function_fails_unless_the_minion_may_have_the_bridge() {
+    let fixture = Fixture::with_three_minions().await;
+    fixture.push_states(&[("app.sls", "a: lvm.vg_present")]).await;
+
+    // Only web-1 reports that it has no bridge.
+    fixture.record_answer("").await;
+
+    for (function, failed, uncertain) in [("test.noop", 1, 2), ("lvm.vg_present", 0, 0)] {
+        let sls = format!("b: {function}");
+        let preview = fixture.preview(Grant::admin(), TreeKind::Files, &[("app.sls", &sls)]).await;
+
+        let counts = (preview.failed.len(), preview.uncertain.len());
+        assert_eq!(counts, (failed, uncertain), "{preview:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -372,6 +391,39 @@ async fn no_preview_depends_on_a_value_of_an_external_source() {
 
     assert_eq!(results[0], results[1]);
     assert!(results[0][0].contains("+(pillar vault.db)"), "{results:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_viewer_cannot_read_the_external_sources_without_limit() {
+    let external = vec![serde_json::from_value(json!({"cmd_json": "echo {}"})).unwrap()];
+    let fixture = Fixture::with_config(PillarConfig { external, ..Default::default() }).await;
+    let files = [("conf", "same")];
+    fixture.push_states(&files).await;
+    *fixture.pillars.master.preview_reads.lock() = Buckets::new(0, 1, 1);
+
+    for (grant, expected) in [
+        (Grant::viewer(), "unchanged web-1"),
+        (Grant::viewer(), "unknown web-1: your previews have read the external pillars too often"),
+        (Grant::admin(), "unchanged web-1"),
+    ] {
+        assert_starts(&text(&fixture.preview(grant, TreeKind::Files, &files).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_viewers_preview_runs_out_of_time_before_an_admins() {
+    let fixture = Fixture::start().await;
+    fixture.push_states(&[]).await;
+
+    for (grant, has_time) in [(Grant::viewer(), false), (Grant::admin(), true)] {
+        let comparison = fixture.comparison(grant, TreeKind::Files, &[]);
+        let session = fixture.pillars.open_preview(comparison).await.unwrap();
+        assert!(session.admit_minion().is_ok());
+
+        tokio::time::advance(Duration::from_secs(4 * 60)).await;
+
+        assert_eq!(session.admit_minion().is_ok(), has_time);
+    }
 }
 
 #[tokio::test(start_paused = true)]
