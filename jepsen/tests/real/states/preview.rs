@@ -203,9 +203,13 @@ impl Scenario {
     fn a_broken_branch_fails(&self) -> anyhow::Result<()> {
         self.check("rm salt/map.jinja; both .", 1, &["Failed on 2 minions: web-4, web-5"])?;
 
+        let line = "git checkout -q .; sed -i s/file.managed/file.manage/ salt/db.sls; ci .";
+        self.check(line, 1, &["Failed on 2 minions", "'file.manage' is not built in"])?;
+
         // No minion uses this file, but it would keep the merge from being published.
         let line = "git checkout -q .; echo '{% if %}' > salt/unused.sls; ci .";
-        self.check(line, 1, &["The masters would refuse this branch", "unused.sls"])?;
+        self.check(line, 66, &["git does not track unused.sls, which the branch's templates"])?;
+        self.check("ci . --untracked", 1, &["The masters would refuse this branch", "unused.sls"])?;
         self.run("both . --exclude unused.sls; git clean -qf").map(drop)
     }
 
@@ -216,7 +220,8 @@ impl Scenario {
                 64,
                 "cannot tell which source of the environment the branch replaces",
             ),
-            ("saltern preview HEAD --states-source site.git --states-dir .", 0, "removes top.sls"),
+            ("ci HEAD --states-dir .", 64, "has top.sls only in a subdirectory"),
+            ("both . --exclude top.sls", 0, "removes top.sls"),
             ("ci absent", 66, "no such branch here"),
             ("ci HEAD --states-dir absent", 66, "the commit has no directory"),
             ("ci HEAD --env absent", 1, "environment files/absent not found"),
@@ -229,8 +234,13 @@ impl Scenario {
                 "does not apply to this branch; see `saltern preview --help`",
             ),
             ("ci HEAD --markdown -o json", 64, "--markdown cannot be combined with --output"),
-            ("ln -s . top; ci . --states-dir top", 66, "outside the tree"),
-            ("truncate -s 17M salt/large; ci .", 66, "a preview takes at most 16 MiB"),
+            ("ln -s . top; ci . --states-dir top --untracked", 66, "outside the tree"),
+            ("touch salt/key; echo key > .gitignore; ci .", 66, "git does not track key"),
+            (
+                "rm .gitignore; truncate -s 17M salt/large; ci . --untracked",
+                66,
+                "a preview takes at most 16 MiB",
+            ),
             ("git clean -qf; merge; both HEAD~", 0, "the branch lacks the published commit"),
         ] {
             self.check(line, code, &[message])?;

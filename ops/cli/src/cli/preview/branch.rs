@@ -3,7 +3,7 @@
 //! A request carries only the git objects that the environment's current revision does not have.
 //! Every master has that revision, so the same request can be sent to any of them.
 
-use super::checkout::LocalCommit;
+use super::checkout::{LocalCommit, untracked_files};
 use crate::cli::files::{get_files_resource, link_rules, read_pages};
 use crate::cli::{CliError, Session};
 use crate::output::style::sanitize;
@@ -17,7 +17,7 @@ use saltern_wire::api::branch::{
 use saltern_wire::api::files::{EnvironmentView, FileView};
 use saltern_wire::environment::{FileRevision, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
-use saltern_wire::target::Target;
+use saltern_wire::target::{Glob, Target};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -25,8 +25,7 @@ use std::path::Path;
 #[derive(Debug, clap::Args)]
 pub(super) struct BranchOptions {
     /// A branch or commit of the git repository in the current directory, or else an environment of
-    /// the cluster. A path that begins with . or / is a directory. Its templates can then print
-    /// untracked files, so name a commit if you do not trust the branch
+    /// the cluster. A path that begins with . or / is a directory
     #[arg(value_name = "BRANCH")]
     name: String,
     /// The environment into which the branch would be merged
@@ -52,6 +51,10 @@ pub(super) struct BranchOptions {
     /// If BRANCH is a directory, skip the paths that match this glob; may be repeated
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<String>,
+    /// If BRANCH is a directory in a git checkout, allow files that git does not track. The
+    /// branch's templates can print them
+    #[arg(long)]
+    untracked: bool,
     /// If BRANCH is a directory, allow symbolic links to this path outside it; may be repeated
     #[arg(long, value_name = "PATH")]
     link_target: Vec<std::path::PathBuf>,
@@ -107,6 +110,7 @@ impl BranchOptions {
         let is_directory = matches!(origin, Origin::Directory);
         for (option, is_given, applies) in [
             ("--exclude", !self.exclude.is_empty(), is_directory),
+            ("--untracked", self.untracked, is_directory),
             ("--link-target", !self.link_target.is_empty(), is_directory),
             ("--states-source", self.states_source.is_some(), parts.contains(&Part::States)),
             ("--pillar-source", self.pillar_source.is_some(), parts.contains(&Part::Pillar)),
@@ -248,8 +252,31 @@ impl BranchOptions {
     /// Returns the subdirectory `dir` of the directory BRANCH, with the rules of a push.
     fn directory(&self, dir: &str) -> Result<Directory, CliError> {
         let path = Path::new(&self.name).join(dir);
+        if !self.untracked {
+            self.refuse_untracked_files(&path)?;
+        }
+
         let links = link_rules(vec![path.clone()], self.link_target.clone())?;
         Ok(Directory { path, ignored: self.exclude.clone(), links, private: Vec::new() })
+    }
+
+    /// Fails if the directory `path` has an untracked file that `--exclude` does not skip. CI jobs
+    /// often store their credentials in the checkout.
+    fn refuse_untracked_files(&self, path: &Path) -> Result<(), CliError> {
+        let untracked = untracked_files(path)
+            .map_err(|error| self.input_error(&format!("{}: {error}", path.display())))?;
+
+        let globs: Vec<Glob> = self.exclude.iter().map(|glob| Glob::new(glob)).collect();
+        let is_skipped =
+            |path: &Path| globs.iter().any(|glob| glob.matches(&path.to_string_lossy()));
+        match untracked.iter().find(|file| !file.ancestors().any(is_skipped)) {
+            Some(file) => Err(self.input_error(&format!(
+                "git does not track {}, which the branch's templates could print; add it to git, \
+                 skip it with --exclude, or allow it with --untracked",
+                file.display()
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn dir(&self, part: Part) -> Option<&str> {

@@ -75,6 +75,36 @@ impl LocalCommit {
     }
 }
 
+/// Returns the files in the directory `dir` that git does not track, including the ignored ones,
+/// relative to `dir`. Returns none if git tracks nothing there, because no branch is there either.
+///
+/// Fails if `dir` does not exist, or is in a checkout that git cannot read.
+pub(super) fn untracked_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    // Git must not search for the repository itself, because a branch can make a subdirectory look
+    // like a repository whose configuration starts programs.
+    let dir = dir.canonicalize()?;
+    let Some(top) = dir.ancestors().find(|above| above.join(".git").exists()) else {
+        return Ok(Vec::new());
+    };
+
+    let list = |kind: &str| {
+        let arguments = ["--literal-pathspecs", "ls-files", "-z", kind, "--"];
+        let output = Command::new("git").current_dir(top).args(arguments).arg(&dir).output()?;
+        if !output.status.success() {
+            return Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).trim()));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    if list("--cached")?.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let inside = dir.strip_prefix(top).unwrap_or(&dir);
+    let listed = list("--others")?;
+    let paths = listed.split_terminator('\0').map(Path::new);
+    Ok(paths.map(|path| path.strip_prefix(inside).unwrap_or(path).to_owned()).collect())
+}
+
 fn git(arguments: &[&str]) -> std::io::Result<Output> {
     Command::new("git").args(arguments).output()
 }
