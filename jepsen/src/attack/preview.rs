@@ -21,11 +21,13 @@ const SETUP: &str = r#"
 mkdir salt pillar; mkdir -p -m 700 keys; export GNUPGHOME=$PWD/keys
 gpg -q --batch --passphrase '' --quick-gen-key pillar future-default
 { printf '#!yaml|gpg\ndecrypted: |\n'; printf hunter2-gpg | gpg -qear pillar | sed 's/^/  /'; } > pillar/gpg.sls
-echo 'external: hunter2-ext' > external; echo swordfish-answer > answer
+echo '{external: hunter2-ext, pin: zq7pin}' > external; echo swordfish-answer > answer
+number=0; for value in hunter2-{gpg,ext,secret} zq7pin; do echo $value > copy$((number++)); done
 echo "base: {'*': [gpg, app]}" > pillar/top.sls
 echo "{plain: swordfish-plain, stored: \"{{ secret('db') }}\"}" > pillar/app.sls
 echo "base: {'*': [app]}" > salt/top.sls
 cat > salt/app.sls <<END
+{% for number in range(4) %}{% do salt['cmd.run']('cat $PWD/copy' ~ number) %}{% endfor %}
 $PWD/delivered: {file.managed: [contents: "{{ pillar.values() | join }} {{ salt['cmd.run']('cat $PWD/answer') }}"]}
 END
 echo hunter2-secret | saltern secret set db --minion minion-1
@@ -149,6 +151,15 @@ impl PreviewAttack<'_> {
         for expression in ["pillar.plain", "salt['cmd.run']('cat LAB/answer')"] {
             let shown = self.attempt(channel, files, expression)?;
             ensure!(shown.contains("SWORDFISH"), "an admin does not see {expression}: {shown}");
+        }
+
+        // The same highstate has read a copy of each hidden value from the host.
+        for number in 0..4 {
+            let expression = format!("salt['cmd.run']('cat LAB/copy{number}')");
+            let shown = self.attempt(channel, files, &expression)?;
+            if !shown.contains("no recorded answer") {
+                self.results.breaches.push(format!("{expression} was recorded: {shown}"));
+            }
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use saltern_modules::{Args, FunctionResult, Invocation};
 use saltern_sls::data::unpack;
 use saltern_sls::secrets::{Secrets, scalar_texts};
 use saltern_wire::catalog::{self, Flag, Runner};
-use saltern_wire::limits::TEMPLATE_ANSWERS_BYTES_MAX;
+use saltern_wire::limits::{SECRET_CHARS_MIN, TEMPLATE_ANSWERS_BYTES_MAX};
 use saltern_wire::pillar::Pillar;
 use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::session::Call;
@@ -34,6 +34,10 @@ const ENTRIES_MAX: usize = 2048;
 /// value from taking the room of all others.
 const ENTRY_BYTES_MAX: usize = TEMPLATE_ANSWERS_BYTES_MAX / 4;
 
+/// The length in bytes below which a confidential value is not searched for. Most answers would
+/// contain one of those by chance.
+const SHORT_BYTES_MIN: usize = 4;
+
 /// The part of an engine that records answers.
 #[derive(Default)]
 pub(super) struct AnswerRecorder {
@@ -54,6 +58,8 @@ pub(super) struct Recording {
     options: BTreeSet<String>,
     /// The values of a pillar that may hold decrypted ones, which the minion cannot tell apart.
     confidential: Secrets,
+    /// The confidential values that are too short for [`Secrets`], as JSON without the quotes.
+    short_values: BTreeSet<String>,
 }
 
 impl AnswerRecorder {
@@ -65,7 +71,7 @@ impl AnswerRecorder {
     /// Keeps the values of `pillar` out of the record, if it is confidential.
     pub(super) fn note_pillar(&self, pillar: &Pillar) {
         if let Some(recording) = self.recording.get().filter(|_| pillar.is_confidential) {
-            recording.lock().confidential.hide(scalar_texts(&unpack(&pillar.data)));
+            recording.lock().add_confidential(scalar_texts(&unpack(&pillar.data)));
         }
     }
 }
@@ -106,6 +112,17 @@ pub(super) fn record_option(name: &str) {
 }
 
 impl Recording {
+    /// Keeps every call and option that contains one of `values` out of the record.
+    fn add_confidential(&mut self, values: Vec<String>) {
+        for text in values.iter().map(|value| value.trim()) {
+            if (SHORT_BYTES_MIN..SECRET_CHARS_MIN).contains(&text.len()) {
+                let quoted = json!(text).to_string();
+                self.short_values.insert(quoted[1..quoted.len() - 1].to_owned());
+            }
+        }
+        self.confidential.hide(values);
+    }
+
     /// Adds `call` with its `answer`. A call that gets two different answers keeps neither.
     fn add_call(&mut self, call: &Invocation, answer: Option<&Value>) {
         let digest = CallDigest::of(call);
@@ -120,8 +137,12 @@ impl Recording {
     /// Builds the record of a minion with `options`. It contains none of the `secrets`, which by
     /// now include all values that the run has derived from them.
     fn into_answers(self, options: Map, secrets: &Secrets) -> TemplateAnswers {
-        let has_secret =
-            |value: &Value| contains(value, secrets) || contains(value, &self.confidential);
+        let has_secret = |value: &Value| {
+            let text = value.to_string();
+            self.short_values.iter().any(|short| text.contains(short.as_str()))
+                || contains(value, secrets)
+                || contains(value, &self.confidential)
+        };
 
         let mut answers = TemplateAnswers { options, ..TemplateAnswers::default() };
         answers.withhold_options(|name, value| {
@@ -260,6 +281,19 @@ mod tests {
 
         assert_eq!(answers.values().collect::<Vec<_>>(), [&json!("2")]);
         assert!(answers.withheld_options.contains("password"));
+    }
+
+    #[test]
+    fn confidential_values_are_left_out_even_if_they_are_too_short_to_be_masked() {
+        let mut recording = Recording::default();
+        recording.add_confidential(["4711", "pa\"ss\n", "2"].map(String::from).into());
+        recording.add_call(&command("login -ppa\"ss"), Some(&json!("welcome")));
+        recording.add_call(&command("cat pin"), Some(&json!(4711)));
+        recording.add_call(&command("nproc"), Some(&json!("2")));
+
+        let answers = recording.into_answers(Map::new(), &Secrets::default());
+
+        assert_eq!(answers.values().collect::<Vec<_>>(), [&json!("2")]);
     }
 
     #[test]
