@@ -120,6 +120,7 @@ async fn dispatch(
         "saltutil.kill_all_jobs" | "saltutil.term_all_jobs" => kill_all_jobs(loop_handle).await,
         "saltutil.find_job" => find_job(loop_handle, args).await,
         function::KILL_JOB | function::TERM_JOB => kill_job(loop_handle, call).await,
+        "saltutil.signal_job" => signal_job(loop_handle, args).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
         _ if crate::definitions::is_function(name) => {
             loop_handle.call_definition_function(name, args).await
@@ -470,6 +471,24 @@ async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> FunctionResult
         Ok(None) => Ok(json!(format!("Job {target_jid} is not running on this minion")).into()),
         Err(reason) => Err(FunctionError::Failed(reason)),
     }
+}
+
+/// Implements `saltutil.signal_job` for the signals that end a job: `SIGINT`, `SIGKILL` and
+/// `SIGTERM`. As in Salt, the result is empty if the job is not running.
+async fn signal_job(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
+    let jid = jid(args)?;
+    let signal = args.required_text("sig")?;
+    if !matches!(signal.as_str(), "2" | "9" | "15") {
+        return Err(FunctionError::Failed(format!(
+            "a job can be stopped, but not sent the signal {signal}; use 2, 9 or 15, or signal one \
+             of its processes with ps.kill_pid"
+        )));
+    }
+
+    let killed = loop_handle.request(|reply| LoopRequest::Kill(jid, reply)).await?;
+    let pid = killed.map_err(FunctionError::Failed)?;
+    let message = pid.map(|pid| format!("Signal {signal} sent to job {jid} at pid {pid}"));
+    Ok(json!(message.unwrap_or_default()).into())
 }
 
 async fn refresh_grains(loop_handle: &LoopHandle) -> FunctionResult {

@@ -504,6 +504,32 @@ async fn running_jobs_can_be_found_and_killed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn signal_job_stops_a_job_and_refuses_signals_that_would_not() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
+    wait_until_ready(&minion).await;
+    let job = cluster.job("test.sleep", vec![json!(1_000_000)]);
+    master.offer(&job, &master.identity);
+    cluster
+        .wait_for("the acceptance", |state| state.accepted.contains(&job.jid).then_some(()))
+        .await;
+
+    for (signal, success, text) in [(1, false, "use 2, 9 or 15"), (9, true, "Signal 9 sent")] {
+        let request = cluster.job("saltutil.signal_job", vec![json!(job.jid), json!(signal)]);
+        master.offer(&request, &master.identity);
+
+        let outcome = cluster.outcome(request.jid).await;
+        assert_eq!(outcome.success, success, "{outcome:?}");
+        assert!(outcome.value.to_string().contains(text), "{outcome:?}");
+    }
+
+    assert!(!cluster.outcome(job.jid).await.success);
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn unknown_functions_and_wrong_arguments_return_an_error_message() {
     let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;

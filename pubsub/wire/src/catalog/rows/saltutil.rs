@@ -40,6 +40,12 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Agent,
         flags: &[Flag::Pure],
     },
+    Entry {
+        name: "saltutil.signal_job",
+        parameters: &[text("jid"), text("sig")],
+        runner: Runner::Agent,
+        flags: &[],
+    },
     Entry { name: "saltutil.term_all_jobs", parameters: &[], runner: Runner::Agent, flags: &[] },
     Entry {
         name: "saltutil.term_job",
