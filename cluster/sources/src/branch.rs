@@ -11,10 +11,10 @@ use crate::upload::OBJECTS_MAX;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_pillar::preview::Branch;
 use saltern_repository::{Repository, RepositoryError, ScratchRepository, View, layer};
-use saltern_wire::api::ApiError;
 use saltern_wire::api::branch::{
     BranchContent, BranchTree, BranchUpload, ReplacedRevision, replaced_source,
 };
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{FileRevision, Source};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use std::sync::Arc;
@@ -71,6 +71,7 @@ impl BranchSlot {
         // Put the branch's files in the place of their source.
         let published = sources.clone();
         let wanted = branch.source.as_deref();
+        let is_upload = matches!(branch.content, BranchContent::Upload(_));
         match branch.content {
             BranchContent::Environment(name) => {
                 let other = self.held(tree, &name).await?;
@@ -113,10 +114,18 @@ impl BranchSlot {
             Ok(top_file(current)?.is_some() && top_file(commit)?.is_none())
         });
         if loses_top_file.await? {
-            warnings.push(format!(
-                "the branch removes top.sls from the {tree} tree; if that tree is in a \
-                 subdirectory, name it with --states-dir or --pillar-dir"
-            ));
+            let has_one_below = self.walk(&repository, move |repository| {
+                let entries = View::open(Arc::clone(repository), commit)?.list_uncached()?;
+                Ok(entries.keys().any(|path| path.ends_with("/top.sls")))
+            });
+            if is_upload && has_one_below.await? {
+                let message = format!(
+                    "the branch has top.sls only in a subdirectory; name the directory of the \
+                     {tree} tree with --states-dir or --pillar-dir"
+                );
+                return Err(ApiError::new(ApiErrorCode::Invalid, message));
+            }
+            warnings.push(format!("the branch removes top.sls from the {tree} tree"));
         }
 
         let replaces = ReplacedRevision { tree, commit: current };

@@ -13,6 +13,7 @@
 mod certainty;
 mod changes;
 mod files;
+mod functions;
 mod highstate;
 mod host;
 mod inputs;
@@ -171,7 +172,14 @@ impl StateComparer {
             changes.extend(changes::pillar_changes(current, branch));
         }
 
+        // Without the bridge, one unknown function makes the minion refuse the whole run.
+        let unknown_function = functions::first_unknown(current, &branch);
+        if let Some(error) = unknown_function.as_ref().filter(|_| !task.has_bridge) {
+            return self.failure(error, branch.compiling.has_placeholders);
+        }
+
         let doubt = doubt.or(has_placeholders.then(|| PLACEHOLDERS.into())).or(branch.trace.doubt);
+        let doubt = doubt.or(unknown_function.map(|error| error.to_string()));
         if changes.is_empty() {
             return doubt.map_or(Ok(Verdict::Unchanged), Err);
         }

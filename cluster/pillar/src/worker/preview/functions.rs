@@ -1,0 +1,30 @@
+//! Finds misspelt state functions in a branch.
+//!
+//! A master does not contain the minion's modules. It takes their names from the reference, which a
+//! test keeps equal to them.
+
+use super::highstate::Highstate;
+use saltern_reference::Kind;
+use saltern_sls::Error;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+/// The names of the built-in state functions.
+static BUILT_IN: LazyLock<BTreeSet<&str>> =
+    LazyLock::new(|| Kind::State.sections().map(|section| section.name).collect());
+
+/// Returns an error for the first state of `branch` whose function is neither built in nor used in
+/// `current`. Only a minion with the Python bridge can have such a function.
+pub(super) fn first_unknown(current: &Highstate, branch: &Highstate) -> Option<Error> {
+    let is_used = |name: &str| current.iter().any(|(old, _)| old.state.full_function() == name);
+    branch.iter().find_map(|(new, _)| {
+        let name = new.state.full_function();
+        if BUILT_IN.contains(name.as_str()) || is_used(&name) {
+            return None;
+        }
+        Some(new.state.location.error(format!(
+            "the state function '{name:.100}' is not built in; check its spelling, and that the \
+             minion has the Python bridge"
+        )))
+    })
+}
