@@ -10,7 +10,7 @@ use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::{Directory, Hashed};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{PushNeeds, PushOffer, PushResult};
-use saltern_wire::files::ObjectId;
+use saltern_wire::files::{ObjectId, TreeKind};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,6 +39,10 @@ pub struct PushArguments {
     /// Allow symbolic links to point to this file or directory outside DIR; may be repeated
     #[arg(long, value_name = "PATH")]
     link_target: Vec<PathBuf>,
+    /// Publish DIR as states, which every minion can read, even if it looks like a directory of
+    /// pillar or reaction files, or like the parent of the state tree
+    #[arg(long, conflicts_with_all = ["pillar", "reactor"])]
+    states: bool,
     #[command(flatten)]
     which: EnvironmentOptions,
 }
@@ -55,12 +59,17 @@ struct PreparedPush {
 /// result. After a transient failure, retries at each of the other masters.
 ///
 /// Fails with `Input` if the directory is empty or unreadable or has a symbolic link to a forbidden
-/// target, and with a client error if no master accepts the push.
+/// target, with `Usage` if it does not look like the chosen tree, and with a client error if no
+/// master accepts the push.
 pub(super) async fn run(
     arguments: PushArguments,
     session: &mut Session,
 ) -> Result<PushResult, CliError> {
-    let PushArguments { dir: path, message, exclude, link_target, which } = arguments;
+    let PushArguments { dir: path, message, exclude, link_target, states, which } = arguments;
+    if which.tree() == TreeKind::Files && !states {
+        refuse_other_trees(&path)?;
+    }
+
     let subject = message
         .unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
     let links = link_rules(vec![path.clone()], link_target)?;
@@ -173,6 +182,29 @@ impl PreparedPush {
             (response, _) => session.unwrap_response(response?),
         }
     }
+}
+
+/// Fails if `dir` is probably not a state tree, judging by Salt's usual names of directories.
+///
+/// A forgotten `--pillar` would replace all states, and let every minion read all pillar files.
+fn refuse_other_trees(dir: &Path) -> Result<(), CliError> {
+    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.into());
+    let has_top_file = |name: &str| dir.join(name).join("top.sls").is_file();
+    let remedy = if absolute.ends_with("pillar") {
+        "add --pillar"
+    } else if absolute.ends_with("reactor") {
+        "add --reactor"
+    } else if !has_top_file(".") && ["salt", "states", "pillar"].into_iter().any(has_top_file) {
+        "push the subdirectory that has the states"
+    } else {
+        return Ok(());
+    };
+
+    Err(CliError::Usage(format!(
+        "{} does not look like a state tree, and every minion could read its files; {remedy}, or \
+         confirm it with --states",
+        dir.display()
+    )))
 }
 
 /// Builds the rules for following symbolic links in the directories `roots`. Links may lead into
