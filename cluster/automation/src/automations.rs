@@ -179,6 +179,12 @@ impl Automations {
         definitions.iter().try_for_each(|each| crate::schedules::check(&self.context, each))
     }
 
+    /// Returns one message for each likely mistake in the schedules of `definitions`, such as a
+    /// date in the past. None of them prevents a push.
+    pub fn schedule_warnings(&self, definitions: &[Definition]) -> Vec<String> {
+        crate::schedule_warnings::find(definitions, self.context.replica.now())
+    }
+
     /// Returns one message for each maintenance window in `definitions` that stays closed for so
     /// long that a rule would lose the events that wait for it.
     pub fn window_problems(&self, definitions: &[Definition]) -> Vec<String> {

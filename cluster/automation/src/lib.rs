@@ -29,6 +29,7 @@ mod retry;
 pub mod returners;
 mod rollouts;
 pub mod runners;
+mod schedule_warnings;
 mod schedules;
 mod status;
 #[cfg(test)]

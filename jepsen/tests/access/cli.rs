@@ -2,8 +2,8 @@
 
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
-use crate::slapd::{PASSWORD, Slapd};
 use anyhow::Context;
+use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::value::from_yaml;
 use serde_json::json;
@@ -92,6 +92,11 @@ fn check_rule_commands(fixture: &Fixture) -> anyhow::Result<()> {
     shell.check_output("saltern access check pam a --group web", 1, &["No rule matches pam:a"])?;
     let refusal = ["unknown field", "see the reference of access rules"];
     shell.check_output("saltern access push <(echo 'rule: []')", 66, &refusal)?;
+
+    let line = "saltern access push <(echo 'rules: [{provider: pam, users: [a%], role: viewer}]')";
+    shell.check_output(line, 64, &["'a%' is Salt's way to name a group; list 'a' under"])?;
+    let line = "saltern token create a --role operator --function '.*' --target '*'";
+    shell.check_output(line, 64, &["the permission '.*' matches no function"])?;
 
     let offline = "saltern --server /absent access check ldap auditor --file $LAB/access.yaml";
     shell.check_output(offline, 0, &["viewer"])?;

@@ -34,6 +34,7 @@ pub async fn push(
         Err(error) => Err(HttpError::new(ApiErrorCode::Invalid, error.to_string())),
     });
     let rules = checked.await?.0.value;
+    super::patterns::check_rules(&rules)?;
 
     let command = Command::Access(AccessCommand::SetRules { rules: rules.clone() });
     api.propose(&operator, command, request_id).await?.applied?;

@@ -6,7 +6,7 @@
 //! reaction files and the URLs of a definition may hold passwords.
 
 use super::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
-use super::{Api, ApiResult};
+use super::{Api, ApiResult, patterns};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
@@ -107,6 +107,7 @@ pub async fn push(
 ) -> ApiResult<AutomationChanges> {
     let request_id = request_id.bind(&api, &operator, "automation.push", &request)?;
     let definitions = parse(&request.config)?;
+    definitions.iter().try_for_each(|definition| patterns::check_grant(&definition.grant))?;
     api.automations.check_schedules(&definitions)?;
     api.automations.check_returners(&definitions)?;
 
@@ -128,6 +129,7 @@ pub async fn push(
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     problems.extend(window_problems);
+    problems.extend(api.automations.schedule_warnings(&definitions));
 
     let tables = api.consensus.tables();
     let (_, (version, current)) =

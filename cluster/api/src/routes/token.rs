@@ -65,8 +65,10 @@ pub async fn create(
         &TokenRequest { client_token: None, ..request.clone() },
     )?;
 
-    // Use the client's token if it sent one, and generate one otherwise.
     let grant = request.grant();
+    super::patterns::check_grant(&grant)?;
+
+    // Use the client's token if it sent one, and generate one otherwise.
     let generated = match &request.client_token {
         Some(_) => None,
         None => Some(ApiToken::from_random(draw(&*api.io.entropy))),

@@ -156,6 +156,32 @@ async fn a_call_that_could_never_be_made_is_refused_at_the_push() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_push_warns_of_a_schedule_that_would_never_do_its_work() {
+    let world = World::new(&json!({}));
+    let driver = world.start();
+    let at_night = |cron| json!({ "seconds": null, "cron": cron, "window": "night" });
+    for (changes, expected) in [
+        (json!({}), ""),
+        (json!({ "function": "test.pong" }), "calls test.pong, which is not built in"),
+        (json!({ "tgt": "G@os:Debian" }), "set `tgt_type`"),
+        (json!({ "tgt": "G@os:Debian", "tgt_type": "compound" }), ""),
+        (json!({ "allow": { "functions": ["cmd.run"] } }), "change its `allow`"),
+        (json!({ "seconds": null, "once": "2020-01-01T00:00:00" }), "only times in the past"),
+        (at_night("0 3 * * *"), "only while its window night is closed"),
+        (at_night("0 * * * *"), ""),
+        (at_night("30 2 13 * *"), ""),
+    ] {
+        let mut config = every_ten_seconds(&changes);
+        config["windows"] = json!({ "night": { "cron": "0 2 * * 5", "hours": 1 } });
+
+        let warnings = driver.automations.schedule_warnings(&automation::parse(&config).unwrap());
+
+        assert_eq!(warnings.len(), usize::from(!expected.is_empty()), "{changes}: {warnings:?}");
+        assert!(warnings.concat().contains(expected), "{warnings:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_runner_reports_its_result_and_does_not_overlap() {
     let metadata = json!({ "team": "shop" });
     let entry =

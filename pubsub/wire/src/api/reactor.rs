@@ -51,7 +51,8 @@ pub struct AutomationChanges {
     pub changes: Vec<AutomationChange>,
     /// The number of definitions that stay as they are.
     pub unchanged: usize,
-    /// The problems with reaction files, conditions and windows that `force` has overridden.
+    /// The problems with reaction files, conditions and windows that `force` has overridden, and
+    /// likely mistakes in schedules.
     pub problems: Vec<String>,
 }
 
