@@ -105,6 +105,8 @@ fn refusals_and_dry_runs_change_nothing(fleet: &StockFleet) -> anyhow::Result<()
 
     configure_salt(fleet, "transport: zeromq")?;
     shell.check_output(&format!("{IMPORT} --output-dir x"), 64, &["remove --output-dir"])?;
+    let not_a_directory = "this is a file; name Salt's configuration directory, such as /etc/salt";
+    shell.check_output("saltern import $LAB/salt/master.d/test.conf", 66, &[not_a_directory])?;
     shell.check_output(&format!("{IMPORT} --dry-run"), 0, &["TO IMPORT", "300"])?;
     shell.check_output("saltern gateway status", 0, &["no key yet", "0 of 0 connected"])?;
     Ok(())

@@ -83,6 +83,11 @@ pub async fn run(
         return Err(CliError::Usage(message.into()));
     }
 
+    if dir.is_file() {
+        let cause = "this is a file; name Salt's configuration directory, such as /etc/salt".into();
+        return Err(CliError::Input { path: dir, cause });
+    }
+
     let output_dir = output_dir.unwrap_or_else(|| OUTPUT_DIR_DEFAULT.into());
     let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run };
     if imports_keys {

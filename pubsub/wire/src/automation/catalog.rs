@@ -451,6 +451,8 @@ pub const RUNNERS: &[Runner] = &[
 /// Stock Salt could load most of them, but they would work on the files of a Salt master that does
 /// not exist, and report success.
 pub const REFUSED: &[(&str, &str)] = &[
+    ("state.apply", "it is a function of minions, so give it a target, or use state.orchestrate"),
+    ("state.highstate", "it is a function of minions, so give it a target"),
     ("state.graph", "run state.orchestrate_show_sls, or state.show_lowstate on a minion"),
     ("state.graph_highstate", "run state.show_lowstate on a minion"),
     ("state.", "use `saltern orchestration pause`, `resume` and `kill`"),
@@ -694,6 +696,7 @@ mod tests {
             ("nodot", "'nodot' is not available; run `salt-run --help`"),
             ("wheel.manage.up", "'manage.up' is not available"),
             ("state.soft_kill 1", "state.soft_kill is not supported: use `saltern orchestration"),
+            ("state.apply", "it is a function of minions, so give it a target"),
             ("wheel.key.gen_accept a", "minions generate their own keys"),
             ("mine.get *", "mine.get is missing the argument fun"),
             ("manage.down removekeys=True", "manage.down does not accept removekeys"),

@@ -151,9 +151,10 @@ fn refusal(key: &str) -> &'static str {
             "a returner collects events into batches by itself, and writes each within a second; \
              remove the key"
         }
-        "beacons" => "this version does not support the feature yet; remove the key",
+        "beacons" => "beacons run on minions; move the key to their pillar or configuration",
         _ => {
-            "the key is unknown; use schedule, reactor, reactor_phases, presence_events or windows"
+            "the key is unknown; use schedule, reactor, reactor_phases, presence_events, windows, \
+             peer, peer_run, master_job_cache, event_return or returner.NAME"
         }
     }
 }
@@ -680,7 +681,7 @@ mod tests {
         };
         let from = |from: &str| rule(&json!({ "files": "a.sls", "from": from }));
         for (config, expected) in [
-            (json!({ "beacons": {} }), "does not support the feature yet; remove the key"),
+            (json!({ "beacons": {} }), "beacons run on minions; move the key to their pillar"),
             (json!({ "thorium_roots": {} }), "Thorium is not supported"),
             (json!({ "nodegroups": {} }), "node groups are a cluster setting"),
             (json!({ "reactor_roots": {} }), "belongs to a master's configuration"),
