@@ -137,8 +137,9 @@ fn has_lost_redundancy(status: &ClusterStatus) -> bool {
     status.failure_tolerance == 0 && voters(status).count() >= 3
 }
 
-/// Describes the problems that do not affect writes.
-pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
+/// Describes the problems that do not affect writes. `shown` has the subjects about which the page
+/// already warns. Those are repeated only for an error.
+pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64, shown: &[String]) -> Vec<Markup> {
     let mut warnings = Vec::new();
 
     // A master that is quarantined or unreachable is already listed as an error.
@@ -163,7 +164,9 @@ pub(super) fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup>
         warnings.push(html! { "The last scheduled backup failed: " (failure) });
     }
 
-    for warning in &status.warnings {
+    for warning in
+        status.warnings.iter().filter(|one| one.is_error || !shown.contains(&one.subject))
+    {
         warnings.push(html! { (warning.subject) ": " (warning.text) "; " (warning.remedy) "." });
     }
 

@@ -153,9 +153,9 @@ fn problem_list(home: &Home) -> Markup {
     errors.extend(cluster::errors(&home.masters.status).iter().map(|error| html! { (error) }));
     errors.extend(failed_jobs(&home.work));
 
-    let mut warnings = home.work.warnings();
+    let (linked, mut warnings): (Vec<_>, Vec<_>) = home.work.warnings().into_iter().unzip();
     warnings.extend(failing_checks(&home.failing_checks));
-    warnings.extend(cluster::warnings(&home.masters.status, home.masters.pending_keys));
+    warnings.extend(cluster::warnings(&home.masters.status, home.masters.pending_keys, &linked));
 
     let counts = home.hosts.counts;
     html! {

@@ -259,6 +259,18 @@ fn the_home_page_reports_no_problems_only_if_there_are_none() {
 }
 
 #[test]
+fn the_home_page_repeats_a_subject_only_for_an_error() {
+    let mut status = cluster_status("x");
+    let shown = [status.warnings[0].subject.clone()];
+    let total = super::cluster::warnings(&status, 0, &[]).len();
+
+    for (is_error, expected) in [(false, total - 1), (true, total)] {
+        status.warnings[0].is_error = is_error;
+        assert_eq!(super::cluster::warnings(&status, 0, &shown).len(), expected);
+    }
+}
+
+#[test]
 fn each_count_on_the_home_page_links_to_its_hosts() {
     let html = home::body(&troubled_home("x"), NOW).into_string();
 
