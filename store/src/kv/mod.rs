@@ -405,6 +405,16 @@ pub trait Kv: Send + Sync + 'static {
     /// Fails if the instance cannot be accessed or does not have `table`.
     fn compact(&self, table: Table, span: &KeyRange) -> Result<(), StoreError>;
 
+    /// Merges one series of small table files, if there is one. Other writes continue meanwhile.
+    ///
+    /// RocksDB never merges files whose keys do not overlap. A table whose keys rise with time
+    /// would therefore gain files with every few flushes, until no snapshot could list them all.
+    ///
+    /// Fails if the engine cannot list its files.
+    fn merge_small_files(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Returns the size of the table files on disk, in bytes. Unflushed rows are not counted.
     ///
     /// Fails if the engine cannot report the size.

@@ -20,9 +20,9 @@ use crate::error::StoreError;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::statistics::Ticker;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBCompressionType, DBRecoveryMode, FlushOptions, LogLevel, LruCacheOptions, Options,
-    ReadOptions, WriteBatch, WriteOptions,
+    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
+    CompactOptions, DB, DBCompressionType, DBRecoveryMode, FlushOptions, LiveFile, LogLevel,
+    LruCacheOptions, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 use saltern_wire::feature_level::NewerVersionError;
 use saltern_wire::testing::planted::{self, Planted};
@@ -61,6 +61,13 @@ const OPEN_FILES_MAX: i32 = 512;
 /// The maximum size of the write-ahead log, in bytes. Above it, RocksDB flushes the tables that
 /// prevent old parts of that log from being deleted.
 const WAL_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// The size at which RocksDB rewrites its history of table files, in bytes. Every flush adds to it,
+/// every snapshot copies it, and the default is 1 GiB.
+const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The size below which a table file is worth merging, in bytes. A full file has 64 MiB.
+const SMALL_FILE_BYTES: usize = 16 * 1024 * 1024;
+/// The number of adjacent small files that are merged at once.
+const MERGED_FILES: usize = 8;
 /// The approximate overhead of each operation in a RocksDB write batch, in bytes.
 const OP_HEADER_BYTES: usize = 16;
 /// The number of tables at the start of [`Table::OF_STATE`] that every version has created. The
@@ -121,6 +128,19 @@ impl RocksEngine {
             absent: Vec::new(),
         }))
     }
+}
+
+/// Returns the first and the last of [`MERGED_FILES`] small files that are adjacent in one level of
+/// `table`, if there are that many. RocksDB itself limits the files of level 0.
+fn find_small_files(files: &[LiveFile], table: Table) -> Option<[&LiveFile; 2]> {
+    let of_table = files.iter().filter(|file| file.column_family_name == table.name());
+    let mut files: Vec<&LiveFile> = of_table.filter(|file| file.level > 0).collect();
+    files.sort_by(|a, b| (a.level, &a.start_key).cmp(&(b.level, &b.start_key)));
+
+    let series = files.windows(MERGED_FILES).find(|series| {
+        series.iter().all(|file| file.level == series[0].level && file.size < SMALL_FILE_BYTES)
+    })?;
+    Some([series[0], series[MERGED_FILES - 1]])
 }
 
 /// Creates the block cache for a database of this kind.
@@ -192,6 +212,7 @@ fn instance_options(kind: InstanceKind) -> Options {
 
     options.set_db_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_max_background_jobs(2);
     options.set_keep_log_file_num(2);
     options.set_log_level(LogLevel::Warn);
@@ -494,6 +515,24 @@ impl Kv for RocksKv {
         Ok(())
     }
 
+    fn merge_small_files(&self) -> Result<(), StoreError> {
+        let files =
+            self.db.live_files().map_err(|error| self.store_error("listing files", &error))?;
+        for table in self.kind.tables() {
+            let Some([first, last]) = find_small_files(&files, *table) else { continue };
+
+            // By default, a compaction leaves the files of the last level as they are.
+            let mut options = CompactOptions::default();
+            options.set_exclusive_manual_compaction(false);
+            options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+            let start = first.start_key.as_deref();
+            let end = last.end_key.as_deref();
+            self.db.compact_range_cf_opt(self.family(*table)?, start, end, &options);
+            break;
+        }
+        Ok(())
+    }
+
     fn disk_bytes(&self) -> Result<u64, StoreError> {
         let mut tables = self.kind.tables().iter().filter(|table| !self.absent.contains(table));
         tables.try_fold(0, |sum: u64, table| {
@@ -649,6 +688,32 @@ mod tests {
         drop(kv);
         let kv = read_only().expect("opens");
         assert_eq!(kv.get(table, b"a").expect("reads"), Some(b"1".to_vec()));
+    }
+
+    #[test]
+    fn small_files_with_rising_keys_are_merged() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let count_files = || {
+            let names = disk::list(dir.path()).expect("lists");
+            names.iter().filter(|name| name.ends_with(".sst")).count()
+        };
+        let kv = RocksEngine.open_state(dir.path()).expect("opens");
+        for number in 0..MERGED_FILES {
+            let mut batch = Batch::default();
+            batch.put(Table::Returns, format!("{number:04}").as_str(), "1");
+            kv.write(batch).expect("writes");
+            kv.compact(Table::Returns, &KeyRange::all()).expect("compacts");
+        }
+        assert!(count_files() >= MERGED_FILES);
+
+        kv.merge_small_files().expect("merges");
+
+        let rows = kv.scan(Table::Returns, &KeyRange::all(), Direction::Forward, 99);
+        assert_eq!(rows.expect("reads").len(), MERGED_FILES);
+
+        // Closing the database waits until the old files are deleted.
+        drop(kv);
+        assert_eq!(count_files(), 1);
     }
 
     #[test]

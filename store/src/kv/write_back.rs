@@ -188,6 +188,10 @@ impl Kv for WriteBack {
         self.drained_engine()?.verify(table, visit)
     }
 
+    fn merge_small_files(&self) -> Result<(), StoreError> {
+        self.engine.merge_small_files()
+    }
+
     fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.engine.disk_bytes()
     }

@@ -57,6 +57,7 @@ impl PendingReclaim {
 impl Tables {
     /// Compacts the tables to free the disk space of the jobs and events that were purged since the
     /// last call. The first call after a start also covers those that an earlier process purged.
+    /// Every call also merges small files.
     ///
     /// Returns whether there was a range to compact. This can block for seconds.
     ///
@@ -69,6 +70,8 @@ impl Tables {
             let events = pending.take_events(live.index.events.purged.last.revision);
             (live.kv.clone(), jobs, events)
         };
+
+        kv.merge_small_files()?;
         if let Some(span) = &events {
             kv.compact(Table::Events, span)?;
         }
