@@ -306,6 +306,24 @@ pub enum Op {
         #[serde(rename = "v")]
         fact: Fact,
     },
+    /// One use of a feature in the soak test. It succeeds only if its effect was observed.
+    UseFeature {
+        /// The name of the feature.
+        #[serde(rename = "k")]
+        feature: String,
+        /// A description of the result, if Saltern reported success and the result was wrong.
+        #[serde(rename = "r")]
+        wrong: Option<String>,
+    },
+    /// A measurement of what the operation's process uses.
+    Usage {
+        /// The sizes of its memory and of the parts of its data, in KiB, by name.
+        #[serde(rename = "v")]
+        sizes_kib: BTreeMap<String, u64>,
+        /// The numbers of its descriptors, threads and so on, by name.
+        #[serde(rename = "v2")]
+        counts: BTreeMap<String, u64>,
+    },
     /// A read of one job from one master at the end of the run.
     FinalJob {
         /// The id of the job that was read.
@@ -394,6 +412,8 @@ impl Op {
             | Self::Reacted { .. }
             | Self::ReactionCutShort { .. }
             | Self::Schedule { .. }
+            | Self::UseFeature { .. }
+            | Self::Usage { .. }
             | Self::FinalJob { .. }
             | Self::Push { .. }
             | Self::ReadRevision { .. }

@@ -25,6 +25,8 @@
 //! - `reactions` (P14): every event triggered each of its rules exactly once.
 //! - `schedules` (P14): every occurrence of a schedule ran once, or is recorded as skipped.
 //! - `batches` (P17): no batched job ran on more minions at once than its size allows.
+//! - `features`: every feature of the soak test kept working, and none gave a wrong result.
+//! - `usage`: memory, descriptors, threads and disk use levelled off during the soak test.
 //! - `run`: every fault took effect, enough operations of every kind succeeded, and every process
 //!   that died came up again.
 //!
@@ -44,6 +46,7 @@ mod corrupt;
 #[cfg(test)]
 mod differential;
 mod events;
+pub mod features;
 mod jobs;
 mod keys;
 pub mod linearizability;
@@ -66,6 +69,7 @@ pub mod sets;
 mod starts;
 #[cfg(test)]
 mod tests;
+pub mod usage;
 
 pub use reactions::ledger_of;
 pub use reads::FRESH_WITHIN;
@@ -233,6 +237,15 @@ pub enum Violation {
         /// The output of the process.
         cause: String,
     },
+    /// Saltern reported that a feature had worked, but the result was wrong.
+    WrongResult {
+        /// The name of the feature.
+        feature: String,
+        /// A description of the result.
+        cause: String,
+    },
+    /// A process kept using more of a resource.
+    Growth(usage::Trend),
     /// The outcome of the described write or check could not be determined.
     Unresolved(String),
     /// The run exercised too little to prove anything, for the given reason.
@@ -292,6 +305,8 @@ impl fmt::Display for Violation {
                 write!(f, "{master} went on running on corrupt data: {cause}")
             }
             Self::NotUp { member, cause } => write!(f, "{member} did not come up: {cause}"),
+            Self::WrongResult { feature, cause } => write!(f, "the feature {feature}: {cause}"),
+            Self::Growth(trend) => write!(f, "usage does not level off: {trend}"),
             Self::Unresolved(what) => write!(f, "the outcome of {what} stayed unknown"),
             Self::Empty(cause) => write!(f, "the run shows too little: {cause}"),
         }
@@ -329,7 +344,8 @@ impl Violation {
                 names_in(earlier).into_iter().chain(names_in(later)).collect()
             }
             Self::Lists { cause, .. } => names_in(cause),
-            Self::Empty(_) => Vec::new(),
+            Self::WrongResult { feature, .. } => vec![feature],
+            Self::Growth(_) | Self::Empty(_) => Vec::new(),
         }
     }
 }
@@ -477,6 +493,8 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     mine::check(&history, &mut violations);
     revisions::check(&history, &mut violations);
     corrupt::check(&history, &mut violations);
+    features::check(operations, &mut violations);
+    usage::check(operations, &mut violations);
     run::check(&history, &mut violations);
     violations.into_iter().collect()
 }

@@ -1,6 +1,7 @@
 //! The context that all workload clients of a run share: the masters' addresses, the clock, the
 //! history and the signal to stop.
 
+use super::archive::Archive;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_client::server::Server;
@@ -42,6 +43,10 @@ pub struct ClientContext {
     pub history: History,
     /// The token that is cancelled to stop all clients.
     pub stop: CancellationToken,
+    /// The time that is added to every pause of a client, to lower the rate of operations.
+    pub extra_pause: Duration,
+    /// The copies of finished jobs, in a run that outlasts their retention.
+    pub(super) archive: Arc<Archive>,
     clock: SystemClock,
     seed: u64,
     /// The lock for pausing all clients. Each operation holds it for reading, and a pause holds it
@@ -78,6 +83,8 @@ impl ClientContext {
             dir: dir.into(),
             history: History::default(),
             stop: CancellationToken::new(),
+            extra_pause: Duration::ZERO,
+            archive: Arc::default(),
             clock: SystemClock::new(),
             seed,
             pause_lock: Arc::new(RwLock::new(())),
@@ -135,10 +142,10 @@ impl ClientContext {
         self.sockets.len()
     }
 
-    /// Sleeps for a random number of milliseconds from the range `ms`. Returns early if the clients
-    /// are told to stop.
+    /// Sleeps for a random number of milliseconds from the range `ms`, plus the extra pause.
+    /// Returns early if the clients are told to stop.
     pub async fn sleep_random(&self, rng: &mut ChaCha8Rng, ms: std::ops::Range<u64>) {
-        let pause = Duration::from_millis(rng.random_range(ms));
+        let pause = Duration::from_millis(rng.random_range(ms)) + self.extra_pause;
         tokio::select! {
             () = self.stop.cancelled() => {}
             () = tokio::time::sleep(pause) => {}

@@ -23,7 +23,7 @@ use super::net::grudge::PartitionShape;
 use super::net::impairments::LinkConditions;
 use super::workload::Workload::{
     self, Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Schedules,
-    Set, Starts, Storms,
+    Set, Soak, Starts, Storms,
 };
 use std::ops::Range;
 
@@ -34,6 +34,9 @@ const SNAPSHOT_ENTRIES: u64 = 2_000;
 /// load this gives a snapshot every second or two. A master that lags by two such intervals is sent
 /// a snapshot, and the log entries that it lacks are purged shortly after.
 const SNAPSHOT_ENTRIES_LOW: u64 = 120;
+
+/// The number of log entries between two snapshots in the soak test, whose clients are slow.
+const SNAPSHOT_ENTRIES_SOAK: u64 = 500;
 
 /// A named test scenario: the workloads to run, the faults to inject meanwhile, and the set-up that
 /// they need.
@@ -375,6 +378,30 @@ pub fn all() -> Vec<Mix> {
             wires: LinkKind::Switch(LinkConditions::BAD),
             ..DEFAULT_MIX
         },
+        Mix {
+            name: "soak",
+            about: "nearly every feature under random faults, until memory and disk use level off",
+            workloads: &[
+                Registers, Reads, Keys, Revoke, Jobs, Starts, Mine, Events, Reactor, Schedules,
+                Soak,
+            ],
+            nemeses: || {
+                let groups = [VictimGroup::Leader, VictimGroup::Follower, VictimGroup::Majority];
+                vec![
+                    Box::new(Kill::new(&groups, 500..5_000)),
+                    Box::new(Pause::new(&groups, 1_500..6_000)),
+                    Box::new(Partition::every()),
+                    Box::new(LeaderTransfer::default()),
+                    Box::new(RollingRestart::default()),
+                    Box::new(LaggingFollower::new(3 * SNAPSHOT_ENTRIES_SOAK)),
+                    Box::new(KillMinion::new(/* with_jobs */ false)),
+                    Box::new(Storm::default()),
+                ]
+            },
+            snapshot_entries: SNAPSHOT_ENTRIES_SOAK,
+            calm_ms: 5_000..20_000,
+            ..DEFAULT_MIX
+        },
     ]
 }
 
@@ -385,6 +412,11 @@ pub fn named(name: &str) -> Option<Mix> {
 }
 
 impl Mix {
+    /// Returns whether this mix is the soak test.
+    pub fn is_soak(&self) -> bool {
+        self.workloads.contains(&Soak)
+    }
+
     /// Creates the mix's nemeses (fault injectors). If `power` is set, adds one that simulates
     /// power loss.
     pub fn nemeses(&self, power: bool) -> Vec<Box<dyn Nemesis>> {
@@ -433,7 +465,7 @@ mod tests {
             all().iter().flat_map(|mix| mix.workloads.iter().copied()).collect();
         for workload in [
             Append, Events, Jobs, Keys, Mine, Pushes, Reactor, Reads, Registers, Revoke, Schedules,
-            Set, Starts, Storms,
+            Set, Soak, Starts, Storms,
         ] {
             assert!(used.contains(&workload), "{}", workload.name());
         }

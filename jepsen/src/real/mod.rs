@@ -5,6 +5,7 @@
 //! are killed when their [`RealCluster`] is dropped. Every process accepts injected faults (see
 //! [`faults`]).
 
+mod archive;
 pub mod browser;
 pub mod client_context;
 pub mod disks;
@@ -16,6 +17,8 @@ pub mod nemesis;
 pub mod report;
 pub mod run;
 mod settle;
+pub mod slapd;
+mod soak;
 pub mod swarm;
 pub mod testbed;
 pub mod transports;
@@ -26,6 +29,7 @@ pub use saltern_lab::{namespaces, net};
 use anyhow::Context;
 use faults::FaultControl;
 use saltern_lab::fleet::FleetPlan;
+use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::{Burst, Tally};
 use saltern_lab::relay::Distances;
@@ -78,6 +82,8 @@ pub struct RealClusterOptions {
     pub addresses: Vec<std::net::Ipv4Addr>,
     /// The name of the deliberate bug that is switched on in all processes, if any.
     pub planted_bug: Option<String>,
+    /// The programs to start, if they are not those of this build.
+    pub programs: Option<Binaries>,
 }
 
 impl RealCluster {
@@ -249,6 +255,7 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
         master_data_bytes_max: options.master_data_bytes_max,
         minion_extra: options.minion_extra.clone(),
         addresses: options.addresses.clone(),
+        programs: options.programs.clone(),
         environment,
         ..FleetPlan::default()
     }

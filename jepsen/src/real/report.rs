@@ -5,6 +5,7 @@ use super::mix::Mix;
 use super::net::impairments::PacketCounts;
 use super::run::{Options, judge, replay};
 use crate::check::availability::{Availability, measure};
+use crate::check::usage::Trend;
 use crate::check::{self, Verdict, Violation};
 use saltern_history::occurrences::Tally;
 use saltern_history::{Op, Operation};
@@ -51,6 +52,10 @@ pub struct Report {
     pub reactions: (usize, usize),
     /// The numbers of occurrences of schedules that ran and that were skipped.
     pub occurrences: Tally,
+    /// The number of successful uses of each feature in the soak test, and the total number.
+    pub features: BTreeMap<String, (usize, usize)>,
+    /// The resources that processes used during the soak test.
+    pub usage: Vec<Trend>,
     /// The number of changes of leader, whether or not a fault caused them.
     pub failovers: usize,
     /// The number of times that a disk lost power.
@@ -113,6 +118,8 @@ impl Report {
             phases: check::phases(history),
             reactions: check::ledger_of(history).started_of_due(),
             occurrences: check::occurrences_of(history).tally(),
+            features: check::features::tally(history),
+            usage: check::usage::trends(history),
             failovers: leader_sightings.saturating_sub(1),
             power_cycles,
             weather,
@@ -229,6 +236,13 @@ impl fmt::Display for Report {
         }
         if let Tally { ran: ran @ 1.., skipped } = self.occurrences {
             writeln!(f, "{ran} occurrences of schedules ran, and {skipped} were skipped")?;
+        }
+
+        for (feature, (succeeded, total)) in &self.features {
+            writeln!(f, "feature {feature}: {succeeded} of {total} uses succeeded")?;
+        }
+        for trend in &self.usage {
+            writeln!(f, "{trend}")?;
         }
 
         // List the faults that were injected or skipped.

@@ -16,6 +16,7 @@ use super::namespaces::MissingPrerequisite;
 use super::nemesis::{InjectedFault, Nemesis};
 use super::report::{FaultCounts, Report};
 use super::settle;
+use super::soak::{self, Soak};
 use super::testbed::{Layout, MasterDown, Testbed};
 use super::transports::{self, Transports};
 use super::workload::schedules::Schedules;
@@ -24,7 +25,9 @@ use crate::check::{self, Verdict, Violation};
 use crate::real::client_context::OpOutcome;
 use crate::real::disks::PowerError;
 use rand::RngExt;
+use rand::seq::SliceRandom;
 use saltern_history::{Op, Operation};
+use saltern_wire::Map;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -171,6 +174,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         workers: WORKERS,
         guests: GUESTS,
         swarm: SWARM,
+        spared: usize::from(mix.is_soak()),
         wires: mix.wires,
         transports: options.transports,
         disks: mix.disks || options.power,
@@ -180,8 +184,18 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         seed: options.seed,
     };
 
+    if mix.is_soak() {
+        anyhow::ensure!(!options.power, "the soak test keeps one master running; omit --power");
+        soak::configure(&layout, dir).await?;
+    }
     let mut testbed = Testbed::start_all(layout, dir).await?;
     transports::verify(&mut testbed, "before the faults").await?;
+    let mut automation = Map::new();
+    let mut soak = None;
+    if mix.is_soak() {
+        soak = Some(Soak::set_up(&mut testbed, &mut automation).await?);
+    }
+
     let workloads = WorkloadContext::new(&testbed)?;
     for minion in &workloads.guests[..] {
         // Start-up accepted the guests' keys. Record that, so that the checkers see the decisions.
@@ -191,14 +205,17 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
 
     let has_reactor = mix.workloads.contains(&Workload::Reactor);
     if has_reactor {
-        reactor::set_up(&workloads.client_context).await?;
+        reactor::set_up(&workloads.client_context, &mut automation).await?;
     }
     let mut schedules = None;
     if mix.workloads.contains(&Workload::Schedules) {
-        schedules = Some(Schedules::set_up(&workloads).await?);
+        schedules = Some(Schedules::set_up(&workloads, &mut automation).await?);
     }
 
     // Run the workloads and the faults.
+    if let Some(soak) = &mut soak {
+        soak.start(&workloads);
+    }
     let came_up = workloads.client_context.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
     let (fault_counts, skipped) = match run_phases(mix, options, &mut testbed, &workloads).await {
@@ -208,6 +225,10 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         }
         result => result?,
     };
+
+    if let Some(soak) = &mut soak {
+        soak.finish().await?;
+    }
 
     // Give the swarm's minions time to attach to a master again.
     if let Some(swarm) = &mut testbed.swarm {
@@ -245,6 +266,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         workloads.client_context.now(),
     );
 
+    drop(soak);
     drop(testbed);
     Ok(FinishedRun { history, report })
 }
@@ -313,9 +335,13 @@ async fn run_phases(
         || workloads.client_context.now() < begun + options.time.saturating_sub(quiet)
     {
         // Use the nemeses round-robin. The loop condition gives each at least one turn, even in the
-        // shortest run.
+        // shortest run. The soak test shuffles them before each round.
         let count = nemeses.len();
-        let nemesis = &mut nemeses[next % count];
+        let turn = next % count;
+        if mix.is_soak() && turn == 0 {
+            nemeses.shuffle(&mut testbed.rng);
+        }
+        let nemesis = &mut nemeses[turn];
         next += 1;
         let observed = run_fault(nemesis.as_mut(), testbed, workloads).await?;
         let counts = fault_counts.entry(nemesis.name().to_owned()).or_default();

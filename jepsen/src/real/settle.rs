@@ -107,8 +107,19 @@ fn is_workload_job(job: &JobSummary) -> bool {
     token.is_some_and(|token| !token.starts_with("append "))
 }
 
-/// Returns all jobs that the master with index `number` lists, using consistent reads.
+/// Returns all jobs that the master with index `number` lists, using consistent reads, and those
+/// that were archived from it.
 pub(super) async fn list_jobs(
+    context: &ClientContext,
+    number: usize,
+) -> anyhow::Result<Vec<JobSummary>> {
+    let mut jobs = list_stored_jobs(context, number).await?;
+    context.archive.add_expired_jobs(number, &mut jobs);
+    Ok(jobs)
+}
+
+/// Returns the jobs that the master with index `number` has now, using consistent reads.
+pub(super) async fn list_stored_jobs(
     context: &ClientContext,
     number: usize,
 ) -> anyhow::Result<Vec<JobSummary>> {
@@ -189,7 +200,7 @@ async fn read_master(
 }
 
 /// Reads the job `jid` from the master with index `number`, retrying on errors. Returns the jid and
-/// the job, or `None` for a job that the master does not have.
+/// the job, or `None` for a job that the master does not have and that was not archived from it.
 pub(super) async fn read_job(
     context: &ClientContext,
     number: usize,
@@ -201,7 +212,7 @@ pub(super) async fn read_job(
         match context.client_of(number).get::<JobView>(&path, "").await {
             Ok(response) => return Ok((jid, Some(response.value))),
             Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::NotFound => {
-                return Ok((jid, None));
+                return Ok((jid, context.archive.job(number, jid)));
             }
             Err(error) if context.now() > deadline => return Err(error).context(jid.to_string()),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,

@@ -97,6 +97,9 @@ pub struct Layout {
     /// The number of simulated minions, which all run in one process (the swarm). With 0, that
     /// process is not started.
     pub swarm: usize,
+    /// The number of masters, and of minions, that are never stopped. They have the lowest indexes.
+    /// Only the nemeses of the soak test obey it.
+    pub spared: usize,
     /// The kind of network link between the hosts.
     pub wires: LinkKind,
     /// The transports of the minions.
@@ -401,6 +404,19 @@ impl Testbed {
         all
     }
 
+    /// Does the same as [`Self::choose_masters_given_leader`], but leaves out the spared masters.
+    pub fn choose_masters_to_stop(
+        &mut self,
+        leader: Option<usize>,
+        count: usize,
+        with_leader: bool,
+    ) -> Vec<usize> {
+        let mut masters = self.choose_masters_given_leader(leader, self.masters(), with_leader);
+        masters.retain(|number| *number >= self.layout.spared);
+        masters.truncate(count);
+        masters
+    }
+
     /// Returns the index of a random master that is not the leader.
     pub async fn choose_follower(&mut self) -> usize {
         self.choose_masters(1, false).await.first().copied().unwrap_or_default()
@@ -599,7 +615,10 @@ impl Testbed {
 pub async fn status_of(context: &ClientContext, number: usize) -> Option<ClusterStatus> {
     let mut client = context.client_of(number);
     let request = client.get::<ClusterStatus>("/v1/cluster/status", "");
-    tokio::time::timeout(STATUS_TIMEOUT, request).await.ok()?.ok().map(|response| response.value)
+
+    // A run with slow clients measures no short gaps, so it can wait longer for a busy master.
+    let timeout = STATUS_TIMEOUT + context.extra_pause;
+    tokio::time::timeout(timeout, request).await.ok()?.ok().map(|response| response.value)
 }
 
 /// Returns the leader's name and term, as reported by the masters with the highest term. Returns

@@ -17,4 +17,3 @@ mod python;
 mod salt_api_security;
 #[path = "../real/support/shell.rs"]
 mod shell;
-mod slapd;

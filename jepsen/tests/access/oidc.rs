@@ -3,9 +3,9 @@
 use crate::fixture::{Fixture, Response, curl, curl_command};
 use crate::oidc_provider::{CLIENT_SECRET, OidcProvider, Visitor};
 use crate::shell::check_command_output;
-use crate::slapd::{PASSWORD, Slapd};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::Browser;
+use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_wire::Value;
 use serde_json::json;
 use std::io::{BufRead, BufReader};

@@ -2,8 +2,8 @@
 //! nothing.
 
 use crate::fixture::{Fixture, Response, curl, curl_command};
-use crate::slapd::{PASSWORD, Slapd};
 use anyhow::{Context, Result, ensure};
+use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
 use saltern_wire::automation::catalog::RUNNERS;
 use saltern_wire::catalog::{self, Parameter, ParameterKind};
 use saltern_wire::{Map, Value};

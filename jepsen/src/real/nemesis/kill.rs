@@ -88,7 +88,7 @@ impl Nemesis for Kill {
         } else {
             testbed.leader().await
         };
-        let victims = testbed.choose_masters_given_leader(leader, count, with_leader);
+        let victims = testbed.choose_masters_to_stop(leader, count, with_leader);
         if 2 * victims.len() >= testbed.masters() {
             testbed.isolated.mark(0..testbed.masters());
         }
@@ -102,7 +102,9 @@ impl Nemesis for Kill {
         }
 
         let names = testbed.names(&victims);
-        Ok(InjectedFault::new(format!("kill {}: {names:?}", group.description()), names))
+        let is_leader_spared = with_leader && victims.first() != leader.as_ref();
+        let group = if is_leader_spared { "followers" } else { group.description() };
+        Ok(InjectedFault::new(format!("kill {group}: {names:?}"), names))
     }
 
     async fn evidence(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
@@ -140,7 +142,7 @@ impl Nemesis for KillMinion {
     }
 
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
-        let victim = Member::Minion(testbed.pick(0..testbed.layout.workers));
+        let victim = Member::Minion(testbed.pick(testbed.layout.spared..testbed.layout.workers));
         self.died = testbed.process(victim).take().map(Process::kill).is_some();
         if self.with_jobs {
             kill_all_of(&testbed.dir.join(victim.to_string()));

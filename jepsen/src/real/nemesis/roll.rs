@@ -32,7 +32,8 @@ impl Nemesis for RollingRestart {
     }
 
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
-        let number = self.next % testbed.masters();
+        let spared = testbed.layout.spared;
+        let number = spared + self.next % (testbed.masters() - spared);
         self.next += 1;
         testbed.mark_fault_start();
         change_membership(testbed, MemberChange::Drain, number).await?;

@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// The maximum time for the other masters to append and purge enough entries to make a snapshot
-/// necessary.
-const BEHIND_TIMEOUT: Duration = Duration::from_secs(25);
+/// necessary. It allows for the slow clients of the soak test.
+const BEHIND_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The log message of a master that has installed a snapshot.
 const INSTALLED: &str = "installed a Raft snapshot";
@@ -45,7 +45,8 @@ impl Nemesis for LaggingFollower {
     /// Keeps a follower down while the cluster appends `self.entries` log entries, and then
     /// restarts it. By then it should need a snapshot to catch up.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
-        let number = testbed.choose_follower().await;
+        let leader = testbed.leader().await;
+        let number = testbed.choose_masters_to_stop(leader, 1, false)[0];
         testbed.kill(number);
         self.offline = Some(number);
 
@@ -56,7 +57,7 @@ impl Nemesis for LaggingFollower {
         while testbed.context.now() < deadline
             && highest_log_index(testbed).await < start_index + self.entries
         {
-            tokio::time::sleep(Duration::from_millis(60)).await;
+            tokio::time::sleep(Duration::from_millis(250)).await;
         }
 
         // Restart the follower under load. The leader may change during the snapshot transfer.

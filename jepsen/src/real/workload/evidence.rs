@@ -17,6 +17,7 @@ impl Workload {
             | (Self::Pushes, Op::Push { .. })
             | (Self::Reactor, Op::Reacted { .. })
             | (Self::Schedules, Op::Schedule { fact: Fact::Started { .. } })
+            | (Self::Soak, Op::UseFeature { .. })
             | (Self::Append, Op::Append { .. }) => true,
             (Self::Reads, Op::ReadRegisters { .. }) => {
                 from_client("reads-") || from_client("session-")

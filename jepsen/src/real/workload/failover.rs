@@ -35,7 +35,7 @@ pub(super) async fn watch(context: WorkloadContext) {
 
         tokio::select! {
             () = client_context.stop.cancelled() => {}
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL + client_context.extra_pause) => {}
         }
     }
 }

@@ -89,6 +89,8 @@ pub enum Workload {
     Reactor,
     /// Defines schedules whose runs record each of their starts on disk ([`schedules`]).
     Schedules,
+    /// Uses the remaining features, and measures the processes. It makes a mix the soak test.
+    Soak,
 }
 
 impl Workload {
@@ -109,6 +111,7 @@ impl Workload {
             Self::Pushes => "pushes",
             Self::Reactor => "reactor",
             Self::Schedules => "schedules",
+            Self::Soak => "soak",
         }
     }
 }
@@ -199,7 +202,9 @@ impl WorkloadContext {
         for kind in kinds {
             match kind {
                 Workload::Registers => {
-                    for number in 0..registers::NAMES.len() {
+                    // The first register is the retention of jobs, which the soak test needs.
+                    let first = usize::from(kinds.contains(&Workload::Soak));
+                    for number in first..registers::NAMES.len() {
                         clients.spawn(registers::run(self.clone(), number));
                     }
                 }
@@ -232,8 +237,8 @@ impl WorkloadContext {
                 Workload::Append => append::start(self, clients),
                 Workload::Pushes => pushes::start(self, clients),
                 Workload::Reactor => reactor::start(self, clients),
-                // Schedules run without clients.
-                Workload::Schedules => {}
+                // Schedules run without clients, and the soak test starts its own.
+                Workload::Schedules | Workload::Soak => {}
                 Workload::Events => {
                     for number in 0..self.client_context.masters() {
                         clients.spawn(events::run(self.clone(), number));
@@ -272,4 +277,5 @@ pub(super) mod stream {
     pub const PUSHES: u64 = 1_100;
     pub const REACTOR: u64 = 1_200;
     pub const SCHEDULES: u64 = 1_300;
+    pub const FEATURES: u64 = 1_400;
 }

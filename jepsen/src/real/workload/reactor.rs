@@ -18,7 +18,7 @@ use saltern_history::reactions::Reaction;
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use saltern_wire::api::{JobSummary, JobView, SubmittedJob};
 use saltern_wire::job::Progress;
-use saltern_wire::{JobId, Value, cast};
+use saltern_wire::{JobId, Map, Value, cast};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -56,10 +56,11 @@ enum Sender {
     Minion,
 }
 
-/// Pushes the reaction files and the rules. Call it before the first event is sent.
+/// Pushes the reaction files and the rules. Call it before the first event is sent. A push replaces
+/// all definitions, so the rules are added to `automation`, which holds the earlier ones.
 ///
 /// Fails if a file cannot be written, or if a push is not acknowledged.
-pub async fn set_up(context: &ClientContext) -> anyhow::Result<()> {
+pub async fn set_up(context: &ClientContext, automation: &mut Map) -> anyhow::Result<()> {
     let markers = context.dir.join(MARKERS);
     std::fs::create_dir_all(&markers)?;
 
@@ -76,12 +77,14 @@ pub async fn set_up(context: &ClientContext) -> anyhow::Result<()> {
         let files = [format!("salt://{name}.sls")];
         json!({tag: {"name": name, "files": files}})
     };
-    let rules = json!({"config": {"reactor": [
+    let rules = json!([
         rule("direct", "jepsen/sent/*"),
         rule("relay", "jepsen/sent/*"),
         rule("chained", "jepsen/relayed/*"),
-    ]}});
-    let pushed = context.client_of(0).post::<_, Value>("/v1/automations", &rules).await;
+    ]);
+    automation.insert("reactor".into(), rules);
+    let push = json!({"config": automation});
+    let pushed = context.client_of(0).post::<_, Value>("/v1/automations", &push).await;
     pushed.map(drop).context("pushing the reactor's rules")
 }
 

@@ -26,7 +26,7 @@ use std::time::Duration;
 /// minion knows it, and the time in Unix milliseconds.
 const MARKERS: &str = "scheduled-starts";
 
-/// The schedules of the cluster, which are due every second. Each is named after its policy for
+/// The schedules of the cluster, which are due in every period. Each is named after its policy for
 /// missed runs, and comes with the skips that this policy allows and the number of its minions.
 const OF_CLUSTER: [(&str, Skipping, usize); 2] =
     [("all", Skipping::Never, 3), ("once", Skipping::AllButLast, 1)];
@@ -34,8 +34,8 @@ const OF_CLUSTER: [(&str, Skipping, usize); 2] =
 /// The name of the schedule that each minion keeps itself.
 const OWN: &str = "own";
 
-/// The interval of that schedule, in seconds.
-const OWN_SECONDS: u64 = 2;
+/// The interval of that schedule, in periods.
+const OWN_PERIODS: u64 = 2;
 
 /// A value of `maxrunning` that no schedule reaches.
 const UNLIMITED: u32 = 1_000;
@@ -50,6 +50,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Schedules {
     /// The time from which all schedules are certainly active, in Unix milliseconds.
     from_ms: u64,
+    /// The length of a period, which is one second plus the extra pause of the clients.
+    period_seconds: u64,
     /// The jobs that have been read after they were done.
     finished: BTreeMap<JobId, JobView>,
 }
@@ -59,10 +61,11 @@ fn now_ms() -> u64 {
 }
 
 impl Schedules {
-    /// Pushes the schedules of the cluster, and adds a schedule to each minion process.
+    /// Pushes the schedules of the cluster, and adds a schedule to each minion process. A push
+    /// replaces all definitions, so they are added to `automation`, which holds the earlier ones.
     ///
     /// Fails if the cluster or a minion refuses a schedule.
-    pub async fn set_up(workloads: &WorkloadContext) -> anyhow::Result<Self> {
+    pub async fn set_up(workloads: &WorkloadContext, automation: &mut Map) -> anyhow::Result<Self> {
         let context = &workloads.client_context;
         let markers = context.dir.join(MARKERS);
         std::fs::write(&markers, "")?;
@@ -73,25 +76,27 @@ impl Schedules {
             markers.display()
         );
 
+        let period_seconds = 1 + context.extra_pause.as_secs();
         let mut schedules = Map::new();
         for (name, _, count) in OF_CLUSTER {
             let minions: Vec<&String> = workloads.workers.iter().take(count).collect();
             let entry = json!({
                 "function": "cmd.run", "args": [command], "tgt": minions, "tgt_type": "list",
-                "seconds": 1, "missed": name, "maxrunning": UNLIMITED,
+                "seconds": period_seconds, "missed": name, "maxrunning": UNLIMITED,
             });
             schedules.insert(name.into(), entry);
         }
-        let push = json!({"config": {"schedule": schedules}});
+        automation.insert("schedule".into(), schedules.into());
+        let push = json!({"config": automation});
         let pushed = context.client_of(0).post::<_, Value>("/v1/automations", &push).await;
         pushed.context("pushing the schedules")?;
 
         let own = json!({
             "function": "cmd.run", "job_args": [command],
-            "seconds": OWN_SECONDS, "missed": "all", "maxrunning": UNLIMITED,
+            "seconds": OWN_PERIODS * period_seconds, "missed": "all", "maxrunning": UNLIMITED,
         });
         change_own_schedules(workloads, "schedule.add", own).await?;
-        Ok(Self { from_ms: now_ms() + CLOCK_ERROR_MS, finished: BTreeMap::new() })
+        Ok(Self { from_ms: now_ms() + CLOCK_ERROR_MS, period_seconds, finished: BTreeMap::new() })
     }
 
     /// Waits until every occurrence up to now has run, stops all schedules, and records in the
@@ -142,15 +147,15 @@ impl Schedules {
     fn timetables(&self, workloads: &WorkloadContext) -> Vec<Fact> {
         let active_ms = self.from_ms..=now_ms();
         let of_cluster = OF_CLUSTER.map(|(name, skipping, count)| (name, 1, skipping, count));
-        let own = (OWN, OWN_SECONDS, Skipping::Never, workloads.workers.len());
+        let own = (OWN, OWN_PERIODS, Skipping::Never, workloads.workers.len());
 
         let mut timetables = Vec::new();
-        for (name, seconds, skipping, count) in of_cluster.into_iter().chain([own]) {
+        for (name, periods, skipping, count) in of_cluster.into_iter().chain([own]) {
             for minion in workloads.workers.iter().take(count) {
                 timetables.push(Fact::Expected(Timetable {
                     schedule: name.into(),
                     minion: minion.clone(),
-                    due: DueTimes::Every(seconds * 1_000),
+                    due: DueTimes::Every(periods * self.period_seconds * 1_000),
                     active_ms: active_ms.clone(),
                     skipping,
                 }));
@@ -236,8 +241,9 @@ fn due_time_of(view: &JobView) -> Option<(&str, u64)> {
     }
 }
 
-/// Returns the skips that the schedules of the cluster have recorded, once for each minion.
-async fn read_skips(workloads: &WorkloadContext) -> anyhow::Result<Vec<Fact>> {
+/// Returns the skips that the schedules of the cluster have recorded, once for each minion. The
+/// result includes the skips from earlier calls, whose records may have expired.
+pub(in crate::real) async fn read_skips(workloads: &WorkloadContext) -> anyhow::Result<Vec<Fact>> {
     let context = &workloads.client_context;
     let mut facts = Vec::new();
     for (name, _, count) in OF_CLUSTER {
@@ -262,7 +268,7 @@ async fn read_skips(workloads: &WorkloadContext) -> anyhow::Result<Vec<Fact>> {
             }
         }
     }
-    Ok(facts)
+    Ok(context.archive.merge_skips(facts))
 }
 
 /// Calls `function` with the name [`OWN`] and with `keywords` on every minion process that runs

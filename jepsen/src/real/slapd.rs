@@ -1,7 +1,7 @@
 //! A real OpenLDAP server on loopback, with TLS. `ops/setup --tests` unpacks it into the cache.
 
+use super::describe_output;
 use anyhow::{bail, ensure};
-use saltern_jepsen::real::describe_output;
 use saltern_lab::fleet::Environment;
 use saltern_lab::fleet::ports::{host_of, network_of};
 use saltern_lab::fleet::process::Process;
