@@ -271,8 +271,10 @@ async fn hand_over(consensus: &Consensus) {
                 return;
             }
 
+            // This master stops leading as soon as it sees the successor's request for votes. If it
+            // exited then, its vote could be lost, and writes would wait for an election timeout.
             let handed = async {
-                while consensus.group().leader_state().is_self {
+                while consensus.group().leading().leader.is_none_or(|id| id == consensus.id()) {
                     consensus.group().changed(POLL_INTERVAL).await;
                 }
             };
