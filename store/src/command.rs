@@ -73,8 +73,8 @@ pub enum Command {
     /// A change to the replicated settings.
     Settings(SettingsCommand),
     /// Raises the cluster's feature level, the version number that decides which commands and
-    /// formats may be used. It is proposed once every voter runs a build that supports the new
-    /// level.
+    /// formats may be used. An admin requests it once every voter runs a build that supports the
+    /// new level.
     ///
     /// A level that is already reached changes nothing. A replica whose build does not support the
     /// level stops.
@@ -449,7 +449,7 @@ pub enum MasterCommand {
         /// for practice, so that no minion follows the copy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ca: Option<PublicKey>,
-        /// The feature level of the build that wrote this command.
+        /// The lowest feature level of the new cluster. Data with a higher level keeps it.
         level: u32,
         /// The new master list, which contains only this master and has a higher generation. It
         /// also names the clusters that this one succeeds.
@@ -953,3 +953,6 @@ impl From<CommandError> for ApiError {
         Self::new(code, error.to_string())
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-proposal" => Proposal);

@@ -4,7 +4,7 @@
 use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::table::meta;
-use saltern_wire::feature_level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, NewerVersionError};
+use saltern_wire::feature_level::{LEVEL_NOT_BOOTSTRAPPED, NewerVersionError, supported};
 use std::sync::Arc;
 
 /// Returns the cluster's feature level (the version of the commands and formats in use) from the
@@ -24,5 +24,5 @@ pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
 /// higher than this build supports. `what` names the data that has this level, for the error
 /// message.
 pub(crate) fn require_known(what: &str, level: u32) -> Result<(), StoreError> {
-    if level > LEVEL { Err(NewerVersionError::level(what, level).into()) } else { Ok(()) }
+    if level > supported() { Err(NewerVersionError::level(what, level).into()) } else { Ok(()) }
 }

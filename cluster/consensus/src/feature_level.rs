@@ -1,62 +1,106 @@
-//! Raises the cluster's feature level once every voter runs a build that supports the next level.
+//! Raises the cluster's feature level at an admin's request (ADR 106).
 //!
-//! Each probe response contains the highest level that the responding master supports. The leader
-//! proposes the highest level that all voters and all responding learners support.
+//! Each probe response contains the highest level that the responding master supports. A level can
+//! be activated if all voters and all responding learners support it.
 //!
 //! A voter that does not respond holds the level back, because its version is unknown. The level
 //! never falls, so a master that is later downgraded refuses to start and reports the reason.
 
 use crate::handle::{Consensus, ProposeRequest, RaftMember};
-use saltern_store::command::Command;
+use crate::mesh::message::{Channel, Request, Response};
+use saltern_store::command::{Command, CommandError};
+use saltern_wire::access::Actor;
+use saltern_wire::api::member::{LevelChange, LevelRequest};
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::master::master_name;
 use std::time::Duration;
 
-/// The interval between two checks of which feature levels the masters' builds support. This is
-/// ample, since an upgrade takes minutes.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum time to wait for a master's level. A follower waits longer than this for the leader,
+/// which repeats the check.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs the background task that raises the cluster's feature level once all members support a
-/// higher one. The task acts only while this master is the leader, and runs until its future is
-/// dropped.
-pub async fn run_level_upgrades(consensus: Consensus) {
-    loop {
-        consensus.next_period(CHECK_INTERVAL).await;
-
-        // Only the leader of a bootstrapped cluster acts, and only while it has a quorum.
-        let status = consensus.status();
-        if !status.quorum.fresh
-            || status.quorum.leader != Some(consensus.id())
-            || consensus.tables().cluster().is_none()
-        {
-            continue;
-        }
-
-        let current_level = consensus.tables().level();
-        let common = highest_common_level(&status.members);
-        let Some(level) = common.filter(|level| *level > current_level) else { continue };
-        match consensus.propose(ProposeRequest::control(Command::Level { level })).await {
-            Ok(_) => tracing::info!(
-                from = current_level,
-                to = level,
-                "raised the cluster's feature level, because every voter now supports the new one"
-            ),
-            Err(error) => {
-                tracing::debug!(%error, level, "cannot raise the cluster's feature level yet; \
-                                                retrying")
-            }
-        }
-    }
+/// Returns the highest level that could be activated, according to the latest periodic probes.
+/// Returns `None` if there is none above the active level.
+pub fn available(consensus: &Consensus) -> Option<u32> {
+    // A master that has not caught up yet does not know the active level.
+    consensus.tables().cluster()?;
+    let level = limiting_member(&consensus.status().members)?.level?;
+    (level > consensus.tables().level()).then_some(level)
 }
 
-/// Returns the highest feature level that all voters and all responding learners support.
+/// Raises the cluster's feature level on behalf of `actor`, whom the audit log names. Does nothing
+/// in a dry run, or if the level is already active.
 ///
-/// Returns `None` if the level of any voter is unknown, or if there are no members.
-fn highest_common_level(members: &[RaftMember]) -> Option<u32> {
-    let voters = members.iter().filter(|member| member.voter).map(|member| member.level);
-    let learners = members
+/// Fails with `Conflict` if the level is below the active one, or if a master may not support it.
+/// Also fails if the command is refused or cannot be committed.
+pub async fn activate(
+    consensus: &Consensus,
+    request: &LevelRequest,
+    actor: Option<Actor>,
+) -> Result<LevelChange, ApiError> {
+    let from = consensus.tables().level();
+    let to = request.level;
+    if to < from {
+        let message = format!(
+            "cannot activate feature level {to}, because level {from} is active and cannot be \
+             lowered; see runbook/upgrade.md in the documentation"
+        );
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
+    }
+    if to == from {
+        return Ok(LevelChange { from, to });
+    }
+
+    require_supported(consensus, to).await?;
+    if !request.dry_run {
+        let proposal =
+            ProposeRequest { actor, ..ProposeRequest::control(Command::Level { level: to }) };
+        consensus.propose(proposal).await?.applied?;
+        tracing::info!(from, to, "activated a new feature level");
+    }
+    Ok(LevelChange { from, to })
+}
+
+/// Asks all masters for their levels, because one may have been downgraded since the last periodic
+/// probe.
+///
+/// Fails with `Conflict` if a master does not support `level`, or if a voter does not respond.
+pub async fn require_supported(consensus: &Consensus, level: u32) -> Result<(), CommandError> {
+    let probes = consensus.status().members.into_iter().map(|member| probe(consensus, member));
+    let members = futures::future::join_all(probes).await;
+
+    // A master that is still joining knows no members. The leader repeats the check.
+    let Some(member) = limiting_member(&members) else { return Ok(()) };
+    let problem = match member.level {
+        Some(supported) if supported >= level => return Ok(()),
+        Some(supported) => format!("supports only level {supported}; upgrade it first"),
+        None => "does not respond, so its version is unknown; start or remove it first".into(),
+    };
+
+    let master_list = consensus.tables().master_list();
+    let master_list = master_list.and_then(|signed| signed.decode_unverified().ok());
+    let name = master_name(master_list.as_ref(), member.id);
+    Err(CommandError::Conflict(format!("cannot activate feature level {level}: {name} {problem}")))
+}
+
+/// Returns `member` with the level that it reports now, or without one if it does not respond.
+async fn probe(consensus: &Consensus, member: RaftMember) -> RaftMember {
+    if member.id == consensus.id() {
+        return member;
+    }
+    let reply =
+        consensus.mesh().call(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
+    let level = if let Ok(Response::Probe { level, .. }) = reply { Some(level) } else { None };
+    RaftMember { level, ..member }
+}
+
+/// Returns the member that limits the cluster's level: a voter whose level is unknown, or else the
+/// member with the lowest known level. Returns `None` if there are no members.
+fn limiting_member(members: &[RaftMember]) -> Option<&RaftMember> {
+    members
         .iter()
-        .filter(|member| !member.voter && member.level.is_some())
-        .map(|member| member.level);
-    voters.chain(learners).collect::<Option<Vec<u32>>>()?.into_iter().min()
+        .filter(|member| member.voter || member.level.is_some())
+        .min_by_key(|member| member.level)
 }
 
 #[cfg(test)]
@@ -87,7 +131,7 @@ mod tests {
             let mut members: Vec<_> =
                 (1..).zip(voters).map(|(id, level)| member(id, true, *level)).collect();
             members.push(member(9, false, learner));
-            highest_common_level(&members)
+            limiting_member(&members)?.level
         };
 
         assert_eq!(level_of(&[Some(2), Some(2), Some(2)], Some(2)), Some(2));
@@ -111,6 +155,6 @@ mod tests {
             Some(3),
             "a learner that is gone does not hold the level back"
         );
-        assert_eq!(highest_common_level(&[]), None);
+        assert!(limiting_member(&[]).is_none());
     }
 }

@@ -14,7 +14,7 @@ use saltern_consensus::pki::{Authority, Credentials, PkiError, certificate_from_
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::pillar::SealedSecret;
 use saltern_wire::crypto::Identity;
-use saltern_wire::feature_level::LEVEL;
+use saltern_wire::feature_level::LEVEL_NOT_BOOTSTRAPPED;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
@@ -110,7 +110,8 @@ impl NewCluster {
             ca_certificate_pem: ca_certificate_pem.clone(),
             secret_check: recover(authority.key(), &secrets, &state_secret, entropy),
             ca: Some(authority.public_key()),
-            level: LEVEL,
+            // The data keeps its level, so that a recovery in an upgrade activates nothing.
+            level: LEVEL_NOT_BOOTSTRAPPED,
             master_list: master_list.clone(),
         };
 

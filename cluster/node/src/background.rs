@@ -78,13 +78,6 @@ pub fn start(
         saltern_consensus::upkeep::run_space_reclamation(consensus.clone()),
     ));
 
-    // Raise the cluster's feature level (the version of the features in use) when the masters
-    // support it.
-    tasks.spawn(run_until_stopped(
-        stop.clone(),
-        saltern_consensus::feature_level::run_level_upgrades(consensus.clone()),
-    ));
-
     // On the leader, manage Raft's timing, the leader's region and the membership.
     tasks.spawn(run_until_stopped(
         stop.clone(),

@@ -4,6 +4,7 @@
 use parking_lot::RwLock;
 use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
+use saltern_consensus::feature_level;
 use saltern_consensus::handle::{Consensus, Lane, RefusedJoiner};
 use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, PeerRejection};
@@ -142,7 +143,6 @@ fn is_never_forwarded(command: &Command) -> bool {
                 | SecretCommand::Rotate { .. }
         ) | Command::Master(MasterCommand::ForceNewCluster { .. })
             | Command::Files(FilesCommand::Forget { .. })
-            | Command::Level { .. }
     )
 }
 
@@ -156,7 +156,12 @@ async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Comma
     );
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
     consensus.audit_denied_request(actor, action, target, reason.clone()).await;
-    let applied = Err(CommandError::Denied(reason));
+    refusal(consensus, CommandError::Denied(reason))
+}
+
+/// Returns the response to a forwarded command that the leader refuses without writing it.
+fn refusal(consensus: &Consensus, error: CommandError) -> Response {
+    let applied = Err(error);
     Response::Proposed(Ok(Proposed {
         revision: consensus.revision(),
         time: consensus.tables().time(),
@@ -213,6 +218,17 @@ impl MeshService for MasterService {
             Request::Propose { mut proposal, bulk, deadline_ms } => {
                 if is_never_forwarded(&proposal.command) {
                     return refuse_forwarded(consensus, from, &proposal.command).await;
+                }
+
+                // An unsupported level would stop the masters, and one without an actor would not
+                // be audited. So the leader does not rely on the sender's checks.
+                if let Command::Level { level } = proposal.command {
+                    if proposal.actor.is_none() {
+                        return refuse_forwarded(consensus, from, &proposal.command).await;
+                    }
+                    if let Err(error) = feature_level::require_supported(consensus, level).await {
+                        return refusal(consensus, error);
+                    }
                 }
 
                 // Attribute the proposal to the authenticated peer, whatever it claims, for the

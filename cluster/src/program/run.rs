@@ -546,6 +546,6 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
         }),
         statistics: Some(StoreConfig { bytes_max: config.statistics_bytes_max }),
         drill: Some(drill.clone()),
-        level: saltern_wire::feature_level::LEVEL,
+        level: saltern_wire::feature_level::supported(),
     }
 }

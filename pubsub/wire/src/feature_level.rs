@@ -1,14 +1,13 @@
 //! The feature level, which identifies the features that every master of a cluster supports.
 //!
 //! Each build has a level ([`LEVEL`]), and masters report their levels to each other. Once every
-//! voter supports a higher level, the leader raises the cluster's level.
+//! voter supports a higher level, an admin can activate it (ADR 106). Until then, the masters can
+//! go back to the previous version.
 //!
 //! The cluster's level is part of the replicated state and never decreases. A command, field or
 //! setting that was introduced in level N is written only if the cluster's level is at least N. So
 //! a voter that runs an older build never encounters data that it cannot read. A build below the
 //! cluster's level refuses to start or join, with an error that names both levels.
-//!
-//! Until the first release there is only one level, and formats may change freely.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +19,18 @@ pub const LEVEL_NOT_BOOTSTRAPPED: u32 = 0;
 /// Increment it with the first change after a release that an older build could not read, or would
 /// apply differently.
 pub const LEVEL: u32 = 1;
+
+/// Returns the newest feature level that this master supports, which is [`LEVEL`] in a release.
+///
+/// A build with fault points supports one level more if the variable `SALTERN_NEXT_LEVEL` is set.
+/// Tests thus upgrade to a later version without compiling one.
+pub fn supported() -> u32 {
+    #[cfg(feature = "faults")]
+    if std::env::var_os("SALTERN_NEXT_LEVEL").is_some() {
+        return LEVEL + 1;
+    }
+    LEVEL
+}
 
 /// The error for data that was written by a newer version of Saltern. The data is not corrupt, and
 /// nothing is lost.
@@ -43,7 +54,7 @@ pub struct NewerVersionError {
 impl NewerVersionError {
     /// Creates the error for the data `what`, which requires the feature level `needs`.
     pub fn level(what: impl Into<String>, needs: u32) -> Self {
-        Self::new(what, format!("feature level {needs}"), format!("level {LEVEL}"))
+        Self::new(what, format!("feature level {needs}"), format!("level {}", supported()))
     }
 
     /// Creates the error for the data `what`, which has the format version `needs`, while this

@@ -1,5 +1,6 @@
 //! Routes that manage the masters: promoting, demoting, removing, draining and stopping them,
-//! transferring leadership, and rotating the state secret that all masters share.
+//! transferring leadership, activating a feature level, and rotating the state secret that all
+//! masters share.
 
 use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
@@ -7,11 +8,13 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::ca::sharing;
+use saltern_consensus::feature_level;
 use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::member::{
-    MemberRequest, MemberResponse, SecretsView, TransferRequest, TransferResponse, WrongDealer,
+    LevelChange, LevelRequest, MemberRequest, MemberResponse, SecretsView, TransferRequest,
+    TransferResponse, WrongDealer,
 };
 use saltern_wire::master::master_name;
 use std::sync::Arc;
@@ -92,6 +95,20 @@ pub async fn transfer(
     }
 
     Ok(api.answer(answer))
+}
+
+/// Handles `POST /v1/cluster/activate-level`: raises the cluster's feature level. Repeating the
+/// request changes nothing, so it needs no request id.
+///
+/// Fails if the level is below the active one, a master may not support it, or the command cannot
+/// be committed.
+pub async fn activate_level(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    JsonBody(request): JsonBody<LevelRequest>,
+) -> ApiResult<LevelChange> {
+    let change = feature_level::activate(&api.consensus, &request, Some(operator.actor())).await?;
+    Ok(api.answer(change))
 }
 
 /// Handles `GET /v1/cluster/secrets`: returns the epoch (version number) of the state secret that

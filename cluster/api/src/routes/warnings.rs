@@ -58,6 +58,18 @@ pub(super) fn collect(
             is_error: false,
         });
     }
+    if let Some(level) = saltern_consensus::feature_level::available(&api.consensus) {
+        warnings.push(ClusterWarning {
+            check: "versions".into(),
+            subject: "cluster".into(),
+            text: format!("feature level {level} is available, but not active"),
+            remedy: format!(
+                "once you no longer want to go back to the previous version, run `saltern cluster \
+                 activate-level {level}`"
+            ),
+            is_error: false,
+        });
+    }
     warnings.extend(hidden_sls_files(api));
     warnings.extend(super::certificates::warnings(api));
 

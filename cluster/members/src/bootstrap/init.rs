@@ -127,7 +127,7 @@ pub fn init(
         ca_certificate_pem: ca_certificate_pem.clone(),
         master_list: master_list.clone(),
         settings: Box::new(config.seeds.clone()),
-        level: saltern_wire::feature_level::LEVEL,
+        level: saltern_wire::feature_level::supported(),
     };
 
     let proposal = Proposal {

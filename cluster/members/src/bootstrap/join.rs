@@ -10,7 +10,7 @@ use saltern_wire::api::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner,
 };
 use saltern_wire::crypto::{Fingerprint, Identity};
-use saltern_wire::feature_level::{LEVEL, NewerVersionError};
+use saltern_wire::feature_level::{self, NewerVersionError};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
 use saltern_wire::{ClusterId, MasterId, RequestId};
 use std::fmt;
@@ -130,8 +130,11 @@ pub async fn join(
     let token = token::read(token)?;
     require_vacant(disk, &config.data_dir)?;
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
-    let request =
-        JoinRequest::new(token.secret.clone(), joiner(config, &identity, LEVEL), &identity);
+    let request = JoinRequest::new(
+        token.secret.clone(),
+        joiner(config, &identity, feature_level::supported()),
+        &identity,
+    );
 
     // Use the same request id at every master, so that a retry after a lost response gets the
     // original result.
@@ -204,7 +207,7 @@ pub fn credentials_from_grant(
         ));
     }
 
-    if grant.level > LEVEL {
+    if grant.level > feature_level::supported() {
         return Err(NewerVersionError::level("that cluster", grant.level).to_string());
     }
 

@@ -300,7 +300,7 @@ async fn obtain_credentials(
     // Send the request over the mesh, authenticated with the old certificate.
     let request = RejoinRequest::new(
         old.master,
-        joiner(config, &identity, saltern_wire::feature_level::LEVEL),
+        joiner(config, &identity, saltern_wire::feature_level::supported()),
         &identity,
     );
     let mesh = Mesh::new(Arc::new(

@@ -28,6 +28,7 @@ use futures::future::BoxFuture;
 use saltern_automation::returners::{Destination, Setup};
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
+use saltern_consensus::feature_level;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::Credentials;
@@ -46,6 +47,7 @@ use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, StoreError};
+use saltern_wire::api::member::LevelRequest;
 use saltern_wire::api::{JoinRequest, JoinSecret};
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Address, Disk, Io};
@@ -447,6 +449,9 @@ impl Master {
             tokio::task::spawn_local(recorder);
         }
 
+        let activating = activate_levels(node.consensus.clone());
+        node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(activating));
+
         // Make the running master available to the operators and the checkers.
         bootstrap::remove_pending_proposal(&self.disk, &self.config.data_dir)?;
         let requests = Rc::new(RequestQueue::default());
@@ -734,5 +739,20 @@ impl Executor for RecordingExecutor {
 
     fn kill(&self, jid: JobId) -> std::io::Result<bool> {
         self.inner.kill(jid)
+    }
+}
+
+/// Acts as an admin who activates each feature level at the leader as soon as it is available.
+/// Never returns.
+async fn activate_levels(consensus: Consensus) {
+    loop {
+        consensus.next_period(Duration::from_millis(500)).await;
+        if consensus.quorum().leader == Some(consensus.id())
+            && let Some(level) = feature_level::available(&consensus)
+        {
+            // A failed attempt is repeated in the next round.
+            let request = LevelRequest { level, dry_run: false };
+            let _ = feature_level::activate(&consensus, &request, None).await;
+        }
     }
 }

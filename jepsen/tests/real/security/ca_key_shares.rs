@@ -13,6 +13,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{
     Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand,
 };
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::AuditPage;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::{LogicalTime, MasterId};
@@ -73,6 +74,15 @@ async fn remove(test_cluster: &mut RealCluster, number: usize) -> anyhow::Result
 /// Forwards `command` to the leader over the master-to-master connection, authenticated as the
 /// master `hostile` but claiming to come from master 1. Returns the result of applying the command.
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
+    forward_as(hostile, None, command).await
+}
+
+/// Forwards `command` like [`forward`], and claims that `actor` has asked for it.
+async fn forward_as(
+    hostile: &Credentials,
+    actor: Option<Actor>,
+    command: Command,
+) -> anyhow::Result<Applied> {
     let mesh = Mesh::new(Arc::new(TlsMesh::from_credentials(hostile)?));
     mesh.update_addresses(&hostile.master_list.decode_unverified()?);
 
@@ -81,7 +91,7 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
         by: MasterId(1),
         stamp: LogicalTime::ZERO,
         command,
-        actor: None,
+        actor,
     });
 
     let request = Request::Propose { proposal, bulk: false, deadline_ms: 10_000 };
@@ -133,6 +143,14 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
     for command in [Command::Secret(share), Command::Master(force_new_cluster)] {
         let refused = forward(&hostile, command).await?.err().context("it was carried out")?;
         ensure!(refused.to_string().contains("from other masters"), "{refused}");
+    }
+
+    // A feature level that no master supports would stop them all.
+    let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
+    for (actor, reason) in [(None, "from other masters"), (Some(admin), "cannot activate")] {
+        let applied = forward_as(&hostile, actor, Command::Level { level: u32::MAX }).await?;
+        let refused = applied.err().context("the level was raised")?;
+        ensure!(refused.to_string().contains(reason), "{refused}");
     }
 
     // An ordinary command is applied, but audited under the real sender's id.

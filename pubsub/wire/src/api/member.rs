@@ -4,6 +4,7 @@
 //! ```text
 //!   POST /v1/cluster/members           MemberRequest     → Answer<MemberAnswer>
 //!   POST /v1/cluster/transfer-leader   TransferRequest   → Answer<TransferAnswer>
+//!   POST /v1/cluster/activate-level    LevelRequest      → Answer<LevelChange>
 //!   POST /v1/cluster/rotate-secrets    {}                → Answer<SecretsView>
 //!   GET  /v1/cluster/secrets                             → Answer<SecretsView>
 //! ```
@@ -126,6 +127,27 @@ pub struct TransferResponse {
     pub changed: bool,
     /// The time until the new leader took over, in milliseconds.
     pub took_ms: u64,
+}
+
+/// A request to activate a feature level. Versions that do not support it can no longer run
+/// afterwards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LevelRequest {
+    /// The feature level to activate. Every master must support it.
+    pub level: u32,
+    /// Whether to only check that the level can be activated.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The result of activating a feature level.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LevelChange {
+    /// The cluster's feature level before the request.
+    pub from: u32,
+    /// The requested level. It equals `from` if that level was already active.
+    pub to: u32,
 }
 
 /// The rotation status of the cluster encryption key, which encrypts all secret values in the

@@ -646,8 +646,8 @@ pub struct ClusterStatus {
     /// The generation and version of the responding master's master list. A higher pair means a
     /// newer list; the generation is compared first.
     pub master_list: (u64, u64),
-    /// The cluster's feature level. It increases once every voter runs a version that supports the
-    /// next level.
+    /// The cluster's feature level. After an upgrade of all masters, an admin raises it with
+    /// `saltern cluster activate-level`.
     pub level: u32,
     /// The status of the responding master's scheduled backups. Absent if that master makes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -278,8 +278,7 @@ fn register_raft(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "feature_level",
-        "The cluster's feature level, which increases once every voter runs a version that \
-         supports the next level",
+        "The cluster's feature level, which an admin raises after an upgrade of all masters",
         u64::from(api.consensus.tables().level()),
     );
 

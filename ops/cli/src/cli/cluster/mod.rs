@@ -1,6 +1,7 @@
 //! `saltern cluster …`: commands that inspect and change the group of masters. Each submodule
 //! implements a group of related subcommands.
 
+mod activate_level;
 mod forecast;
 pub(super) mod member;
 mod secret;
@@ -107,6 +108,18 @@ pub enum ClusterCommand {
         #[arg(short = 'y', long)]
         yes: bool,
     },
+    /// Activate the features of a new version, after all masters are upgraded
+    ///
+    /// Until then, the masters can go back to the previous version. Afterwards, a version that does
+    /// not support the feature level refuses to start. This cannot be undone.
+    #[command(name = "activate-level", after_help = "Example:\n  saltern cluster activate-level 2")]
+    ActivateLevel {
+        /// The feature level that `saltern cluster status` reports as available
+        level: u32,
+        /// Do not ask for confirmation
+        #[arg(short = 'y', long)]
+        yes: bool,
+    },
     /// Replace the cluster encryption key on every master, without downtime
     ///
     /// Unused join tokens become invalid, and users of the web UI have to sign in again.
@@ -148,6 +161,9 @@ pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, C
             member::run(MemberChange::Undrain, &arguments, session).await
         }
         ClusterCommand::TransferLeader { to, yes } => transfer_leader::run(to, yes, session).await,
+        ClusterCommand::ActivateLevel { level, yes } => {
+            activate_level::run(level, yes, session).await
+        }
         ClusterCommand::RotateSecrets { show, yes } => secret::run(show, yes, session).await,
     }
 }

@@ -360,8 +360,8 @@ fn judge_versions(status: &ClusterStatus, own_version: &str) -> Finding {
         status.level
     );
 
-    // The feature level determines which features are in use. It rises only once all masters
-    // support the next one.
+    // The feature level determines which features are in use. The next one can be activated only
+    // once all masters support it.
     if masters_by_version.len() > 1 {
         Finding::warning(
             "versions",

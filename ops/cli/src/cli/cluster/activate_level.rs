@@ -1,0 +1,52 @@
+//! `saltern cluster activate-level LEVEL`: ends an upgrade by raising the cluster's feature level.
+
+use super::{CliError, Session};
+use crate::output::table::Table;
+use crate::output::{Printable, document};
+use saltern_wire::Value;
+use saltern_wire::api::member::{LevelChange, LevelRequest};
+
+/// Activates the feature level `level`, and returns the exit code 0.
+///
+/// Unless `yes` is set, first makes a dry run and asks the operator to confirm the change.
+pub(super) async fn run(level: u32, yes: bool, session: &mut Session) -> Result<u8, CliError> {
+    if !yes {
+        let LevelChange { from, to } = send(LevelRequest { level, dry_run: true }, session).await?;
+        if from != to {
+            session.confirm(&format!(
+                "This raises the feature level from {from} to {to}. The masters cannot go back to \
+                 the previous version afterwards."
+            ))?;
+        }
+    }
+
+    let change = send(LevelRequest { level, dry_run: false }, session).await?;
+    session.screen.show(&change)?;
+    Ok(0)
+}
+
+async fn send(request: LevelRequest, session: &mut Session) -> Result<LevelChange, CliError> {
+    let response = session.client.post("/v1/cluster/activate-level", &request).await?;
+    session.unwrap_response(response)
+}
+
+impl Printable for LevelChange {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        let Self { from, to } = self;
+        if from == to {
+            format!("feature level {to} is already active; nothing to do\n")
+        } else {
+            format!("feature level raised from {from} to {to}\n")
+        }
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["FROM", "TO"]);
+        table.row([self.from.to_string(), self.to.to_string()]);
+        table
+    }
+}
