@@ -6,6 +6,7 @@
 //! proves that the check can fail.
 
 mod tidy {
+    mod formats;
     pub mod manifest;
     mod paths;
     pub mod source;
@@ -20,6 +21,7 @@ use tidy::source::{File, contains_word, repository, strip_comments_and_literals,
 /// The name, directory and floor (dependency layer) of each crate. A crate may use only crates on
 /// lower floors.
 const FLOORS: &[(&str, &str, u8)] = &[
+    ("saltern-formats", "jepsen/formats", 0),
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-config-loader", "pubsub/config-loader", 2),
     ("saltern-salt-config", "pubsub/salt-config", 3),
@@ -87,7 +89,8 @@ const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
 /// Third-party crates, each with the only workspace crates that may depend on it.
 const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
     ("openraft", &["saltern-consensus"]),
-    ("rocksdb", &["saltern-store", "saltern-jepsen"]),
+    // The master only selects features for a release. Its code may not name the crate.
+    ("rocksdb", &["saltern-store", "saltern-cluster", "saltern-jepsen"]),
     ("zeromq", &["saltern-pubsub"]),
 ];
 

@@ -510,6 +510,9 @@ fn beacon_of(event: &MinionEvent) -> Option<Box<str>> {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-event-outbox-record" => Record);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::MemoryDisk;

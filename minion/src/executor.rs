@@ -367,3 +367,6 @@ pub fn killed_outcome(function: &str, processes: &str) -> Outcome {
         duration_ms: 0,
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-job-spec" => JobSpec);

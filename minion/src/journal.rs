@@ -191,6 +191,9 @@ fn encode_record(out: &mut Vec<u8>, entry: &Entry) {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-journal-record" => Record);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::MemoryDisk;

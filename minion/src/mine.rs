@@ -345,6 +345,9 @@ pub fn grains_report_len(grains: &saltern_wire::Map) -> usize {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-mine-file" => MineFile);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::MemoryDisk;

@@ -94,3 +94,6 @@ pub struct GatewayKey {
 impl Encoded for GatewayKey {
     const KIND: u8 = 232;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-gateway-key" => GatewayKey);

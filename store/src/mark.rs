@@ -299,6 +299,9 @@ fn write_error(path: &Path, cause: String) -> StoreError {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-mark-row" => MarkRow);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -63,3 +63,6 @@ pub struct SealedSecret {
 impl Encoded for SealedSecret {
     const KIND: u8 = 111;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-sealed-secret" => SealedSecret);

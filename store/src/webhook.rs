@@ -91,3 +91,6 @@ impl StoredWebhook {
         SealedSecret { record, value: self.secret.clone() }
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-stored-webhook" => StoredWebhook);

@@ -471,3 +471,11 @@ pub fn lock(root: &Path) -> Result<DataDirLock, DataDirError> {
     let _ = file.write_all(std::process::id().to_string().as_bytes());
     Ok(DataDirLock(file))
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "minion-incarnation-record" => IncarnationRecord,
+    "minion-stored-master-list" => StoredMasterList,
+    "minion-reported-facts" => ReportedFacts,
+);

@@ -88,3 +88,6 @@ impl Route {
         })
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-routes" => Routes);

@@ -298,3 +298,6 @@ impl RunLog {
         Ok(())
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-run-log-record" => Record);

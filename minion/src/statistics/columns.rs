@@ -137,3 +137,6 @@ fn hash_of(series: &Series) -> u64 {
     series.hash(&mut hasher);
     hasher.finish()
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-schema-record" => SchemaRecord);

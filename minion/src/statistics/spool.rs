@@ -182,3 +182,6 @@ impl OpenSegment {
             && age_ms.is_some_and(|age_ms| age_ms < SEGMENT_SPAN_MS_MAX)
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "minion-spool-row-record" => RowRecord);

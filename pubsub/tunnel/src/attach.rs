@@ -106,3 +106,10 @@ impl Encoded for HostMessage {
 impl Encoded for CallerMessage {
     const KIND: u8 = 172;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "tunnel-host-message" => HostMessage,
+    "tunnel-caller-message" => CallerMessage,
+);

@@ -101,3 +101,11 @@ pub enum Answer {
 impl Encoded for Answer {
     const KIND: u8 = 176;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "tunnel-call-report" => CallReport,
+    "tunnel-question" => Question,
+    "tunnel-answer" => Answer,
+);

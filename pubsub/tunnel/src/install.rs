@@ -107,3 +107,10 @@ pub enum Change {
     /// Everything was in place, and the agent has kept running.
     Unchanged,
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "tunnel-install-request" => InstallRequest,
+    "tunnel-install-reply" => InstallReply,
+);

@@ -42,3 +42,10 @@ pub enum PillarResult {
 impl Encoded for PillarResult {
     const KIND: u8 = 178;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "tunnel-pillar-task" => PillarTask,
+    "tunnel-pillar-result" => PillarResult,
+);

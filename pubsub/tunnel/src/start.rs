@@ -26,3 +26,6 @@ pub enum Start {
 impl Encoded for Start {
     const KIND: u8 = 170;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "tunnel-start" => Start);

@@ -160,6 +160,9 @@ fn hash_node(left: &[u8], right: &[u8]) -> [u8; HASH_BYTES] {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-freshness-statement" => FreshnessStatement);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::crypto::Identity;

@@ -445,6 +445,9 @@ pub struct ReturnRecord {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-job" => Job, "wire-outcome" => Outcome);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

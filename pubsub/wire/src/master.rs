@@ -225,6 +225,13 @@ pub fn master_name(master_list: Option<&MasterList>, id: MasterId) -> String {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(
+    crate::codec,
+    "wire-certificate" => Certificate,
+    "wire-master-list" => MasterList,
+);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::cast;

@@ -245,6 +245,9 @@ pub(crate) fn problem_with_patterns(value: &Value) -> Option<String> {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-minion-event" => MinionEvent);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -406,6 +406,9 @@ pub struct PillarReport {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-pillar" => Pillar);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -160,6 +160,9 @@ impl RunReport {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-run-report" => RunReport);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::LogicalTime;

@@ -154,6 +154,9 @@ impl SavedCommand {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-saved-command" => SavedCommand);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::access::Role;

@@ -445,3 +445,10 @@ pub struct FanoutGrant {
     /// The key that decrypts the broadcast frames.
     pub key: FanoutKey,
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    crate::codec,
+    "wire-to-master" => ToMaster,
+    "wire-to-minion" => ToMinion,
+);

@@ -182,6 +182,9 @@ pub fn is_built_in(function: &str) -> bool {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-template-answers" => TemplateAnswers);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::access::Role;

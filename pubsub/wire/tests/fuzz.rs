@@ -8,7 +8,6 @@ use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
-use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
@@ -25,9 +24,11 @@ use saltern_wire::{
     fuzz, keep,
 };
 use std::fmt::{Debug, Display};
-use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
+
+/// The feature level at which the fixtures were written.
+const LEVEL: u32 = 1;
 
 fn master() -> Identity {
     Identity::from_seed([2; 32])
@@ -146,13 +147,10 @@ fn master_list() -> MasterList {
 /// Checks that the fixture file `name`, which was encoded by Saltern's first version, still decodes
 /// to `value`. Returns the current encoding of `value`.
 ///
-/// Fixtures are only added and never changed, because the peer may be a master or minion of that
-/// version. `UPDATE_FIXTURES=1` writes the missing ones.
+/// These fixtures never change, because the peer may be a master or minion of that version.
+/// `jepsen/formats` has generated fixtures of every message, including those of later versions.
 fn check_fixture_and_encode<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
     let path = format!("{}/tests/fixtures/frame-1-{name}.bin", env!("CARGO_MANIFEST_DIR"));
-    if !Path::new(&path).exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
-        std::fs::write(&path, encode(value)).unwrap_or_else(|error| panic!("{path}: {error}"));
-    }
     let bytes = std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
     assert_eq!(decode::<T>(&bytes).as_ref(), Ok(value), "{name}");
     encode(value)

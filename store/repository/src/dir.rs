@@ -537,3 +537,6 @@ fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
         root.join(path).display()
     ))
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "repository-known-ids" => KnownIds);

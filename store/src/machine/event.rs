@@ -7,8 +7,7 @@
 //!
 //! - An event's id is its log index and its position in the row, so it is the same on every master.
 //! - Rows are deleted oldest first, and no reader can hold them back.
-//! - The events of a row are part of the replicated state. After the first release, changing them
-//!   needs a new feature level.
+//! - The events of a row are part of the replicated state. Changing them needs a new feature level.
 
 use super::tick::time_before;
 use super::{ApplyError, Transaction, retention};

@@ -78,3 +78,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, ApiTokenRow)>, Store
 pub(crate) fn parse_id(bytes: &[u8]) -> Result<TokenId, StoreError> {
     bytes.try_into().map(TokenId).map_err(|_| super::bad_key(Table::Tokens))
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-api-token-row" => ApiTokenRow);

@@ -338,3 +338,13 @@ fn cursor_bytes(event: Cursor) -> [u8; CURSOR_BYTES] {
     bytes[8..].copy_from_slice(&event.position.to_be_bytes());
     bytes
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-automation-head-row" => HeadRow,
+    "store-automation-row" => AutomationRow,
+    "store-automation-memory-row" => MemoryRow,
+    "store-automation-record-row" => RecordRow,
+    "store-automation-result-row" => ResultRow,
+);

@@ -237,3 +237,12 @@ fn name_key(tag: u8, name: &MinionId) -> Key {
 fn jid_key(tag: u8, jid: JobId) -> Key {
     key(&[&[tag], &jid.to_bytes()])
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-machine-row" => MachineRow,
+    "store-listings-row" => ListingsRow,
+    "store-open-operation" => OpenOperation,
+    "store-cloud-finished-row" => FinishedRow,
+);

@@ -60,3 +60,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
 fn key(id: TokenId) -> Key {
     super::key(&[&[KEY_TAG], &id.0])
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-enrolment-row" => EnrolmentRow);

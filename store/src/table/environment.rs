@@ -78,3 +78,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Environments, StoreError> {
     }
     Ok(all)
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-environment-row" => EnvironmentRow);

@@ -264,3 +264,10 @@ mod jid_bytes {
         JobId::from_bytes(bytes).map_err(serde::de::Error::custom)
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-events-row" => EventsRow,
+    "store-purged-events" => PurgedEvents,
+);

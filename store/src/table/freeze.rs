@@ -66,3 +66,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Freezes, StoreError> {
 fn key(id: u64) -> Key {
     super::key(&[&[KEY_TAG], &id.to_be_bytes()])
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-freeze-row" => FreezeRow);

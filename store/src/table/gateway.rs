@@ -53,3 +53,6 @@ pub(crate) fn key(read: &impl Read) -> Result<Option<GatewayKey>, StoreError> {
 pub(crate) fn put_key(overlay: &mut Overlay, key: &GatewayKey) {
     super::meta::put_bytes(overlay, GATEWAY_KEY, &saltern_wire::encode(key));
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-claims-row" => ClaimsRow);

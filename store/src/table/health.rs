@@ -213,3 +213,11 @@ pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) -> Result<(), Stor
     }
     Ok(())
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-health-row" => HealthRow,
+    "store-run-row" => RunRow,
+    "store-grain-changes-row" => GrainChangesRow,
+);

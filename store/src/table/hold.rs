@@ -70,3 +70,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Holds, StoreError> {
 fn key(rollout: JobId) -> Key {
     super::key(&[&[KEY_TAG], &rollout.to_bytes()])
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-hold-row" => HoldRow);

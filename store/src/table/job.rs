@@ -344,6 +344,14 @@ pub(crate) fn widen(purged: &mut PurgedJobRange, range: (JobId, JobId)) {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-job-row" => JobRow,
+    "store-job-status-row" => JobStatusRow,
+    "store-job-end-row" => JobEndRow,
+);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

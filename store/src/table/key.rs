@@ -102,3 +102,6 @@ fn records(read: &impl Read, table: Table, span: &KeyRange) -> Result<Vec<KeyRec
     let rows = read.scan(table, span, Direction::Forward, usize::MAX)?;
     rows.iter().map(|(_, row)| super::decode::<KeyRow>(table, row).map(|row| row.0)).collect()
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-key-row" => KeyRow);

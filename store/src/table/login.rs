@@ -102,3 +102,6 @@ fn id_in(subject: &[u8]) -> Option<TokenId> {
 fn key(id: TokenId) -> Key {
     super::key(&[&[KEY_TAG], &id.0])
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-stored-login" => StoredLogin);

@@ -108,3 +108,10 @@ pub(crate) fn put_token(overlay: &mut Overlay, secret_hash: &[u8], row: JoinToke
 pub(crate) fn delete_token(overlay: &mut Overlay, secret_hash: &[u8]) {
     overlay.delete(Table::Tokens, super::key(&[secret_hash]));
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-master-row" => MasterRow,
+    "store-join-token-row" => JoinTokenRow,
+);

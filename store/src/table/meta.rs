@@ -317,3 +317,13 @@ pub(crate) fn purged_events(read: &impl Read) -> Result<PurgedEvents, StoreError
 pub(crate) fn put_purged_events(overlay: &mut Overlay, purged: &PurgedEvents) {
     overlay.put(Table::Meta, key(PURGED_EVENTS), saltern_wire::encode(purged));
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-ca-row" => CaRow,
+    "store-settings-row" => SettingsRow,
+    "store-master-list-row" => MasterListRow,
+    "store-secrets-row" => SecretsRow,
+    "store-plan-row" => PlanRow,
+);

@@ -94,3 +94,6 @@ pub(crate) fn all_of_minion(
 pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) {
     overlay.delete_range(Table::Mine, KeyRange::prefix(super::key(&[&ordinal.0.to_be_bytes()])));
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-mine-row" => MineRow);

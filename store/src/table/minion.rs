@@ -37,3 +37,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(Ordinal, MinionId)>, StoreErr
     };
     rows.iter().map(parse).collect()
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-minion-row" => MinionRow);

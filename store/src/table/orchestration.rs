@@ -242,3 +242,15 @@ fn detail_key<T: Detail>(jid: JobId, number: u32) -> Key {
 fn list_range<T: Detail>(jid: JobId) -> KeyRange {
     KeyRange::prefix(key(&[&[DETAIL], &jid.to_bytes(), &[T::TAG]]))
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-orchestration-record-row" => RecordRow,
+    "store-orchestration-totals-row" => TotalsRow,
+    "store-orchestration-request" => DetailRow<OrchestrationRequest>,
+    "store-orchestration-part" => DetailRow<SealedPart>,
+    "store-orchestration-text" => DetailRow<String>,
+    "store-orchestration-step" => DetailRow<StepRecord>,
+    "store-orchestration-state" => DetailRow<StateEntry>,
+);

@@ -124,3 +124,10 @@ pub(crate) fn put_secret(
 pub(crate) fn secrets_changed(read: &impl Read) -> Result<Option<LogicalTime>, StoreError> {
     Ok(super::get::<ChangedRow>(read, Table::Pillar, &key(CHANGED, &[]))?.map(|row| row.0))
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-labels-row" => LabelsRow,
+    "store-pillar-changed-row" => ChangedRow,
+);

@@ -60,3 +60,6 @@ pub(crate) fn put(overlay: &mut Overlay, request: RequestId, row: &RequestRow) {
 pub(crate) fn delete(overlay: &mut Overlay, subject: &[u8]) {
     overlay.delete(Table::Requests, super::key(&[subject]));
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-request-row" => RequestRow);

@@ -308,3 +308,10 @@ pub(crate) fn pieces(
     };
     rows.iter().map(parse).collect()
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "store-return-row" => ReturnRow,
+    "store-assembly-row" => AssemblyRow,
+);

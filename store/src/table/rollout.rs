@@ -90,3 +90,6 @@ pub(crate) fn absorb(read: &impl Read, rollout: &mut Rollout) -> Result<(), Stor
 fn key(id: JobId) -> Key {
     super::key(&[&[KEY_TAG], &id.to_bytes()])
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-rollout-row" => RolloutRow);

@@ -56,3 +56,6 @@ pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &ReporterRow) {
 pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) {
     overlay.delete(Table::Facts, key(ordinal));
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "store-reporter-row" => ReporterRow);

@@ -1,8 +1,8 @@
 //! Tests against frozen encodings. Data that a released version has written must stay readable
-//! forever, so after the first release fixtures are only added and never changed.
+//! forever, so these fixtures of 0.1.0 never change.
 //!
-//! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the fixtures that are
-//! missing.
+//! They hold realistic values, and the tests check their meaning. `jepsen/formats` has generated
+//! fixtures of every command and row, including those of later versions.
 
 use crate::world::{
     START_MICROS, TestReplica, TestStorage, accept_job, accept_key, affirm, bootstrap_at, cluster,
@@ -15,19 +15,20 @@ use saltern_store::command::{
     MinionEvents, Proposal,
 };
 use saltern_store::webhook::{DeliveryDigest, WebhookCommand};
-use saltern_store::{Snapshots, StoreHealth};
 use saltern_wire::automation::reaction::{ActionSource, SkipReason};
 use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{self, AutomationId, Step};
 use saltern_wire::event::{Cause, Cursor};
-use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Job;
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal, RequestId};
 use serde_json::json;
 
-/// Returns one sample of each kind of command, with the name of its fixture file, which holds the
+/// The feature level at which the fixtures were written.
+const LEVEL: u32 = 1;
+
+/// Returns samples of commands, each with the name of its fixture file, which holds the
 /// command's stored encoding.
 ///
 /// Minions are given by number. Pairs such as `(7, 3)` are mine stamps: the minion's incarnation
@@ -259,9 +260,6 @@ fn proposals_of_earlier_versions_are_read() {
         let stamp = LogicalTime::from_unix_micros(START_MICROS);
         let proposal = Proposal { request, by: MasterId(3), stamp, command, actor: None };
         let path = test_data_path("fixtures").join(format!("proposal-1-{name}.bin"));
-        if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
-            std::fs::write(&path, saltern_wire::encode(&proposal)).unwrap();
-        }
 
         let frozen =
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -323,8 +321,7 @@ fn populated(storage: &TestStorage) -> TestReplica {
     replica
 }
 
-/// Checks compatibility with the stored checkpoint `state-1.bin`. With `UPDATE_FIXTURES` set, a
-/// missing file is written first.
+/// Checks compatibility with the stored checkpoint `state-1.bin`.
 #[test]
 fn tables_of_an_earlier_version_are_read_with_the_same_content() {
     let source = TestStorage::memory();
@@ -332,16 +329,6 @@ fn tables_of_an_earlier_version_are_read_with_the_same_content() {
     let replica = populated(&source);
     let path = test_data_path("fixtures").join("state-1.bin");
     let live = storage.dir("state").join("state-1");
-
-    if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
-        let snapshots =
-            Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new())
-                .unwrap();
-        let snapshot = snapshots.create(&replica.tables).unwrap();
-        let file = &snapshot.manifest.files[0];
-        let bytes = snapshots.read_chunk(&snapshot.manifest.id, &file.name, 0, 1 << 24).unwrap();
-        std::fs::write(&path, bytes).unwrap();
-    }
 
     // Open the frozen file as a replica's tables, and compare them with the freshly built ones.
     let frozen = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

@@ -427,3 +427,10 @@ pub enum ProposeRefusal {
     /// The given disk is too full for the command. Nothing was written.
     NoRoom(Box<DiskSpace>),
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "mesh-request" => Numbered<Request>,
+    "mesh-response" => Numbered<Response>,
+);

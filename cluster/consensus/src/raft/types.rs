@@ -215,3 +215,20 @@ pub fn unpack<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String
         .map(|packed| packed.0)
         .map_err(|error| error.to_string())
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "raft-entry" => Packed<Entry>,
+    "raft-log-id" => Packed<LogId>,
+    "raft-membership" => Packed<Membership>,
+    "raft-snapshot-meta" => Packed<SnapshotMeta>,
+    "raft-vote" => Packed<Vote>,
+    "raft-append-entries-request" => Packed<openraft::raft::AppendEntriesRequest<Types>>,
+    "raft-append-entries-response" => Packed<openraft::raft::AppendEntriesResponse<Types>>,
+    "raft-stream-append-result" => Packed<openraft::raft::StreamAppendResult<Types>>,
+    "raft-transfer-leader-request" => Packed<openraft::raft::TransferLeaderRequest<Types>>,
+    "raft-transfer-leader-response" => Packed<openraft::raft::TransferLeaderResponse<Types>>,
+    "raft-vote-request" => Packed<openraft::raft::VoteRequest<Types>>,
+    "raft-vote-response" => Packed<openraft::raft::VoteResponse<Types>>,
+);

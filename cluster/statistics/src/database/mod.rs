@@ -225,3 +225,6 @@ fn for_each(
     })?;
     result
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "statistics-host-record" => HostRecord);

@@ -174,6 +174,13 @@ fn memory_bytes(schema: &Schema) -> usize {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "statistics-usage" => Usage,
+    "statistics-stored-schema" => StoredSchema,
+);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use saltern_wire::statistics::{Series, SeriesKind};

@@ -100,3 +100,6 @@ impl Progress {
         }
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "statistics-progress" => Progress);

@@ -1,136 +1,133 @@
-//! Tests that this version starts on the data directories of earlier versions, serves their
-//! contents and can continue with them.
+//! Tests that this version starts on the data directories of earlier masters and minions, restores
+//! their backups, serves their contents and can continue with them.
 //!
-//! The directories are stored as fixtures. `store/tests/fixtures/make-master` creates one for each
-//! released feature level, and a fixture is never changed afterwards.
+//! Each release has one archive in `jepsen/formats/fixtures`, which `jepsen/formats/fill-cluster`
+//! has made. Its file `expect.json` lists commands, and what their output must contain.
 
+use crate::support::fixture_keys;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::describe_output;
 use saltern_jepsen::real::nemesis::clock;
+use saltern_jepsen::real::{SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_lab::fleet::Environment;
 use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::fleet::process::Process;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
 use saltern_wire::Value;
 use saltern_wire::feature_level::LEVEL;
+use serde::Deserialize;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
-/// The timeout for each wait on the master's status.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// The file name of a release's archive.
+pub const ARCHIVE: &str = "cluster.tar.gz";
 
-/// The time one minute after the fixtures were created, in libfaketime's format.
-const FIXTURE_TIME: &str = "@2026-12-25 08:54:00";
+/// The arguments of a `saltern` command, and the JSON that its output must contain.
+#[derive(Deserialize)]
+struct Expectation {
+    stage: Stage,
+    command: String,
+    output: Value,
+}
 
-/// A master that runs on a temporary copy of an archived data directory. Dropping this value kills
-/// the master.
+/// The situation in which an expectation holds.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Stage {
+    /// The master runs on its data directory, or on the restored backup.
+    Stored,
+    /// The master runs on its data directory. A backup lacks the data.
+    Local,
+    /// The minion runs too.
+    Connected,
+}
+
+/// A temporary copy of an archive.
 struct Fixture {
     binaries: Binaries,
     home: tempfile::TempDir,
-    process: Option<Child>,
-}
-
-impl Drop for Fixture {
-    fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
 }
 
 impl Fixture {
-    /// Unpacks `archive` into a temporary directory, and configures the master to listen on
-    /// `address`. Each fixture needs its own address, so that parallel tests do not collide.
+    /// Unpacks `archive`, adds its keys, and configures the master to listen on `address`. Each
+    /// test needs its own address, so that parallel tests do not collide.
     fn unpack(archive: &Path, address: &str) -> anyhow::Result<Self> {
         let home = tempfile::Builder::new().prefix("saltern-fixture-").tempdir()?;
-        let unpacked =
-            Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).output()?;
-        ensure!(unpacked.status.success(), "{}", describe_output(&unpacked));
+        let fixture = Self { binaries: Binaries::find()?, home };
+        fixture.run(Command::new("tar").arg("-xzf").arg(archive))?;
+        fixture_keys::write_missing(fixture.home.path())?;
+        fixture.run(Command::new("sha256sum").args(["--check", "keys.sha256"]))?;
 
-        let config = home.path().join("master.yaml");
-        let text =
-            std::fs::read_to_string(&config)?.replace("FOLDER", &home.path().display().to_string());
-        std::fs::write(&config, text.replace("127.201.7.1", address) + "advertise: 127.201.7.1\n")?;
-        Ok(Self { binaries: Binaries::find()?, home, process: None })
+        let home = fixture.home.path().display().to_string();
+        let master = std::fs::read_to_string(fixture.path("master.yaml"))?
+            .replace("interface: 127.201.7.1", &format!("interface: {address}"));
+        let paths = format!("data_dir: {home}/data\nsocket: {home}/master.sock\n");
+        std::fs::write(fixture.path("master.yaml"), master + &paths)?;
+        let minion = std::fs::read_to_string(fixture.path("minion.yaml"))?;
+        let minion = minion.replace("127.201.7.1", address).replace("/fixture", &home);
+        std::fs::write(fixture.path("minion.yaml"), minion)?;
+        Ok(fixture)
     }
 
-    /// Returns the command `saltern-master SUBCOMMAND` with this fixture's configuration.
-    fn master(&self, subcommand: &str) -> Command {
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    /// Runs `command` in the fixture's directory, and returns its output. Fails unless it succeeds.
+    fn run(&self, command: &mut Command) -> anyhow::Result<Vec<u8>> {
+        let output = command.current_dir(self.home.path()).output()?;
+        let log = || std::fs::read_to_string(self.path("log")).unwrap_or_default();
+        ensure!(output.status.success(), "{command:?}: {}\n{}", describe_output(&output), log());
+        Ok(output.stdout)
+    }
+
+    /// Returns the variables that set a program's clock to the time of the recording. Jobs are kept
+    /// for one day, so with the real time they would expire during the test.
+    fn environment(&self) -> anyhow::Result<Environment> {
+        let mut environment = clock::environment(&self.home.path().display().to_string())?;
+        environment.insert("TZ".into(), "UTC".into());
+        Ok(environment)
+    }
+
+    /// Returns the command `saltern-master` with the words of `arguments`.
+    fn master(&self, arguments: &str) -> anyhow::Result<Command> {
         let mut command = Command::new(&self.binaries.master);
-        command.arg(subcommand).arg("-c").arg(self.home.path().join("master.yaml"));
-        command
+        command.args(arguments.split(' ')).arg("-c").arg(self.path("master.yaml"));
+        command.envs(self.environment()?);
+        Ok(command)
     }
 
-    /// Starts the master with its clock set to the day on which the fixture was created. Job
-    /// results are retained for one day, so with the real time they would expire during the test.
-    fn start(&mut self) -> anyhow::Result<()> {
-        let log = std::fs::File::create(self.home.path().join("said"))?;
-        let dir = self.home.path().display().to_string();
-        std::fs::write(self.home.path().join("clock"), FIXTURE_TIME)?;
-        let mut master = self.master("run");
-        master.envs(clock::environment(&dir)?).env("TZ", "UTC");
-        self.process = Some(master.stdout(Stdio::null()).stderr(log).spawn()?);
-        Ok(())
+    /// Starts `program` with the configuration `NAME.yaml`. Dropping the result kills it.
+    fn start(&self, name: &str, program: &Path) -> anyhow::Result<Process> {
+        let config = self.path(&format!("{name}.yaml")).display().to_string();
+        let arguments = ["run".into(), "-c".into(), config];
+        Ok(Process::start(name, program, &arguments, self.home.path(), &self.environment()?)?)
     }
 
-    /// Sends SIGTERM to the master and waits for it to exit successfully.
-    async fn stop(&mut self) -> anyhow::Result<()> {
-        let mut process = self.process.take().context("it runs")?;
-        let pid = rustix::process::Pid::from_child(&process);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
-        let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
-        ensure!(exit_status.success(), "the master exited with {exit_status}: {}", self.log());
-        Ok(())
-    }
-
-    /// Returns the standard error of the master since its last start.
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.home.path().join("said")).unwrap_or_default()
-    }
-
-    /// Runs `saltern ARGS… -o json` against the master and returns the parsed output.
-    fn run_cli(&self, args: &[&str]) -> anyhow::Result<Value> {
+    /// Runs `saltern` with the words of `arguments`, and returns its JSON output.
+    fn saltern(&self, arguments: &str) -> anyhow::Result<Value> {
         let mut command = Command::new(&self.binaries.cli);
-        let socket = format!("unix://{}", self.home.path().join("master.sock").display());
-        command.args(args).args(["-o", "json"]).env("SALTERN_SERVER", socket).env("NO_COLOR", "1");
-        let output: Output = command.output()?;
-        ensure!(
-            output.status.success(),
-            "saltern {args:?}: {}\n{}",
-            describe_output(&output),
-            self.log()
-        );
-        Ok(serde_json::from_slice(&output.stdout)?)
+        let server = format!("unix://{}", self.path("master.sock").display());
+        command.args(arguments.split(' ')).args(["-o", "json"]).env("SALTERN_SERVER", server);
+        Ok(serde_json::from_slice(&self.run(command.envs(self.environment()?))?)?)
     }
 
-    /// Polls the cluster status until it satisfies `condition`, and returns it. `description` names
-    /// the condition in the timeout error.
-    async fn wait_for_status(
-        &self,
-        description: &str,
-        condition: impl Fn(&Value) -> bool,
-    ) -> anyhow::Result<Value> {
-        let mut last_seen = String::new();
-        let poll = async {
-            loop {
-                match self.run_cli(&["cluster", "status"]) {
-                    Ok(status) if condition(&status) => return status,
-                    Ok(status) => last_seen = status.to_string(),
-                    Err(error) => last_seen = error.to_string(),
-                }
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
+    /// Waits until each expectation of `stage` is met.
+    async fn require(&self, stage: Stage) -> anyhow::Result<()> {
+        let text = std::fs::read_to_string(self.path("expect.json"))?;
+        let mut expectations: Vec<Expectation> =
+            serde_json::Deserializer::from_str(&text).into_iter().collect::<Result<_, _>>()?;
+        expectations.retain(|expectation| expectation.stage == stage);
+        ensure!(!expectations.is_empty(), "the fixture expects nothing for {stage:?}");
 
-        let waited = tokio::time::timeout(TIMEOUT, poll).await;
-        waited.with_context(|| format!("waited for {description}; last seen: {last_seen}"))
-    }
-
-    /// Fails unless `saltern-master check` finds the data directory intact.
-    fn require_intact(&self) -> anyhow::Result<()> {
-        let checked = self.master("check").output()?;
-        ensure!(checked.status.code() == Some(0), "{}", describe_output(&checked));
+        for Expectation { command, output, .. } in expectations {
+            eventually(async || {
+                let actual = self.saltern(&command)?;
+                ensure!(contains_json(&actual, &output), "{command}: {actual} lacks {output}");
+                Ok(())
+            })
+            .await?;
+        }
         Ok(())
     }
 }
@@ -154,93 +151,41 @@ fn contains_json(actual: &Value, expected: &Value) -> bool {
     }
 }
 
-/// Returns the paths of all archived data directories, sorted by name.
-fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/tests/fixtures");
-    let mut archives: Vec<PathBuf> =
-        std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
-    archives.retain(|path| path.to_string_lossy().ends_with(".tar.gz"));
-    archives.sort();
-    ensure!(!archives.is_empty(), "there are no fixtures");
-    Ok(archives)
+/// Runs this version on the data directories and the backup in `archive`, at the loopback address
+/// `address`, and checks their contents.
+pub async fn check_archive(archive: &Path, address: &str) -> anyhow::Result<()> {
+    let fixture = Fixture::unpack(archive, address)?;
+    fixture.run(&mut fixture.master("check")?)?;
+    let mut master = fixture.start("master", &fixture.binaries.master)?;
+    fixture.require(Stage::Stored).await?;
+    fixture.require(Stage::Local).await?;
+
+    // The minion delivers the return in its outbox and runs new jobs, at this version's level.
+    eventually(async || fixture.saltern(&format!("cluster activate-level {LEVEL} --yes"))).await?;
+    let minion = fixture.start("minion", &fixture.binaries.minion)?;
+    fixture.require(Stage::Connected).await?;
+    minion.kill();
+
+    // The data is intact after this version has written to it.
+    master.terminate();
+    let exit = master.wait(SETTLE_TIMEOUT).await.context("the master does not exit")?;
+    ensure!(exit.status.success(), "{:?}", exit.last_lines);
+    fixture.run(&mut fixture.master("check")?)?;
+
+    std::fs::remove_dir_all(fixture.path("data"))?;
+    let restore = "restore backup.saltern --root-key root.key --passphrase-file passphrase";
+    fixture.run(&mut fixture.master(restore)?)?;
+    let _master = fixture.start("master", &fixture.binaries.master)?;
+    fixture.require(Stage::Stored).await.context("after the restore")
 }
 
-/// Starts the current master on each archived data directory of an earlier version, and checks that
-/// it keeps the data and upgrades its feature level (the version of the replicated commands and
-/// data).
-///
-/// Each archive has an `expect.json` with what the earlier version reported. Each gets a loopback
-/// address of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_directories_of_earlier_versions_start_and_keep_their_contents() -> anyhow::Result<()>
-{
-    for (number, archive) in fixtures()?.iter().enumerate() {
-        let name = archive.display();
-        let mut fixture = Fixture::unpack(archive, &format!("127.201.8.{}", number + 1))?;
-        let expected = std::fs::read_to_string(fixture.home.path().join("expect.json"))?;
-        let expected: Value = serde_json::from_str(&expected)?;
-        fixture.require_intact().with_context(|| format!("{name}: before"))?;
-        fixture.start()?;
-        fixture
-            .wait_for_status("a quorum of one", |status| status["quorum"] == true)
-            .await
-            .with_context(|| format!("{name}"))?;
-
-        // The jobs, keys and settings must be as the earlier version recorded them.
-        let jobs = expected["jobs"].as_array().context("jobs")?;
-        ensure!(jobs.len() >= 7, "{name}: it held {} jobs", jobs.len());
-        for job in jobs {
-            let jid = job["jid"].as_str().or(job["value"]["jid"].as_str()).context("a jid")?;
-            let actual = fixture.run_cli(&["job", "show", jid])?;
-            ensure!(contains_json(&actual, job), "{name}: the job {jid} was {job} and is {actual}");
-        }
-
-        for (section, args) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
-            let actual = fixture.run_cli(&args)?;
-            ensure!(
-                contains_json(&actual, &expected[section]),
-                "{name}: {section} were {} and are {actual}",
-                expected[section]
-            );
-        }
-
-        // The cluster must upgrade to the current feature level and accept a setting of that level.
-        fixture
-            .wait_for_status("the feature level to rise", |status| status["level"] == LEVEL)
-            .await?;
-
-        let set = Command::new(&fixture.binaries.cli)
-            .args(["config", "set", "snapshot_mib_per_second", "17"])
-            .env(
-                "SALTERN_SERVER",
-                format!("unix://{}", fixture.home.path().join("master.sock").display()),
-            )
-            .output()?;
-        ensure!(set.status.success(), "{name}: a setting of this level: {}", describe_output(&set));
-
-        // The tables that the earlier version lacked must work, too.
-        let rules = fixture.home.path().join("rules.yaml");
-        std::fs::write(&rules, "reactor: [upgraded: salt://absent.sls]")?;
-        fixture.run_cli(&["automation", "push", &rules.to_string_lossy(), "--yes", "--force"])?;
-        fixture.run_cli(&["event", "send", "other"])?;
-
-        // The upgraded data must be intact, and the changes must survive a restart.
-        fixture.stop().await?;
-        fixture.require_intact().with_context(|| format!("{name}: after"))?;
-        fixture.start()?;
-        fixture
-            .wait_for_status("it to come back", |status| {
-                status["quorum"] == true && status["level"] == LEVEL
-            })
-            .await?;
-        ensure!(
-            fixture.run_cli(&["config", "get"])?["snapshot_mib_per_second"] == 17,
-            "{name}: the new setting was lost in the restart"
-        );
-        fixture.run_cli(&["automation", "show", "upgraded"])?;
-        fixture.stop().await?;
+async fn data_directories_and_backups_of_all_releases_keep_their_contents() -> anyhow::Result<()> {
+    let archives = saltern_formats::find(ARCHIVE);
+    ensure!(!archives.is_empty(), "there are no fixtures");
+    for archive in archives {
+        check_archive(&archive, "127.201.8.1").await.context(archive.display().to_string())?;
     }
-
     Ok(())
 }
 
@@ -249,8 +194,8 @@ async fn data_directories_of_earlier_versions_start_and_keep_their_contents() ->
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() -> anyhow::Result<()>
 {
-    let archives = fixtures()?;
-    let mut fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
+    let archives = saltern_formats::find(ARCHIVE);
+    let fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
 
     // Raise the stored feature level, as if a newer version had written the data.
     let data = fixture.home.path().join("data");
@@ -271,7 +216,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() ->
     }
 
     // Both `check` and `run` must exit with 78 (configuration error) and explain the reason.
-    let checked = fixture.master("check").output()?;
+    let checked = fixture.master("check")?.output()?;
     ensure!(checked.status.code() == Some(78), "{}", describe_output(&checked));
     ensure!(
         String::from_utf8_lossy(&checked.stdout).contains("written by a newer version"),
@@ -279,11 +224,10 @@ async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() ->
         describe_output(&checked)
     );
 
-    fixture.start()?;
-    let mut process = fixture.process.take().context("it was started")?;
-    let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
-    let log = fixture.log();
-    ensure!(exit_status.code() == Some(78), "the master exited with {exit_status}: {log}");
+    let mut master = fixture.start("master", &fixture.binaries.master)?;
+    let exit = master.wait(SETTLE_TIMEOUT).await.context("the master keeps running")?;
+    let log = master.read_log();
+    ensure!(exit.status.code() == Some(78), "the master exited with {}: {log}", exit.status);
 
     let required_level = format!("feature level {}", LEVEL + 1);
     let supported_level = format!("supports up to level {LEVEL}");

@@ -3,7 +3,7 @@
 
 mod consistent_lists;
 mod corruption;
-mod data_compatibility;
+pub mod data_compatibility;
 mod full_disk;
 mod leader_restart;
 mod mix;

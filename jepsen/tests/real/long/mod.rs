@@ -3,6 +3,7 @@
 mod cloud_init;
 mod clouds;
 mod commits;
+mod formats;
 mod install;
 mod lxc;
 mod machine;

@@ -1,6 +1,7 @@
 //! Helpers that are shared by tests of several subjects.
 
 pub mod backup_steps;
+pub mod fixture_keys;
 pub mod machine;
 pub mod mariadb;
 pub mod minion_builds;
@@ -8,3 +9,20 @@ pub mod namespace;
 pub mod packet_filter;
 pub mod prometheus;
 pub mod shell;
+
+use saltern_lab::fleet::binaries::Binaries;
+use std::path::PathBuf;
+
+/// Returns the programs of the release in the directory `SALTERN_OLD_PROGRAMS`. Without that
+/// variable, returns the programs of this build.
+pub fn old_programs() -> anyhow::Result<Binaries> {
+    let Some(dir) = std::env::var_os("SALTERN_OLD_PROGRAMS").map(PathBuf::from) else {
+        return Ok(Binaries::find()?);
+    };
+    Ok(Binaries {
+        cli: dir.join("saltern"),
+        master: dir.join("saltern-master"),
+        minion: dir.join("saltern-minion-x86_64"),
+        swarm: dir.join("saltern-swarm"),
+    })
+}

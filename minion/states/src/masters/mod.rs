@@ -260,3 +260,10 @@ impl Masters for InProcessMasters {
         })
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    saltern_wire::codec,
+    "agent-request" => Request,
+    "agent-response" => Response,
+);

@@ -39,3 +39,6 @@ enum Request {
 impl Encoded for Request {
     const KIND: u8 = 173;
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(saltern_wire::codec, "tunnel-relay-request" => Request);

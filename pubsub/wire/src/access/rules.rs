@@ -376,3 +376,6 @@ impl From<AccessRule> for RuleEntry {
         }
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-access-rules" => AccessRules);

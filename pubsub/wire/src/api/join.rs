@@ -150,6 +150,9 @@ pub struct JoinGrant {
 }
 
 #[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-join-token" => JoinToken, "wire-joiner" => Joiner);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -185,3 +185,11 @@ fn encode_header(kind: u8, number: u64, len: u32) -> [u8; HEADER_BYTES] {
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    crate::codec,
+    "wire-archive-head" => ArchiveHead,
+    "wire-archive-end" => ArchiveEnd,
+    "wire-archive-seal" => ArchiveSeal,
+);

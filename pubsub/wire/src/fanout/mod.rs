@@ -139,3 +139,6 @@ impl Unrestricted {
         1 << (ordinal % u64::BITS)
     }
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-broadcast" => Broadcast);

@@ -404,3 +404,10 @@ fn decode_payload<T: Encoded>(step: u8, body: &[u8]) -> Result<T, HandshakeError
 mod fuzz;
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+saltern_formats::fixtures!(
+    crate::codec,
+    "wire-master-proof" => MasterProof,
+    "wire-minion-proof" => MinionProof,
+);

@@ -87,3 +87,6 @@ fn split_header(body: &[u8]) -> Option<(usize, &[u8])> {
     let size = usize::try_from(u32::from_be_bytes(*size)).ok()?;
     (size <= PACKED_RETURN_BYTES_MAX).then_some((size, deflated))
 }
+
+#[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-packed-return" => Content<()>);

@@ -556,3 +556,6 @@ impl rand_core::CryptoRng for EntropyRng<'_> {}
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+saltern_formats::fixtures!(crate::codec, "wire-sharing" => Sharing, "wire-custody" => Custody);
