@@ -13,3 +13,4 @@ mod rolling_restart;
 mod settings;
 mod signals;
 mod startup;
+mod upgrade;

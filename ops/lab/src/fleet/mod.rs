@@ -456,6 +456,11 @@ impl Fleet {
         &self.binaries
     }
 
+    /// Replaces the programs that are started from now on, as installing another version does.
+    pub fn set_binaries(&mut self, binaries: Binaries) {
+        self.binaries = binaries;
+    }
+
     /// Returns the ports on which every master listens.
     pub fn ports(&self) -> Ports {
         self.ports
