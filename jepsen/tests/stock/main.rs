@@ -18,6 +18,7 @@ mod machine;
 #[expect(dead_code, reason = "the tests in `real` use the rest")]
 #[path = "../real/support/namespace.rs"]
 mod namespace;
+mod packaged;
 mod promises;
 mod reports;
 #[path = "../real/support/shell.rs"]

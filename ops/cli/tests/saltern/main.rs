@@ -3,7 +3,7 @@
 //! Most modules run the program against fake masters. They check its output on each stream, its
 //! exit code, and its behaviour when a master is down, frozen, or drops the connection during a
 //! response. The tests in `operator` use real masters. `shipped` and `dashboards` check the
-//! deployment files that are shipped with the programs.
+//! deployment files that are shipped with the programs, and `packaged` checks a release.
 
 mod dashboards;
 mod errors;
@@ -17,6 +17,7 @@ mod long;
 mod markdown;
 mod migration;
 mod operator;
+mod packaged;
 mod roster;
 mod shell;
 mod shipped;

@@ -1,4 +1,4 @@
-//! Tests of the files that are shipped with the programs: the systemd units, the Debian packages,
+//! Tests of the files that are shipped with the programs: the systemd units, a packaging script,
 //! and the commands in the documentation. `errors` also checks that every error message has a test.
 
 mod commands;
@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// Returns the root directory of the repository.
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Runs a system program in the repository's root and returns its output. Panics if the program is
 /// missing, in which case `ops/setup --tests` installs it.
-fn run(program: &str, arguments: &[&str]) -> Output {
+pub(crate) fn run(program: &str, arguments: &[&str]) -> Output {
     let output = Command::new(program)
         .args(arguments)
         .env("LC_ALL", "C")
@@ -35,7 +35,7 @@ fn path_with_sbin() -> String {
 }
 
 /// Formats a command's exit code, stdout and stderr as one string.
-fn describe_output(output: &Output) -> String {
+pub(crate) fn describe_output(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\n{out}{err}", output.status.code())
