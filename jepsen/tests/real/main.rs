@@ -11,6 +11,7 @@ mod long;
 mod machines;
 mod members;
 mod minions;
+mod packaged;
 mod security;
 mod ssh;
 mod states;
