@@ -20,7 +20,7 @@ use crate::kinds::rollout::RolloutKind;
 use crate::kinds::rule::RuleKind;
 use crate::kinds::schedule::ScheduleKind;
 use crate::kinds::window::{WindowKind, is_waiting_rule};
-use crate::kinds::{Kind, Next, awaited_tags};
+use crate::kinds::{DynKind, Kind, Next, awaited_tags};
 use crate::orchestration::OrchestrationKind;
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
@@ -275,7 +275,7 @@ impl Supervisor {
         self.tasks.spawn(task.run(row));
     }
 
-    fn kind_of(&self, row: &Automation) -> Box<dyn Kind> {
+    fn kind_of(&self, row: &Automation) -> Box<dyn DynKind> {
         match &row.definition.kind {
             DefinitionKind::Rule(rule) if planted::is(Planted::EventsFromMemory) => {
                 let mut kind = RuleKind::new(rule.clone());
@@ -325,7 +325,7 @@ struct RowTask {
     context: Arc<Context>,
     waiting: Waiting,
     shared: Arc<Shared>,
-    kind: Box<dyn Kind>,
+    kind: Box<dyn DynKind>,
     wake: Arc<Notify>,
     /// The result of [`Kind::changing_tags`] that the dispatcher has been given.
     changing_tags: BTreeSet<String>,
@@ -348,7 +348,7 @@ impl RowTask {
             && row.definition == first.definition
             && row.began == first.began
         {
-            let outcome = match self.kind.next(&self.context, &row).await {
+            let outcome = match self.kind.next_boxed(&self.context, &row).await {
                 Ok(Next::Step(step)) => {
                     commit(&self.context, &row, step).await.map(|()| Some(Duration::ZERO))
                 }

@@ -33,7 +33,6 @@ const CHANGE_TTL: Duration = Duration::from_secs(60);
 /// The logic of an operation on machines.
 pub(crate) struct CloudKind;
 
-#[async_trait::async_trait]
 impl Kind for CloudKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let tables = context.tables();

@@ -22,6 +22,7 @@ pub(crate) use step::WAITING_FOR_SLOTS;
 use crate::context::Context;
 use crate::filter::TagPattern;
 use crate::returners::select::tag_globs;
+use futures::future::BoxFuture;
 use saltern_wire::automation::{Automation, Definition, DefinitionKind, Step};
 use saltern_wire::event::Cursor;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,11 +39,16 @@ pub(crate) enum Next {
 
 /// The logic of one automation. The value lives for as long as this master leads and the
 /// automation's definition is unchanged.
-#[async_trait::async_trait]
 pub(crate) trait Kind: Send {
     /// Computes what the automation does next. The driver calls this again after every proposal,
     /// whatever its outcome, and cancels it only when the master stops.
-    async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked>;
+    fn next(
+        &mut self,
+        context: &Context,
+        row: &Automation,
+    ) -> impl Future<Output = Result<Next, Blocked>> + Send
+    where
+        Self: Sized;
 
     /// Returns the position after which a matching event needs another call of [`Self::next`].
     /// Returns `None` if the automation reads no events, or does not know its position yet.
@@ -64,10 +70,32 @@ pub(crate) trait Kind: Send {
     }
 }
 
+/// A [`Kind`] as a trait object.
+///
+/// `async_trait` would do the same, but its lifetime bounds keep the compiler from caching the
+/// proof that [`Context`] is `Sync`. That proof then takes most of this crate's compile time.
+pub(crate) trait DynKind: Kind {
+    /// Calls [`Kind::next`].
+    fn next_boxed<'a>(
+        &'a mut self,
+        context: &'a Context,
+        row: &'a Automation,
+    ) -> BoxFuture<'a, Result<Next, Blocked>>;
+}
+
+impl<K: Kind> DynKind for K {
+    fn next_boxed<'a>(
+        &'a mut self,
+        context: &'a Context,
+        row: &'a Automation,
+    ) -> BoxFuture<'a, Result<Next, Blocked>> {
+        Box::pin(self.next(context, row))
+    }
+}
+
 /// The kind of a definition that only holds permissions, and never takes a step.
 pub(crate) struct Passive;
 
-#[async_trait::async_trait]
 impl Kind for Passive {
     async fn next(&mut self, _: &Context, _: &Automation) -> Result<Next, Blocked> {
         Ok(Next::Idle { wake_after: None })

@@ -36,7 +36,6 @@ pub(crate) struct PresenceKind {
     silent_since: Option<Duration>,
 }
 
-#[async_trait::async_trait]
 impl Kind for PresenceKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let now = context.io.clock.monotonic();

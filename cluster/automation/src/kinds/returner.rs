@@ -318,7 +318,6 @@ fn no_answer() -> String {
     )
 }
 
-#[async_trait::async_trait]
 impl Kind for ReturnerKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         self.report.take_if(|step| step.version != row.version);

@@ -56,7 +56,6 @@ pub(crate) struct RolloutKind {
     check: Option<(JobId, Duration)>,
 }
 
-#[async_trait::async_trait]
 impl Kind for RolloutKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let tables = context.tables();

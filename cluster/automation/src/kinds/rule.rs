@@ -46,7 +46,6 @@ pub(crate) struct RuleKind {
     forget_at: LogicalTime,
 }
 
-#[async_trait::async_trait]
 impl Kind for RuleKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         // The last step was refused, for example for its many runner calls. A smaller one may fit.

@@ -180,7 +180,6 @@ impl RunnerKind {
     }
 }
 
-#[async_trait::async_trait]
 impl Kind for RunnerKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let DefinitionKind::Runner(started) = &row.definition.kind else {

@@ -21,7 +21,6 @@ const SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// The leader's logic for one window.
 pub(crate) struct WindowKind(pub(crate) Window);
 
-#[async_trait::async_trait]
 impl Kind for WindowKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let calendar = self.0.calendar().map_err(Blocked)?;

@@ -188,7 +188,6 @@ pub(crate) struct PhasesKind {
     report_error_at: LogicalTime,
 }
 
-#[async_trait::async_trait]
 impl Kind for PhasesKind {
     async fn next(&mut self, context: &Context, row: &Automation) -> Result<Next, Blocked> {
         let Some(position) = Position::load(context.tables(), &row.definition.id, &self.rule)?
