@@ -69,12 +69,12 @@ fn no_release_package_enables_fault_points_or_planted_bugs() {
     }
 }
 
-/// Compiles the crate `saltern-wire` with `feature` and returns the compiler's error output.
-/// `debug_assertions` is `yes` or `no`.
+/// Compiles `file` of `saltern_wire::testing` with `feature` and returns the compiler's error
+/// output. `debug_assertions` is `yes` or `no`.
 ///
-/// The crate's dependencies are not provided, so there are always errors. The `compile_error!` that
+/// The rest of the crate is not provided, so there can be other errors. The `compile_error!` that
 /// the tests look for is reported before those.
-fn compiler_errors(feature: &str, debug_assertions: &str, dir: &Path) -> String {
+fn compiler_errors(file: &str, feature: &str, debug_assertions: &str, dir: &Path) -> String {
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     command.args([
         "--edition",
@@ -90,7 +90,7 @@ fn compiler_errors(feature: &str, debug_assertions: &str, dir: &Path) -> String 
     let feature = format!("feature=\"{feature}\"");
     let assertions = format!("debug-assertions={debug_assertions}");
     command.args(["--cfg", &feature, "-C", &assertions]);
-    command.arg("--out-dir").arg(dir).arg(root().join("pubsub/wire/src/lib.rs"));
+    command.arg("--out-dir").arg(dir).arg(root().join("pubsub/wire/src/testing").join(file));
     let output = command.output().expect("rustc runs");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -98,13 +98,13 @@ fn compiler_errors(feature: &str, debug_assertions: &str, dir: &Path) -> String 
 #[test]
 fn test_features_do_not_compile_without_debug_assertions() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (feature, expected_error) in [
-        ("faults", "fault points are for tests and never part of a release"),
-        ("planted", "planted bugs are for tests and never part of a release"),
+    for (file, feature, expected_error) in [
+        ("fault.rs", "faults", "fault points are for tests and never part of a release"),
+        ("planted.rs", "planted", "planted bugs are for tests and never part of a release"),
     ] {
-        assert!(compiler_errors(feature, "no", dir.path()).contains(expected_error));
+        assert!(compiler_errors(file, feature, "no", dir.path()).contains(expected_error));
         assert!(
-            !compiler_errors(feature, "yes", dir.path()).contains(expected_error),
+            !compiler_errors(file, feature, "yes", dir.path()).contains(expected_error),
             "control case: the feature is allowed with debug assertions"
         );
     }

@@ -42,13 +42,13 @@ fn the_reference_of_salts_keys_is_up_to_date() {
         let named = rows().flat_map(|row| row.names()).filter(|name| !name.contains('*'));
         let mut names: BTreeSet<&str> = named.collect();
         names.extend(role.defaults().keys().chain(&stock.other).map(String::as_str));
+        let classified: Vec<_> =
+            names.into_iter().filter_map(|name| Some((name, classify(role, name)?))).collect();
 
         for (section, handlings) in SECTIONS {
             let cells = rows().filter(|row| handlings.contains(&row.handling)).filter_map(|row| {
-                let is_in_row =
-                    |name: &&&str| classify(role, name).is_some_and(|its| std::ptr::eq(its, row));
-                let keys: Vec<String> =
-                    names.iter().filter(is_in_row).map(|name| format!("`{name}`")).collect();
+                let in_row = classified.iter().filter(|(_, its_row)| std::ptr::eq(*its_row, row));
+                let keys: Vec<String> = in_row.map(|(name, _)| format!("`{name}`")).collect();
 
                 let mut consequence = inline(row.consequence);
                 if row.handling == Handling::SaltOption {

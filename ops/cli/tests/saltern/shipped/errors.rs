@@ -8,6 +8,7 @@
 //! too.
 
 use super::root;
+use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -102,6 +103,12 @@ const TEST_ATTRIBUTE: &str = "#[cfg(test)]";
 
 /// The messages that no test triggers. Each line holds a part of a message, a tab, and the reason.
 const UNPROVOKED: &str = include_str!("unprovoked.txt");
+
+/// Returns a pattern that matches exactly `text`. It searches a long text much faster than the
+/// methods of `str`, which are not optimised in tests.
+fn literal_pattern(text: &str) -> Regex {
+    Regex::new(&regex::escape(text)).expect("a literal")
+}
 
 /// Appends the paths of all files in `dir` and its subdirectories to `paths`.
 fn collect_files(dir: &Path, paths: &mut Vec<PathBuf>) {
@@ -279,12 +286,14 @@ impl TestCorpus {
     /// message without fragments cannot be identified and counts as tested.
     fn covers(&self, fragments: &[String], name: Option<&str>) -> bool {
         let is_named = |name: &str| {
-            self.code
-                .match_indices(name)
-                .any(|(at, _)| !self.code[at + name.len()..].starts_with(char::is_alphanumeric))
+            literal_pattern(name)
+                .find_iter(&self.code)
+                .any(|found| !self.code[found.end()..].starts_with(char::is_alphanumeric))
         };
         fragments.is_empty()
-            || fragments.iter().any(|fragment| self.joined_texts.contains(fragment.as_str()))
+            || fragments
+                .iter()
+                .any(|fragment| literal_pattern(fragment).is_match(&self.joined_texts))
             || name.is_some_and(is_named)
             || fragments
                 .iter()
@@ -333,7 +342,8 @@ fn every_error_message_is_tested_or_listed() {
     // A fragment that several messages share does not show which of them a test triggered. Use only
     // a message's unique fragments, if it has any.
     let is_unique = |part: &String| {
-        all_messages.keys().filter(|message| message.contains(part.as_str())).count() == 1
+        let pattern = literal_pattern(part);
+        all_messages.keys().filter(|message| pattern.is_match(message)).count() == 1
     };
     let identifying_fragments = |message: &str| {
         let parts = fixed_fragments(message);
