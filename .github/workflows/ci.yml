@@ -43,6 +43,16 @@ jobs:
       - name: Run the lints and the tests
         run: .ci/run
 
+      - name: Run the optimised simulation, with the seeds that once found a bug
+        if: ${{ !cancelled() }}
+        run: .ci/run --sim
+
+      - name: Lint the code of the tests, which ops/test does only with --all
+        if: ${{ !cancelled() }}
+        run: >-
+          cargo clippy --locked --workspace --all-targets --target-dir ~/.cache/saltern/target
+          -- -D warnings
+
       # This needs the internet and can fail without a change to the code, so ops/test omits it.
       - name: Check the dependencies for security advisories
         if: ${{ !cancelled() }}

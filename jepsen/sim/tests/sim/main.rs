@@ -1,5 +1,5 @@
-//! Tests that run simulated clusters. `ops/test` builds them with `.config/sim.toml`, because they
-//! take five times as long without optimisation.
+//! Tests that run simulated clusters. `ops/test --all` builds them with `.config/sim.toml`, because
+//! they take five times as long without optimisation. Plain `ops/test` runs only a few of them.
 
 mod files;
 mod long;

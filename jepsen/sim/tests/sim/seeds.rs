@@ -1,8 +1,8 @@
 //! Simulates clusters of every shape. The tests run sixty fixed seeds, twenty random ones, and the
 //! seeds that once found a bug. They also run some seeds twice to check determinism.
 //!
-//! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty. A random seed that fails is added
-//! to `jepsen/seeds.txt` and runs every time from then on. Commit that file with the fix.
+//! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty, and plain `ops/test` asks for four.
+//! A random seed that fails is added to `jepsen/seeds.txt`. Commit that file with the fix.
 
 use saltern_sim::parallel::{SimOutcome, check_determinism, run_all};
 use saltern_sim::plan::shape::ClusterShape;
@@ -55,7 +55,7 @@ fn sixty_seeds_keep_every_promise() {
 }
 
 #[test]
-fn twenty_fresh_seeds_keep_every_promise() {
+fn fresh_seeds_keep_every_promise() {
     let count =
         std::env::var("SALTERN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(20);
     let random = RandomState::new().hash_one(std::process::id());

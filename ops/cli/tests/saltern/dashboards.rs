@@ -166,22 +166,27 @@ fn promtool() -> Command {
     command
 }
 
+/// Asserts that `promtool` succeeds with `arguments`.
+fn assert_promtool_passes(arguments: &[&str]) {
+    let output = promtool()
+        .args(arguments)
+        .output()
+        .expect("there is no promtool: run ops/setup --tests, which installs it");
+    let messages = [output.stdout, output.stderr].concat();
+    assert!(
+        output.status.success(),
+        "promtool {arguments:?}:\n{}",
+        String::from_utf8_lossy(&messages)
+    );
+}
+
 #[test]
 fn promtool_finds_nothing_wrong() {
-    for arguments in [
-        &["check", "rules", "recording.yaml", "alerts.yaml"][..],
-        &["test", "rules", "rules_test.yaml"],
-        &["check", "config", "--syntax-only", "scrape.yaml"],
-    ] {
-        let output = promtool()
-            .args(arguments)
-            .output()
-            .expect("there is no promtool: run ops/setup --tests, which installs it");
-        let messages = [output.stdout, output.stderr].concat();
-        assert!(
-            output.status.success(),
-            "promtool {arguments:?}:\n{}",
-            String::from_utf8_lossy(&messages)
-        );
-    }
+    assert_promtool_passes(&["check", "rules", "recording.yaml", "alerts.yaml"]);
+    assert_promtool_passes(&["check", "config", "--syntax-only", "scrape.yaml"]);
+}
+
+#[test]
+fn alerts_fire_as_their_unit_tests_expect() {
+    assert_promtool_passes(&["test", "rules", "rules_test.yaml"]);
 }
