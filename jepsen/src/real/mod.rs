@@ -257,7 +257,6 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
         addresses: options.addresses.clone(),
         programs: options.programs.clone(),
         environment,
-        ..FleetPlan::default()
     }
 }
 
