@@ -49,7 +49,7 @@ impl Unit {
     }
 }
 
-/// The development of one resource of one process.
+/// How much of one resource, such as memory, a process used in each third of the run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Trend {
     process: String,
