@@ -85,9 +85,10 @@ fn pages() -> anyhow::Result<Vec<PathBuf>> {
 /// Returns whether the test runs the command `line`.
 fn is_runnable(line: &str) -> bool {
     // The fingerprint in a page belongs to no test minion, and a practice restore would occupy the
-    // data directory that the real restore needs. The test must not touch this host's services.
-    let is_excluded =
-        [" --fingerprint ", " --practice", "systemctl "].iter().any(|part| line.contains(part));
+    // data directory that the real restore needs. The test must not touch this host's services, nor
+    // apply states to it. `jepsen/salt/follow-installation` does both on throwaway machines.
+    let excluded = [" --fingerprint ", " --practice", "systemctl ", " state.apply "];
+    let is_excluded = excluded.iter().any(|part| line.contains(part));
 
     !is_excluded && RUNNABLE_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
 }
