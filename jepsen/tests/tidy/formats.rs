@@ -9,6 +9,9 @@ use std::process::Command;
 /// an upgrade. `Stamped` only reads a part of another row.
 const EXEMPT: [&str; 3] = ["ToWorker", "FromWorker", "Stamped"];
 
+/// The checksums of the fixtures of released versions.
+const SUMS: &str = "jepsen/formats/fixtures/SHA256SUMS";
+
 /// Returns the arguments of the macro `fixtures!` in `file`, or an empty string if it is not used.
 fn listed(file: &File) -> &str {
     let call = file.text.split_once("\nsaltern_formats::fixtures!(");
@@ -51,9 +54,19 @@ fn every_encoded_type_has_fixtures_and_every_fixture_is_read() {
 #[test]
 fn the_fixtures_of_released_versions_are_unchanged() {
     let checked = Command::new("sha256sum")
-        .args(["--check", "--quiet", "--strict", "jepsen/formats/fixtures/SHA256SUMS"])
+        .args(["--check", "--quiet", "--strict", SUMS])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .output()
         .expect("sha256sum runs");
     assert!(checked.status.success(), "restore these fixtures from git: {checked:?}");
+
+    let files = repository();
+    let sums = files.iter().find(|file| file.path == SUMS).expect("the checksums exist");
+    let is_released = |path: &str| {
+        let below = path.strip_prefix("jepsen/formats/fixtures/");
+        below.is_some_and(|below| below.starts_with(|first: char| first.is_ascii_digit()))
+    };
+    for file in files.iter().filter(|file| is_released(&file.path)) {
+        assert!(sums.text.contains(&file.path), "{} was added after its release", file.path);
+    }
 }
