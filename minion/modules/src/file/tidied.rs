@@ -149,7 +149,8 @@ impl Criteria {
         };
 
         let size = args.text("size")?.unwrap_or_else(|| "0".into());
-        let size_bytes_min = parse_size(&size).ok_or_else(|| {
+        let bytes = crate::validate::human_to_bytes(&size, "b", true);
+        let size_bytes_min = bytes.map(|bytes| bytes as u64).ok_or_else(|| {
             ArgumentError(format!("invalid size {size:?}; use a value such as 500, 10M or 1.5GB"))
         })?;
 
@@ -205,26 +206,4 @@ impl Criteria {
 /// Returns the date in `zone` at the Unix time `seconds`.
 fn local_date(zone: &TimeZone, seconds: i64) -> Date {
     zone.to_datetime(Timestamp::from_second(seconds).unwrap_or_default()).date()
-}
-
-/// Parses a size into bytes. `K` and `KiB` mean 1024, and `KB` means 1000, and so on for the larger
-/// units. Returns `None` if the size is malformed.
-fn parse_size(size: &str) -> Option<u64> {
-    let size = size.trim().to_lowercase();
-    let number = size.trim_end_matches(char::is_alphabetic);
-    let unit = &size[number.len()..];
-    let number = number.trim().parse::<f64>().ok().filter(|number| *number >= 0.0)?;
-    if unit.is_empty() || unit == "b" {
-        return Some(number as u64);
-    }
-
-    let (power, suffix) = (1..)
-        .zip("kmgtpezy".chars())
-        .find_map(|(power, letter)| unit.strip_prefix(letter).map(|suffix| (power, suffix)))?;
-    let base: f64 = match suffix {
-        "" | "ib" => 1024.0,
-        "b" => 1000.0,
-        _ => return None,
-    };
-    Some((number * base.powi(power)) as u64)
 }

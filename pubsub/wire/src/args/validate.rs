@@ -41,14 +41,32 @@ pub fn checked_line(what: &str, text: &str) -> Result<String, ArgumentError> {
     Ok(text.to_owned())
 }
 
-/// Parses a size such as `512`, `64k` or `1.5GB` into bytes. Units are powers of 1024. Returns
-/// `None` if the size is malformed.
+/// Parses a size such as `2M` or `1.5 GiB` into bytes, like Salt's function of this name. A number
+/// without a unit has `default_unit`. Units are powers of 1024, except that those such as `GB` are
+/// powers of 1000 if `is_metric` is set. Returns `None` if the number or the unit is invalid.
+pub fn human_to_bytes(text: &str, default_unit: &str, is_metric: bool) -> Option<f64> {
+    let text = text.trim();
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
+    let unit = if unit.is_empty() { default_unit } else { unit.trim_start() }.to_lowercase();
+
+    let mut letters = unit.chars();
+    let power = i32::try_from("bkmgtpezy".find(letters.next()?)?).ok()?;
+    let factor: f64 = match (power, letters.as_str()) {
+        (1.., "b") if is_metric => 1000.0,
+        (_, "") | (1.., "b" | "ib") => 1024.0,
+        _ => return None,
+    };
+    Some(number * factor.powi(power))
+}
+
+/// Parses a size such as `512`, `64k` or `1.5GB` into bytes. Units are powers of 1024, and `-1`,
+/// which means no limit, stays as it is. Returns `None` if the size is malformed.
 pub fn parse_size(size: &str) -> Option<i64> {
-    let size = size.trim().to_lowercase();
-    let number = size.trim_end_matches(char::is_alphabetic);
-    let unit = size[number.len()..].trim_end_matches('b');
-    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit)?;
-    Some((number.parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as i64)
+    if size.trim() == "-1" {
+        return Some(-1);
+    }
+    human_to_bytes(size, "b", false).map(|bytes| bytes as i64)
 }
 
 /// Joins `lines` into the text of a file, with a newline after each line.

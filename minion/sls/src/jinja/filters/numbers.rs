@@ -3,6 +3,7 @@
 use super::{Result, add_filter};
 use crate::data::{Value, ValueKind, iterate, python_str, template_error};
 use minijinja::Environment;
+use saltern_wire::args::validate::human_to_bytes;
 
 /// Registers the filters that parse, convert and round numbers. A filter looks up each of its
 /// `arguments` by position or by keyword.
@@ -66,7 +67,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let is_metric = arguments.flag(1, "handle_metric", false);
 
         // As in Salt, an invalid size counts as 0.
-        let size = parse_size(python_str(&value).trim(), &default_unit, is_metric);
+        let size = human_to_bytes(&python_str(&value), &default_unit, is_metric);
         truncate(size.unwrap_or(0.0))
     });
 }
@@ -138,22 +139,4 @@ fn integer(digits: &str, radix: u32) -> Result {
 /// Returns the integer part of `number`. Fails if it needs more than 128 bits.
 fn truncate(number: f64) -> Result {
     integer(&format!("{:.0}", number.trunc()), 10)
-}
-
-/// Parses a size such as `2M` or `1.5 GiB` into bytes. Units are powers of 1024, except that those
-/// such as `GB` are powers of 1000 if `is_metric` is set. Returns `None` if the number or the unit
-/// is invalid.
-fn parse_size(text: &str, default_unit: &str, is_metric: bool) -> Option<f64> {
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
-    let unit = if unit.is_empty() { default_unit } else { unit.trim_start() }.to_lowercase();
-
-    let mut letters = unit.chars();
-    let power = "bkmgtpezy".find(letters.next()?)?;
-    let factor: f64 = match (power, letters.as_str()) {
-        (1.., "b") if is_metric => 1000.0,
-        (_, "") | (1.., "b" | "ib") => 1024.0,
-        _ => return None,
-    };
-    Some(number * factor.powi(power as i32))
 }
