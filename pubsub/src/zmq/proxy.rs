@@ -148,6 +148,7 @@ async fn accept(
                     serve(PeerSocket::Tcp(stream), address, Arc::new(permit));
                 }
             }
+            Err(error) if tokio::runtime::is_rt_shutdown_err(&error) => return,
             Err(error) if is_per_connection_error(&error) => {
                 increment(&limiter.violation_log.counters.closed)
             }

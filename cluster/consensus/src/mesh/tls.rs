@@ -198,6 +198,7 @@ async fn accept_and_handshake(
 
         let (stream, from) = match connection {
             Ok(connection) => connection,
+            Err(error) if tokio::runtime::is_rt_shutdown_err(&error) => return,
             Err(error) => {
                 // The process is probably out of file descriptors. Pause instead of spinning
                 // until some are freed.
