@@ -33,7 +33,8 @@ impl Archive {
         self.jobs.lock().get(&(master, jid)).cloned()
     }
 
-    /// Appends those copies from `master` that its current list of `jobs` lacks.
+    /// Completes `jobs`, the current list of `master`, with the archived jobs that have expired on
+    /// that master.
     pub(super) fn add_expired_jobs(&self, master: usize, jobs: &mut Vec<JobSummary>) {
         let listed: BTreeSet<JobId> = jobs.iter().map(|job| job.jid).collect();
         for ((source, jid), job) in self.jobs.lock().iter() {

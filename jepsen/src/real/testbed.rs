@@ -404,7 +404,8 @@ impl Testbed {
         all
     }
 
-    /// Does the same as [`Self::choose_masters_given_leader`], but leaves out the spared masters.
+    /// Does the same as [`Self::choose_masters_given_leader`], but leaves out the masters that must
+    /// keep running for the whole test.
     pub fn choose_masters_to_stop(
         &mut self,
         leader: Option<usize>,

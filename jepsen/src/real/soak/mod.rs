@@ -140,7 +140,8 @@ impl Soak {
     }
 }
 
-/// Returns the spared master, the spared minion and the command that attaches the SSH host.
+/// Returns the processes that no fault kills: the first master, the first minion, and the command
+/// that attaches the SSH host.
 fn measured_processes(testbed: &Testbed, attach: &Process) -> anyhow::Result<Vec<Measured>> {
     let master = &testbed.cluster.fleet.masters[0];
     let minion = &testbed.cluster.fleet.minions[0];
