@@ -98,8 +98,9 @@ fn the_bill_of_materials_lists_what_the_programs_contain() {
         }
     }
 
+    // The linker drops OpenSSL's banner, but its providers state the bare version as a C string.
     let version = find(&bill["components"], "name", "OpenSSL")["version"].as_str().expect("text");
-    scratch.run(&format!("grep -qF 'OpenSSL {version} ' unpacked/usr/bin/saltern-master"));
+    scratch.run(&format!("grep -qzxF {version} unpacked/usr/bin/saltern-master"));
 }
 
 #[test]
