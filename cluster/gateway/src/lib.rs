@@ -19,6 +19,7 @@ mod claims;
 mod context;
 mod files;
 pub mod keys;
+mod memo;
 mod pillar;
 mod pinning;
 mod queries;

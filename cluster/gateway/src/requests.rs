@@ -42,7 +42,7 @@ const PERMITS_PER_REQUEST_MAX: u32 = 12;
 struct Permits {
     /// The permit with which the connection counts as authenticated.
     connection: Option<OwnedSemaphorePermit>,
-    /// The permits of the current request. They also cover its reply, until that is written.
+    /// The permits of the current request. They also cover a large reply, until that is written.
     request: Option<OwnedSemaphorePermit>,
 }
 

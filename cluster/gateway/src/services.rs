@@ -4,6 +4,7 @@ use crate::claims::Claims;
 use crate::context::{Context, Minion};
 use crate::files::FileService;
 use crate::keys::{KeyError, Keys};
+use crate::memo::Memo;
 use crate::pillar::PillarService;
 use crate::queries::Queries;
 use crate::reports::Reports;
@@ -58,7 +59,7 @@ pub(crate) struct Services {
     /// The workers for authenticated minions, which queue by their id.
     minion_workers: FairWorkers,
     last_serial: Mutex<u64>,
-    keys: Mutex<Option<Arc<Keys>>>,
+    keys: Memo<Arc<Keys>>,
     minions: Mutex<LruCache<(PublicKey, Ordinal), Arc<AcceptedMinion>>>,
 }
 
@@ -125,7 +126,7 @@ impl Services {
             sign_in_nonces: Nonces::new(),
             request_nonces: Nonces::new(),
             last_serial: Mutex::default(),
-            keys: Mutex::default(),
+            keys: Memo::default(),
             minions: Mutex::new(LruCache::new(MINIONS_MAX)),
         })
     }
@@ -138,14 +139,14 @@ impl Services {
     /// Returns the keys of the current epoch. Fails if there are none, or they cannot be decrypted.
     pub(crate) fn keys(&self) -> Result<Arc<Keys>, KeyError> {
         let tables = self.context.tables();
-        let stored = tables.gateway_key()?.ok_or(KeyError::Missing)?;
-        let mut cached = self.keys.lock();
-        if let Some(keys) = cached.as_ref().filter(|keys| keys.stored == stored) {
-            return Ok(Arc::clone(keys));
-        }
+        self.keys.get(tables.applied_index(), |previous| {
+            let stored = tables.gateway_key()?.ok_or(KeyError::Missing)?;
+            if let Some(keys) = previous.filter(|keys| keys.stored == stored) {
+                return Ok(Arc::clone(keys));
+            }
 
-        let keys = Keys::open(stored, cached.as_deref(), tables, &self.context.ring)?;
-        Ok(Arc::clone(cached.insert(Arc::new(keys))))
+            Keys::open(stored, previous.map(Arc::as_ref), tables, &self.context.ring).map(Arc::new)
+        })
     }
 
     /// Returns the serial number for the next publication. It follows the cluster's time, so it also

@@ -1,5 +1,6 @@
 //! Tests of the ports for stock minions, with a peer that writes libzmq's bytes by hand.
 
+use futures::FutureExt;
 use saltern_pubsub::zmq::stock::{
     PublishConnection, REQUEST_BYTES_MAX, RequestConnection, StockConnection, StockListener,
 };
@@ -34,11 +35,14 @@ impl Ports {
         Self { transport, listener }
     }
 
+    /// Returns both ends of a connection whose first request has been received.
     async fn requester(&mut self) -> (Peer, RequestConnection) {
-        let peer = Peer::connect(&self.listener.request_address, b"REQ", b"ROUTER").await;
-        let Some(StockConnection::Request(connection)) = self.listener.accept().await else {
+        let mut peer = Peer::connect(&self.listener.request_address, b"REQ", b"ROUTER").await;
+        peer.write(&[DELIMITER, b"\x00\x05hello"]).await;
+        let Some(StockConnection::Request(mut connection)) = self.listener.accept().await else {
             panic!("no request connection was accepted");
         };
+        assert_eq!(connection.recv().await.expect("a request"), "hello");
         (peer, connection)
     }
 
@@ -116,6 +120,18 @@ async fn a_new_connection_carries_large_requests_and_is_pinged_while_they_are_ha
         assert_eq!(peer.frame_after_pings().await.as_deref(), Some(DELIMITER));
         assert_eq!(peer.frame().await.expect("a reply"), b"\x00\x02ok");
     }
+}
+
+#[tokio::test]
+async fn only_one_small_reply_is_queued_without_waiting() {
+    let mut ports = Ports::open().await;
+    let (_first_peer, mut first) = ports.requester().await;
+    let (_second_peer, mut second) = ports.requester().await;
+
+    // Nothing is written meanwhile, because the connections' tasks share this thread.
+    assert!(first.reply(vec![0; 100]).now_or_never().is_some());
+    assert!(first.reply(vec![0; 100]).now_or_never().is_none());
+    assert!(second.reply(vec![0; 100_000]).now_or_never().is_none());
 }
 
 #[tokio::test]

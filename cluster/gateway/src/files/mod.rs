@@ -9,16 +9,20 @@ mod index;
 mod upload;
 
 use crate::context::{Context, Minion, parse};
+use crate::memo::Memo;
 use crate::pinning;
 use content::{Downloads, File, Hashes};
 use index::{Index, Indexes};
+use lru::LruCache;
+use parking_lot::Mutex;
 use saltern_salt_protocol::{Packed, packed};
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
 use saltern_wire::files::{Environment, split_path};
 use saltern_wire::session::{Call, CallError, CallResponse};
-use saltern_wire::{Map, Value, master_options};
+use saltern_wire::{Map, Ordinal, Value, master_options};
 use serde::Deserialize;
 use serde_json::json;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 /// The commands that [`FileService::handle`] serves.
@@ -39,12 +43,29 @@ pub(crate) const COMMANDS: &[&str] = &[
 /// The bits of `st_mode` that mark a regular file.
 const REGULAR_FILE: u32 = 0o100_000;
 
+/// The number of minions whose pinned revisions are remembered. If more minions are running states,
+/// their returns make each pin outdated before it is used again.
+const PINS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
+
 /// The file server for stock minions, with its caches.
 #[derive(Default)]
 pub(crate) struct FileService {
     indexes: Indexes,
     hashes: Hashes,
     downloads: Downloads,
+    pins: Pins,
+}
+
+/// The revisions that a job has pinned for one minion, if any.
+type Pin = Memo<Option<Arc<Revisions>>>;
+
+/// The pins of the minions that have asked for files most recently.
+struct Pins(Mutex<LruCache<Ordinal, Arc<Pin>>>);
+
+impl Default for Pins {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::new(PINS_MAX)))
+    }
 }
 
 /// The fields of the requests that read the state tree.
@@ -99,7 +120,7 @@ impl FileService {
         }
 
         let request: ReadRequest = parse(fields)?;
-        let (revisions, is_pinned) = revisions_for(context, minion).await?;
+        let (revisions, is_pinned) = self.revisions_for(context, minion).await?;
         match cmd {
             "_file_envs" => return Ok(environments(&revisions).collect()),
             "_master_opts" => return Ok(packed::from_json(&options(&revisions).into())),
@@ -119,6 +140,41 @@ impl FileService {
             "_serve_file" => self.downloads.serve(context, minion, &request, file, is_pinned).await,
             _ => Ok(packed::from_json(&self.describe(context, minion, cmd, file).await?)),
         }
+    }
+
+    /// Returns the revisions from which `minion` is served now, and whether a job has pinned them.
+    async fn revisions_for(
+        &self,
+        context: &Context,
+        minion: &Minion,
+    ) -> Result<(Arc<Revisions>, bool), CallError> {
+        if let Some(pinned) = self.pinned_revisions(context, minion)? {
+            return Ok((pinned, true));
+        }
+
+        let response = context.call(minion, Call::Files(FileRequest::Revisions)).await?;
+        let CallResponse::Files(FileResponse::Revisions(current)) = response else {
+            return Err(CallError::Unknown);
+        };
+
+        // The call has caught up with the log, which may show a job that another master has just
+        // sent.
+        let pinned = self.pinned_revisions(context, minion)?;
+        Ok(pinned.map_or((Arc::new(current), false), |pinned| (pinned, true)))
+    }
+
+    /// Returns the revisions that a job has pinned for `minion`, if any. Fails if the tables cannot
+    /// be read.
+    fn pinned_revisions(
+        &self,
+        context: &Context,
+        minion: &Minion,
+    ) -> Result<Option<Arc<Revisions>>, CallError> {
+        let memo = Arc::clone(self.pins.0.lock().get_or_insert(minion.ordinal, Arc::default));
+        memo.get(context.tables().applied_index(), |_| {
+            let job = pinning::for_files(pinning::running_jobs(context, minion)?);
+            Ok(job.map(|job| Arc::new(job.revisions)))
+        })
     }
 
     /// Returns the index of the requested environment, which is empty if there is no such
@@ -166,22 +222,6 @@ impl FileService {
             _ => Err(CallError::Invalid(format!("{cmd:.80} is not a request for files"))),
         }
     }
-}
-
-/// Returns the revisions from which `minion` is served now, and whether a job has pinned them.
-async fn revisions_for(context: &Context, minion: &Minion) -> Result<(Revisions, bool), CallError> {
-    let pinning_job = || pinning::running_jobs(context, minion).map(pinning::for_files);
-    if let Some(job) = pinning_job()? {
-        return Ok((job.revisions, true));
-    }
-
-    let response = context.call(minion, Call::Files(FileRequest::Revisions)).await?;
-    let CallResponse::Files(FileResponse::Revisions(current)) = response else {
-        return Err(CallError::Unknown);
-    };
-
-    // The call has caught up with the log, which may show a job that another master has just sent.
-    Ok(pinning_job()?.map_or((current, false), |job| (job.revisions, true)))
 }
 
 /// Returns the names of the state tree's environments. `base` always exists, and comes first.

@@ -70,7 +70,7 @@ pub struct StockListener {
 
 /// A new connection to one of the two ports.
 pub enum StockConnection {
-    /// A connection to the request port that has completed ZeroMQ's handshake.
+    /// A connection to the request port on which a request has arrived.
     Request(RequestConnection),
     /// A connection to the publish port that has subscribed.
     Publish(PublishConnection),

@@ -16,6 +16,10 @@ use tokio::sync::{Semaphore, mpsc};
 /// The empty frame before each request and each reply.
 const DELIMITER: Bytes = Bytes::from_static(b"\x01\x00");
 
+/// The size in bytes up to which the application does not wait until a reply is written. Waking its
+/// thread for that would cost as much as answering a small request.
+const SMALL_REPLY_BYTES_MAX: usize = 4096;
+
 /// A connection on which a stock minion sends requests, one at a time. Dropping it closes the
 /// connection. The peer is pinged in the background, also while a request is being handled.
 pub struct RequestConnection {
@@ -50,13 +54,16 @@ impl RequestConnection {
     }
 
     /// Sends the reply to the last request. Returns when the reply is written or the connection has
-    /// closed, which the next `recv` reports.
+    /// closed, which the next `recv` reports. A small reply only has to be next in line, so a peer
+    /// that does not read holds at most one of them.
     pub async fn reply(&mut self, body: Vec<u8>) {
         self.reservation = None;
+        let is_large = body.len() > SMALL_REPLY_BYTES_MAX;
         let pieces = [DELIMITER, encode_header(body.len()).into(), body.into()].into();
         let write = async {
             let permit = Arc::clone(&self.writing).acquire_owned().await.ok();
-            if self.handle.queue.send(Outgoing { pieces, _permit: permit }).await.is_ok() {
+            let queued = self.handle.queue.send(Outgoing { pieces, _permit: permit }).await;
+            if queued.is_ok() && is_large {
                 drop(self.writing.acquire().await);
             }
         };
@@ -81,7 +88,8 @@ impl RequestConnection {
 }
 
 /// Serves a connection to the request port until it ends, and hands it to the application through
-/// `accepted`.
+/// `accepted` together with its first request. Most connections carry only one request, so the
+/// application's thread is then woken only once.
 pub(super) async fn serve(
     connection: Connection,
     memory: Arc<RequestMemory>,
@@ -99,6 +107,9 @@ async fn read_requests(
     accepted: mpsc::UnboundedSender<StockConnection>,
 ) -> Ended {
     let (sender, requests) = mpsc::channel(1);
+    let first = read_request(connection, &mut reader, &queue, memory).await?;
+    sender.send(first).await.map_err(|_| DisconnectReason::Dropped)?;
+
     let handed_out = StockConnection::Request(RequestConnection {
         handle: connection.handle(queue.clone()),
         requests,
