@@ -19,8 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest time that an append which carries only a commit index is held back, so that the next
-/// entries can carry the index instead. It is the resolution of the runtime's timers.
-const DELAY_MAX: Duration = Duration::from_millis(1);
+/// entries can carry the index instead. It has to cover the way of a response to an HTTPS client
+/// and of that client's next request, which takes about 1 ms on a slow machine.
+const DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// The threshold for detecting a burst of writes: the number of consecutive empty appends that were
 /// each followed by entries within [`DELAY_MAX`].
