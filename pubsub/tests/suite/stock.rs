@@ -105,7 +105,7 @@ fn long_header(len: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_new_connection_carries_large_requests_and_is_pinged_while_they_are_handled() {
+async fn an_unauthenticated_connection_carries_large_requests_and_is_pinged_meanwhile() {
     let mut ports = Ports::open().await;
     let (mut peer, mut connection) = ports.requester().await;
 
@@ -149,6 +149,15 @@ async fn a_malformed_request_closes_its_connection_and_is_recorded() {
         assert_eq!(connection.recv().await, None);
         assert_eq!(peer.frame_after_pings().await, None);
         assert_eq!(ports.violations(), [reason]);
+
+        // If it is the first request, the application never sees the connection.
+        let mut ports = Ports::open().await;
+        let mut peer = Peer::connect(&ports.listener.request_address, b"REQ", b"ROUTER").await;
+        peer.write(&[bytes]).await;
+
+        assert_eq!(peer.frame_after_pings().await, None);
+        assert_eq!(ports.violations(), [reason]);
+        assert!(ports.listener.accept().now_or_never().is_none());
     }
 }
 

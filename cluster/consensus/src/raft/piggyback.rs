@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest time that an append which carries only a commit index is held back, so that the next
-/// entries can carry the index instead. It has to cover the way of a response to an HTTPS client
-/// and of that client's next request, which takes about 1 ms on a slow machine.
+/// entries can carry the index instead. It must cover the time from a commit until an HTTPS
+/// client's next write, which is about 1 ms on a slow machine.
 const DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// The threshold for detecting a burst of writes: the number of consecutive empty appends that were

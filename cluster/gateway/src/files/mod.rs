@@ -43,8 +43,9 @@ pub(crate) const COMMANDS: &[&str] = &[
 /// The bits of `st_mode` that mark a regular file.
 const REGULAR_FILE: u32 = 0o100_000;
 
-/// The number of minions whose pinned revisions are remembered. If more minions are running states,
-/// their returns make each pin outdated before it is used again.
+/// The number of minions whose pinned revisions are remembered. A larger cache would not help. With
+/// more minions running states, log entries arrive so often that a pin is outdated before its next
+/// use.
 const PINS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
 /// The file server for stock minions, with its caches.

@@ -111,8 +111,8 @@ async fn connect(
     Ok(Box::new(TlsConnector::from(tls).connect(name, stream).await?))
 }
 
-/// Connects an `ldap3` client to one end of a new socket pair. Returns the connection that drives the
-/// client, the client, and the other end, which the caller relays to the server.
+/// Connects an `ldap3` client to one end of a new socket pair. Returns the connection that drives
+/// the client, the client, and the other end, which the caller relays to the server.
 async fn start_library() -> Result<(LdapConnAsync, ldap3::Ldap, UnixStream), LdapError> {
     let (inner, outer) = UnixStream::pair()?;
     let settings = LdapConnSettings::new().set_std_stream(StdStream::Unix(inner.into_std()?));

@@ -16,8 +16,8 @@ use tokio::sync::{Semaphore, mpsc};
 /// The empty frame before each request and each reply.
 const DELIMITER: Bytes = Bytes::from_static(b"\x01\x00");
 
-/// The size in bytes up to which the application does not wait until a reply is written. Waking its
-/// thread for that would cost as much as answering a small request.
+/// The largest reply, in bytes, that is queued without waiting for the write. Waking the
+/// application's thread afterwards would cost as much as answering a small request.
 const SMALL_REPLY_BYTES_MAX: usize = 4096;
 
 /// A connection on which a stock minion sends requests, one at a time. Dropping it closes the
@@ -53,9 +53,9 @@ impl RequestConnection {
         Some(request.body)
     }
 
-    /// Sends the reply to the last request. Returns when the reply is written or the connection has
-    /// closed, which the next `recv` reports. A small reply only has to be next in line, so a peer
-    /// that does not read holds at most one of them.
+    /// Sends the reply to the last request. Waits until the previous reply is written, and for a
+    /// large reply also until this one is. Returns early if the connection closes, which the next
+    /// `recv` reports.
     pub async fn reply(&mut self, body: Vec<u8>) {
         self.reservation = None;
         let is_large = body.len() > SMALL_REPLY_BYTES_MAX;

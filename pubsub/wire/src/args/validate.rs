@@ -61,12 +61,13 @@ pub fn human_to_bytes(text: &str, default_unit: &str, is_metric: bool) -> Option
 }
 
 /// Parses a size such as `512`, `64k` or `1.5GB` into bytes. Units are powers of 1024, and `-1`,
-/// which means no limit, stays as it is. Returns `None` if the size is malformed.
+/// which means no limit, stays as it is. Returns `None` if the size is malformed or too large.
 pub fn parse_size(size: &str) -> Option<i64> {
     if size.trim() == "-1" {
         return Some(-1);
     }
-    human_to_bytes(size, "b", false).map(|bytes| bytes as i64)
+    let bytes = human_to_bytes(size, "b", false)?;
+    (bytes < i64::MAX as f64).then_some(bytes as i64)
 }
 
 /// Joins `lines` into the text of a file, with a newline after each line.
@@ -139,5 +140,16 @@ impl Args {
             }
         }
         Ok(words)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_sizes_that_fit_and_minus_one_are_accepted() {
+        let sizes = ["512", "1.5 kB", "-1", "-2", "1z", "k"].map(parse_size);
+        assert_eq!(sizes, [Some(512), Some(1536), Some(-1), None, None, None]);
     }
 }
