@@ -72,8 +72,8 @@ const CHECK_DIR_EVERY: Duration = Duration::from_secs(5);
 /// progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// The divisor for the jitter of the ping interval. A minion shortens its interval by a random
-/// amount of up to a quarter.
+/// The divisor for the jitter of pings. After a sign of life, a minion shortens its ping interval
+/// by a random amount of up to a quarter.
 const PING_SPREAD: u32 = 4;
 
 /// The maximum number of bytes of uncommitted outcomes held in memory. Above this limit, pure jobs
@@ -408,9 +408,8 @@ impl AgentCore {
         let interval = self.config.ping_interval;
         LivenessTimeouts {
             no_quorum: NO_QUORUM_TIMEOUT + jittered(NO_QUORUM_SPREAD, random),
-            // All minions of a master receive its keepalives at the same moment. The jitter keeps
-            // them from all pinging it at the same moment too.
-            ping_interval: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
+            ping_interval: interval,
+            ping_delay: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
             ping_timeout: self.config.ping_timeout,
             keepalive_silence_max: self.config.keepalive_silence_max,
         }

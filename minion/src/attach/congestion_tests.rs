@@ -6,6 +6,7 @@ use std::time::Duration;
 
 const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
     ping_interval: Duration::from_secs(3),
+    ping_delay: Duration::from_secs(3),
     ping_timeout: Duration::from_secs(6),
     keepalive_silence_max: Duration::from_secs(12),
     no_quorum: Duration::from_secs(7),

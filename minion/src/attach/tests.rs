@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
     ping_interval: Duration::from_secs(2),
+    ping_delay: Duration::from_secs(2),
     ping_timeout: Duration::from_secs(6),
     keepalive_silence_max: Duration::from_secs(12),
     no_quorum: Duration::from_secs(7),
@@ -577,29 +578,42 @@ fn a_busy_minion_pings_now_and_then() {
     );
 }
 
+/// Simulates 30 s of a session with a keepalive every `keepalive_seconds`, and returns the seconds
+/// in which the minion sends a ping.
+fn seconds_with_pings(timeouts: LivenessTimeouts, keepalive_seconds: u64) -> Vec<u64> {
+    let mut vitals = Vitals::new(timeouts, seconds(0));
+    vitals.handle_subscribed(seconds(0));
+
+    let has_quorum = true;
+    let next_keepalive_ms = 5_000;
+    let mut pings = Vec::new();
+    for tenths in 0..=300 {
+        let now = Duration::from_millis(tenths * 100);
+        if tenths % (keepalive_seconds * 10) == 0 {
+            vitals.handle_keepalive(&keepalive(next_keepalive_ms, has_quorum), now);
+        }
+        if let LivenessAction::Ping(sequence) = vitals.poll(now) {
+            vitals.handle_pong(sequence, has_quorum, now);
+            pings.push(now.as_secs());
+        }
+    }
+
+    pings
+}
+
+#[test]
+fn the_largest_jitter_adds_no_ping_between_two_keepalives() {
+    let ping_delay = Duration::from_millis(2_250);
+    let timeouts = LivenessTimeouts { ping_interval: seconds(3), ping_delay, ..TIMEOUTS };
+
+    assert_eq!(seconds_with_pings(timeouts, 5), [2, 7, 12, 17, 22, 27]);
+}
+
 #[test]
 fn keepalives_postpone_pings_by_a_bounded_time() {
-    // Simulates 30 s of a session with a keepalive every `keepalive_seconds`, and returns the
-    // seconds in which the minion sends a ping.
     let pings = |keepalive_seconds: u64, ping_interval: Duration| {
-        let mut vitals = Vitals::new(LivenessTimeouts { ping_interval, ..TIMEOUTS }, seconds(0));
-        vitals.handle_subscribed(seconds(0));
-
-        let has_quorum = true;
-        let next_keepalive_ms = 5_000;
-        let mut pings = Vec::new();
-        for tenths in 0..=300 {
-            let now = Duration::from_millis(tenths * 100);
-            if tenths % (keepalive_seconds * 10) == 0 {
-                vitals.handle_keepalive(&keepalive(next_keepalive_ms, has_quorum), now);
-            }
-            if let LivenessAction::Ping(sequence) = vitals.poll(now) {
-                vitals.handle_pong(sequence, has_quorum, now);
-                pings.push(now.as_secs());
-            }
-        }
-
-        pings
+        let timeouts = LivenessTimeouts { ping_interval, ping_delay: ping_interval, ..TIMEOUTS };
+        seconds_with_pings(timeouts, keepalive_seconds)
     };
 
     assert_eq!(

@@ -74,6 +74,13 @@ const CONGESTION_GRACE_MAX: Duration = Duration::from_secs(20);
 pub struct LivenessTimeouts {
     /// The normal time between two pings.
     pub ping_interval: Duration,
+    /// The time from the start of a session, or from a sign of life, until the next ping. It is
+    /// `ping_interval` minus this minion's random jitter, because all minions of a master receive
+    /// its keepalives at the same moment.
+    ///
+    /// The time between two pings has no jitter. With the defaults, a second ping would otherwise
+    /// fit between two keepalives, and pings are the largest cost of an idle minion to its master.
+    pub ping_delay: Duration,
     /// The time after which the master counts as gone if a ping is unanswered and nothing else has
     /// arrived on the session.
     pub ping_timeout: Duration,
@@ -99,10 +106,12 @@ pub enum LivenessAction {
 }
 
 impl LivenessTimeouts {
-    /// Returns the timeouts for a standby session, which is pinged less often.
+    /// Returns the timeouts for a standby session, which is pinged less often. Such a session gets
+    /// no keepalives, so all of its intervals have the jitter.
     pub fn for_standby(self) -> Self {
-        let stretched = (self.ping_interval * STANDBY_PING_FACTOR).min(STRETCHED_PING_INTERVAL_MAX);
-        Self { ping_interval: stretched.max(self.ping_interval), ..self }
+        let stretched = (self.ping_delay * STANDBY_PING_FACTOR).min(STRETCHED_PING_INTERVAL_MAX);
+        let interval = stretched.max(self.ping_delay);
+        Self { ping_interval: interval, ping_delay: interval, ..self }
     }
 }
 
@@ -156,7 +165,7 @@ impl Vitals {
             has_standby: false,
             reconnect_window: Duration::ZERO,
             waiting_since: None,
-            next_ping: now + timeouts.ping_interval,
+            next_ping: now + timeouts.ping_delay,
             keepalive_due: None,
             no_quorum_since: None,
             setup_deadline: Some((
@@ -221,7 +230,7 @@ impl Vitals {
         self.with_grace(since + self.ping_timeout(), self.ping_timeout())
     }
 
-    /// Postpones the next ping to one interval after `now`, but to no later than `gap_max` after
+    /// Postpones the next ping to `ping_delay` after `now`, but to no later than `gap_max` after
     /// the previous ping.
     ///
     /// Does not postpone the first ping, which measures the round trip, or a ping to a master that
@@ -229,7 +238,7 @@ impl Vitals {
     fn postpone_ping(&mut self, gap_max: Duration, now: Duration) {
         if self.required_pong.is_none() && self.sequence > 0 {
             let latest = self.pinged_at + gap_max.min(STRETCHED_PING_INTERVAL_MAX);
-            self.next_ping = self.next_ping.max((now + self.timeouts.ping_interval).min(latest));
+            self.next_ping = self.next_ping.max((now + self.timeouts.ping_delay).min(latest));
         }
     }
 
@@ -280,7 +289,7 @@ impl Vitals {
         self.timeouts = timeouts;
         self.setup_deadline =
             Some((now + SUBSCRIBE_WITHIN, "timed out subscribing to the master's job broadcasts"));
-        self.handle_reported_down(timeouts.ping_interval, now);
+        self.handle_reported_down(timeouts.ping_delay, now);
     }
 
     /// Returns the period over which this master's minions spread their reconnects if it is lost.
