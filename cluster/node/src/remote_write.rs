@@ -7,6 +7,7 @@ use saltern_config::remote_write::RemoteWrite;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_statistics::remote_write::{HEADERS, Peers, Receiver, Reply, Sender};
+use saltern_wire::curl;
 use saltern_wire::io::{Disk, read_secret};
 use std::path::Path;
 use std::sync::Arc;
@@ -90,7 +91,7 @@ fn curl_options(
     let mut options = vec![("url", config.url.clone())];
     let configured = config.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let headers = configured.chain(HEADERS);
-    options.extend(headers.map(|(name, value)| ("header", format!("{name}: {value}"))));
+    options.extend(headers.map(|(name, value)| curl::header(name, value)));
 
     let secret = |file: &Path| read_secret(disk, file).map_err(|error| error.to_string());
     if let Some(file) = &config.token_file {

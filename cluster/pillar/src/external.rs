@@ -13,6 +13,7 @@ use saltern_config::pillar::{
 use saltern_consensus::pki::secrets;
 use saltern_sls::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
 use saltern_wire::Value as Json;
+use saltern_wire::curl;
 use saltern_wire::pillar::LABELS_GRAIN;
 
 /// The bytes that are percent-encoded when a value is inserted into a URL.
@@ -106,9 +107,7 @@ fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
     }
 
     let mut options = vec![("url", url)];
-    options.extend(
-        http.header_dict.iter().map(|(name, value)| ("header", format!("{name}: {value}"))),
-    );
+    options.extend(http.header_dict.iter().map(|(name, value)| curl::header(name, value)));
     options.extend(
         http.username
             .iter()

@@ -57,7 +57,7 @@ impl Programs {
 /// Fails with a message for the operator if a value cannot be sent, or if no complete response
 /// arrives within `timeout`.
 pub async fn curl(options: &[(&str, String)], timeout: Duration) -> Result<(u16, Vec<u8>), String> {
-    let config = curl_config(options)?;
+    let config = saltern_wire::curl::config(options).map_err(|error| error.to_string())?;
     let mut command = Command::new("curl");
     command.args(CURL_OPTIONS.split(' '));
     let output = run_within(&mut command, config.as_bytes(), timeout).await?;
@@ -87,31 +87,6 @@ pub async fn curl_post(
     options.push(("header", "Expect:".into()));
     options.push(("data-binary", format!("@{}", file.path().display())));
     curl(&options, timeout).await
-}
-
-/// Formats `options` as a configuration file of `curl`. Outside of the body, line breaks at the end
-/// of a value are dropped, because a token that comes from a file often has one.
-///
-/// Fails if a value has a control character. Tabs, and line breaks in the body, are allowed.
-fn curl_config(options: &[(&str, String)]) -> Result<String, String> {
-    let mut config = String::new();
-    for (name, value) in options {
-        let mut quoted = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\t', "\\t");
-        if *name == "data-raw" {
-            quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-        }
-
-        let quoted = quoted.trim_end_matches(['\r', '\n']);
-        if quoted.contains(char::is_control) {
-            return Err(format!("the {name} of the request has a control character; remove it"));
-        }
-        config += &if value.is_empty() {
-            format!("{name}\n")
-        } else {
-            format!("{name} = \"{quoted}\"\n")
-        };
-    }
-    Ok(config)
 }
 
 /// Runs `command` with `input` on its standard input. Fails if the program cannot start, or exceeds
@@ -193,24 +168,4 @@ async fn read_bounded(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<
         )));
     }
     Ok(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_control_character_is_sent_or_refused() {
-        for (name, value, expected) in [
-            ("user", "ci:a\tb", r#"user = "ci:a\tb""#),
-            ("data-raw", "\"a\"\n", r#"data-raw = "\"a\"\n""#),
-            ("header", "Token: a\r\n", r#"header = "Token: a""#),
-        ] {
-            let config = curl_config(&[(name, value.to_owned())]).expect("can be sent");
-            assert_eq!(config.trim_end(), expected);
-        }
-
-        let error = curl_config(&[("header", "Token: a\nHost: b".into())]).expect_err("refused");
-        assert_eq!(error, "the header of the request has a control character; remove it");
-    }
 }

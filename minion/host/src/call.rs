@@ -84,5 +84,11 @@ impl From<ArgumentError> for FunctionError {
     }
 }
 
+impl From<saltern_wire::curl::InvalidOption> for FunctionError {
+    fn from(error: saltern_wire::curl::InvalidOption) -> Self {
+        Self::Arguments(ArgumentError(error.to_string()))
+    }
+}
+
 /// The result of an execution function.
 pub type FunctionResult = Result<FunctionOutput, FunctionError>;

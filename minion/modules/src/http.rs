@@ -12,7 +12,7 @@ use crate::{
     ProgramOutput,
 };
 use saltern_wire::value::from_yaml;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, curl};
 use serde_json::json;
 use std::fs::File;
 use std::io::Read;
@@ -255,12 +255,7 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
     let agent = args.text("agent")?.unwrap_or_else(|| "Saltern http.query()".into());
     headers.retain(|name, _| !name.eq_ignore_ascii_case("User-Agent"));
     headers.insert("User-Agent".into(), agent.into());
-    for (name, value) in &headers {
-        // `curl` would drop a header without a value, unless it ends in a semicolon.
-        let value = python::text(value);
-        let header = if value.is_empty() { format!("{name};") } else { format!("{name}: {value}") };
-        options.push(("header", header));
-    }
+    options.extend(headers.iter().map(|(name, value)| curl::header(name, &python::text(value))));
 
     if let Some(username) = args.text("username")? {
         let password = args.text("password")?.unwrap_or_default();
@@ -270,30 +265,8 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
         switches.push("insecure");
     }
 
-    format_config(&switches, &options)
-}
-
-/// Returns a configuration of `curl` with these switches and options.
-///
-/// Fails if a value contains a character that would change the meaning of the request.
-pub fn format_config(
-    switches: &[&str],
-    options: &[(&str, String)],
-) -> Result<String, FunctionError> {
-    let mut config = switches.join("\n");
-    for (name, value) in options {
-        // A line break would add headers to the request. In a header, `@` would name a file to
-        // read.
-        if value.contains(['\r', '\n', '\0']) || (*name == "header" && value.starts_with('@')) {
-            return Err(ArgumentError(format!(
-                "the {name} of the request contains a character that HTTP does not allow there"
-            ))
-            .into());
-        }
-        let quoted = value.replace('\\', "\\\\").replace('"', "\\\"");
-        config.push_str(&format!("\n{name} = \"{quoted}\""));
-    }
-    Ok(config + "\n")
+    options.extend(switches.into_iter().map(|switch| (switch, String::new())));
+    Ok(curl::config(&options)?)
 }
 
 /// Returns the argument `url`, with the argument `params` appended to its query.

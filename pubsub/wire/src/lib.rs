@@ -11,6 +11,7 @@
 //!   agent               the status of a running minion, and clone detection
 //!   config              the syntax of lists in configuration files
 //!   duration            the syntax of durations, such as `5m`
+//!   curl                the syntax in which HTTP requests are passed to `curl`
 //!   trace               W3C trace context
 //!   files               revisions of files and pillar, as git objects
 //!   catalog             the execution functions, with their parameters and flags
@@ -74,6 +75,7 @@ pub mod cloud;
 pub mod codec;
 pub mod config;
 pub mod crypto;
+pub mod curl;
 pub mod duration;
 pub mod enrolment;
 pub mod environment;

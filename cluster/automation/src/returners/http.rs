@@ -5,6 +5,7 @@
 use super::{Batch, Destination, Setup, WriteError};
 use saltern_wire::Value;
 use saltern_wire::automation::returner::plain::HttpOptions;
+use saltern_wire::curl;
 use serde_json::json;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ impl Http {
         }
 
         let mut options = vec![("url", url)];
-        options.extend(headers.iter().map(|(name, value)| ("header", format!("{name}: {value}"))));
+        options.extend(headers.iter().map(|(name, value)| curl::header(name, value)));
         options.extend(login.map(|(user, password)| ("user", format!("{user}:{password}"))));
         options.extend(authorities.map(|path| ("cacert", path.display().to_string())));
         options.extend((!verifies).then(|| ("insecure", String::new())));

@@ -9,7 +9,7 @@ use super::invalid;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::runner::{is_http_url, is_sendable_header};
-use saltern_wire::{JobId, Map, Value};
+use saltern_wire::{JobId, Map, Value, curl};
 use std::time::Duration;
 
 /// The bytes that are percent-encoded in a query parameter.
@@ -63,7 +63,7 @@ impl HttpQuery {
         let headers = headers(arguments)?;
         let has_idempotency_key =
             headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(IDEMPOTENCY_KEY));
-        options.extend(headers.iter().map(|(name, value)| ("header", format!("{name}: {value}"))));
+        options.extend(headers.iter().map(|(name, value)| curl::header(name, value)));
 
         match (arguments.text("username")?, arguments.text("password")?) {
             (Some(user), Some(password)) => options.push(("user", format!("{user}:{password}"))),

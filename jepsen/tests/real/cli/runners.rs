@@ -176,7 +176,7 @@ fn a_request_is_sent_once_and_only_where_it_is_allowed(
     // The same request id gets the same result, without a second request.
     let call = format!(
         "{ci} saltern --request-id {} runner http.query {url}/hooks/private method=POST \
-         data=$'a \"b\"\\nc' decode=True -o json",
+         data=$'a \"b\"\\nc' header_list='[\"Empty:\"]' decode=True -o json",
         "7".repeat(32)
     );
     for _ in 0..2 {
@@ -189,6 +189,7 @@ fn a_request_is_sent_once_and_only_where_it_is_allowed(
         request.contains("Idempotency-Key: 20") && request.ends_with("\r\na \"b\"\nc"),
         "{request}"
     );
+    ensure!(request.contains("\r\nEmpty:\r\n"), "{request}");
 
     // The events of the call do not reveal the path.
     let events = shell.check_output("saltern event list -o json", 0, &["runner.http.query"])?;

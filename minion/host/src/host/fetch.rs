@@ -8,6 +8,7 @@ use super::{Host, cannot, read};
 use crate::paths::{LastLink, Resolver};
 use crate::process::{self, Program};
 use crate::{ArgumentError, FunctionError};
+use saltern_wire::curl;
 use saltern_wire::files::SaltUrl;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -159,12 +160,12 @@ impl Host {
             .map_err(cannot("write to", std::env::temp_dir()))?;
 
         // Pass the URL on standard input, so that a password in it stays off the command line.
-        let quoted = url.replace('\\', "%5C").replace('"', "%22").replace(' ', "%20");
+        let encoded = url.replace('\\', "%5C").replace('"', "%22").replace(' ', "%20");
         let curl = Program::new("curl")
             .args(CURL_OPTIONS.split(' '))
             .args((!verify_ssl).then_some("--insecure"))
             .args(["--output", &file.path().to_string_lossy()])
-            .stdin(format!("url = \"{quoted}\"\n"));
+            .stdin(curl::config(&[("url", encoded)])?);
 
         // Run curl as the minion's user and not as the state's `runas`, because the minion owns the
         // temporary file.

@@ -6,9 +6,9 @@ use crate::driver::{DriverError, NewMachine};
 use crate::settings::{ConfigError, Settings};
 use parking_lot::Mutex;
 use saltern_modules::http::{self, Response};
-use saltern_modules::{Host, python};
+use saltern_modules::{FunctionError, Host, python};
 use saltern_wire::cloud::{Instance, Tag};
-use saltern_wire::{ClusterId, Map, Value};
+use saltern_wire::{ClusterId, Map, Value, curl};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -65,8 +65,9 @@ impl Request {
     }
 
     /// Adds a header.
-    pub fn header(self, name: &str, value: &str) -> Self {
-        self.option("header", format!("{name}: {value}"))
+    pub fn header(mut self, name: &str, value: &str) -> Self {
+        self.options.push(curl::header(name, value));
+        self
     }
 
     /// Sets a JSON body.
@@ -78,8 +79,9 @@ impl Request {
     ///
     /// Fails if there is no response. The error is `Unknown` if the request may have arrived.
     pub fn send(&self, host: &Host, trust: &Trust) -> Result<Response, DriverError> {
-        let switches = trust.is_insecure.then_some("insecure");
-        let config = http::format_config(switches.as_slice(), &self.options)?;
+        let mut options = self.options.clone();
+        options.extend(trust.is_insecure.then(|| ("insecure", String::new())));
+        let config = curl::config(&options).map_err(FunctionError::from)?;
 
         // A local failure, such as a killed job, can happen after the request was sent.
         let sent = http::send(host, trust.ca_file.as_deref(), |_| Ok(config))

@@ -6,6 +6,7 @@
 use saltern_host::host::cannot;
 use saltern_host::validate::checked_word;
 use saltern_host::{Args, ArgumentError, FunctionError, Host, HostMut, Program, python};
+use saltern_wire::curl;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -122,12 +123,8 @@ impl DockerDaemon {
         ]);
 
         if !body.is_null() {
-            // Encode the body a second time, as a JSON string. That gives it the quotes and escapes
-            // that curl's configuration syntax expects.
-            curl = curl.stdin(format!(
-                "header = \"Content-Type: application/json\"\ndata-raw = {}\n",
-                Value::from(body.to_string())
-            ));
+            let content_type = curl::header("Content-Type", "application/json");
+            curl = curl.stdin(curl::config(&[content_type, ("data-raw", body.to_string())])?);
         }
 
         // Only reads have a timeout. `CURL` prints the status code on a last line, after the body.
