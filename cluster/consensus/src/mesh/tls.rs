@@ -227,9 +227,10 @@ async fn accept_and_handshake(
             drop(slot);
 
             match result {
-                Ok(Ok(link)) => {
+                Ok(Ok(Some(link))) => {
                     let _ = accepted.send(link).await;
                 }
+                Ok(Ok(None)) => {}
                 Ok(Err(cause)) => failures.record(from, &cause),
                 // The handshake timed out.
                 Err(_) => failures.record(from, "the TLS handshake timed out"),
@@ -257,11 +258,18 @@ impl FailedHandshakes {
 
 /// Performs the server side of a TLS handshake. Returns the master id from the peer's certificate
 /// with the framed connection, or a description of the failure.
+///
+/// Returns `None` if the peer closes the connection before it has sent anything. That is how
+/// `saltern doctor` and monitoring systems check that the port is open.
 async fn handshake(
     mesh: &TlsMesh,
     stream: TcpStream,
     from: SocketAddr,
-) -> Result<(MasterId, Link), String> {
+) -> Result<Option<(MasterId, Link)>, String> {
+    if matches!(stream.peek(&mut [0]).await, Ok(0) | Err(_)) {
+        return Ok(None);
+    }
+
     set_socket_options(&stream, &mesh.congestion).map_err(|error| error.to_string())?;
     let tls = TlsAcceptor::from(Arc::clone(&mesh.server));
     let stream = tls.accept(stream).await.map_err(|error| error.to_string())?;
@@ -270,7 +278,7 @@ async fn handshake(
     let certificate = certificates.first().ok_or("the peer sent no certificate")?;
     let master = (mesh.identify)(certificate)
         .ok_or("the peer's certificate does not belong to a master of this cluster")?;
-    Ok((master, framed(stream, from.to_string())))
+    Ok(Some((master, framed(stream, from.to_string()))))
 }
 
 /// Sets the TCP options of a connection between masters. Small messages are sent without delay, and

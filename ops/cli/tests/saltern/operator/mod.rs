@@ -17,7 +17,7 @@ mod runbooks;
 mod schema;
 pub mod tutorials;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use saltern_lab::fleet::FleetPlan;
 use saltern_lab::fleet::bring_up::Cluster;
 use serde_json::Value;
@@ -658,6 +658,9 @@ fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> any
             && reports_error("members", "is not responding")
             && reports_error("ports", "unreachable from this machine")
         {
+            // The other masters must not take the probes of their ports for an intruder.
+            let log = env.cluster.fleet.masters[0].process.as_ref().context("it runs")?.read_log();
+            ensure!(!log.contains("refused a connection on mesh_port"), "{log}");
             return Ok(());
         }
 
