@@ -78,8 +78,8 @@ pub struct LivenessTimeouts {
     /// `ping_interval` minus this minion's random jitter, because all minions of a master receive
     /// its keepalives at the same moment.
     ///
-    /// The time between two pings has no jitter. With the defaults, a second ping would otherwise
-    /// fit between two keepalives, and pings are the largest cost of an idle minion to its master.
+    /// A primary session has no jitter in `ping_interval`. With the defaults, a second ping would
+    /// otherwise fit between two keepalives. Pings are a master's largest cost for an idle minion.
     pub ping_delay: Duration,
     /// The time after which the master counts as gone if a ping is unanswered and nothing else has
     /// arrived on the session.
@@ -193,7 +193,7 @@ impl Vitals {
         self.receiving_since = None;
         self.waiting_since = self.waiting_since.map(|_| now);
         if self.has_standby {
-            self.postpone_ping(self.timeouts.ping_interval * BUSY_PING_FACTOR, now);
+            self.postpone_ping(self.timeouts.ping_delay * BUSY_PING_FACTOR, now);
         }
     }
 

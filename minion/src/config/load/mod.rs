@@ -196,7 +196,6 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
         config.standby = standby;
     }
 
-    // The connection timers share one valid range.
     let durations = [
         ("ping_interval_ms", keys.ping_interval_ms, &mut config.ping_interval),
         ("ping_timeout_ms", keys.ping_timeout_ms, &mut config.ping_timeout),
@@ -210,27 +209,20 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     ];
 
     for (key, value, field) in durations {
+        // A master closes a session that is silent for 20 s, so pings must be well below that. For
+        // the other timers, more than an hour is always a mistake.
+        let ms_max = if key == "ping_interval_ms" { 10_000 } else { 3_600_000 };
         match value {
             // With only a few milliseconds, scheduling delays alone would make a master look dead.
-            // More than an hour is always a mistake.
-            Some(ms) if !(10..=3_600_000).contains(&ms) => {
+            Some(ms) if !(10..=ms_max).contains(&ms) => {
                 return Err(invalid(
                     key,
-                    &format!("{ms} is out of range; use 10 to 3600000 milliseconds"),
+                    &format!("{ms} is out of range; use 10 to {ms_max} milliseconds"),
                 ));
             }
             Some(ms) => *field = Duration::from_millis(ms),
             None => {}
         }
-    }
-
-    // A master closes a session that is silent for 20 s, so pings must be well below that.
-    if config.ping_interval > Duration::from_secs(10) {
-        let ms = config.ping_interval.as_millis();
-        return Err(invalid(
-            "ping_interval_ms",
-            &format!("{ms} is out of range; use 10 to 10000 milliseconds"),
-        ));
     }
 
     if let Some(name) = &keys.transport {
@@ -441,6 +433,7 @@ mod tests {
             ("ca_fingerprint: abc\n", "64 hexadecimal digits"),
             ("data_dir: here\n", "absolute"),
             ("ping_interval_ms: 1\n", "out of range"),
+            ("ping_interval_ms: 9\n", "9 is out of range; use 10 to 10000"),
             ("ping_interval_ms: 11000\n", "out of range; use 10 to 10000"),
             ("statistics_interval: 9\n", "9 is out of range; use 10 to 1800 seconds"),
             ("mine_interval: soon\n", ":1:"),
