@@ -119,9 +119,10 @@ impl BranchSlot {
                 Ok(entries.keys().any(|path| path.ends_with("/top.sls")))
             });
             if is_upload && has_one_below.await? {
+                let option = if tree == TreeKind::Pillar { "--pillar-dir" } else { "--states-dir" };
                 let message = format!(
-                    "the branch has top.sls only in a subdirectory; name the directory of the \
-                     {tree} tree with --states-dir or --pillar-dir"
+                    "the branch has top.sls only in a subdirectory; name that directory with \
+                     {option}, relative to the top of the commit or of the previewed directory"
                 );
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));
             }

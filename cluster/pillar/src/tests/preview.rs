@@ -214,6 +214,36 @@ async fn a_new_unknown_function_fails_unless_the_minion_may_have_the_bridge() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_placeholder_excuses_only_an_unknown_name_that_it_may_have_produced() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("role: web").await;
+    fixture.record_answer("").await;
+    let current = "a: {test.nop: [role: {{ pillar.role }}]}";
+    fixture.push_states(&[("app.sls", current)]).await;
+
+    for (added, expected) in [
+        ("b: test.noop", "failed web-1: app.sls:2: the state function 'test.noop'"),
+        ("include: [absent]", "failed web-1: app.sls:2: No matching sls"),
+        ("include: [{{ pillar.role }}.server]", "unknown web-1: the branch does not render"),
+        ("include: [php{{ pillar.role | length }}]", "unknown web-1: the branch does not render"),
+    ] {
+        let sls = format!("{current}\n{added}");
+        let preview = fixture.preview(Grant::viewer(), TreeKind::Files, &[("app.sls", &sls)]).await;
+        assert_starts(&text(&preview), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_fails_if_it_loses_its_last_sls_but_not_if_it_had_none() {
+    let conf = ("conf", "");
+    let only_db = [conf, ("top.sls", "base: {'db-*': [app]}")];
+    let only_mail = [conf, ("top.sls", "base: {'mail-*': [app]}")];
+
+    assert_starts(&effect(&[conf], &only_db).await, "failed web-1: no top file assigns states");
+    assert_eq!(effect(&only_db, &only_mail).await, "unchanged web-1");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_file_counts_exactly_if_a_state_reads_it() {
     let states = [
         ("file.managed: [source: 'salt://d/a']", true),

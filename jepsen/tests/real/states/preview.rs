@@ -221,7 +221,7 @@ impl Scenario {
                 "cannot tell which source of the environment the branch replaces",
             ),
             ("ci HEAD --states-dir .", 64, "has top.sls only in a subdirectory"),
-            ("both . --exclude top.sls", 0, "removes top.sls"),
+            ("both . --exclude top.sls", 1, "removes top.sls"),
             ("ci absent", 66, "no such branch here"),
             ("ci HEAD --states-dir absent", 66, "the commit has no directory"),
             ("ci HEAD --env absent", 1, "environment files/absent not found"),

@@ -50,6 +50,8 @@ pub(super) struct Highstate {
     /// A description of the selected SLS files, if the top files have used no placeholder and have
     /// had no other effect.
     pub certain_selection: Option<String>,
+    /// Whether the top files select no SLS file. A minion refuses to run such a highstate.
+    pub selects_nothing: bool,
 }
 
 /// The properties of a [`Trace`] for one part of a rendering.
@@ -115,6 +117,7 @@ impl HighstateRenderer {
         // Select the SLS files. A top file could also modify the data that they see.
         let (selected, reads) = renderer.watch_reads(|| select(&renderer, host));
         let top = end_step(&reads);
+        let selects_nothing = selected.as_ref().is_ok_and(Vec::is_empty);
         let selection = selected.as_ref().ok().map(|selected| describe(selected, host));
         let selection = selection.filter(|_| !has_modified_data.get());
         let is_certain = !top.has_placeholders
@@ -153,6 +156,7 @@ impl HighstateRenderer {
             trace,
             top_reads_difference: top.reads_difference,
             certain_selection: selection.filter(|_| is_certain),
+            selects_nothing,
         }
     }
 

@@ -35,7 +35,7 @@ use host::StateHost;
 use parking_lot::Mutex;
 use saltern_sls::data::{from_json, unpack};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Error, Minion, TemplateCache, Tree, check_syntax};
+use saltern_sls::{Error, ErrorKind, Minion, TemplateCache, Tree, check_syntax};
 use saltern_wire::Value;
 use saltern_wire::api::preview::PreviewChange;
 use std::collections::BTreeSet;
@@ -44,6 +44,10 @@ use std::sync::Arc;
 /// The reason why a comparison with placeholders is not certain.
 const PLACEHOLDERS: &str =
     "the templates got placeholders for confidential values, which can hide a difference";
+
+/// The reason why a minion fails if the branch takes all of its SLS files away.
+const NO_STATES: &str = "no top file assigns states to the minion any more, so its highstate would \
+                         fail; check top.sls and --states-dir";
 
 /// A comparer of the states of many minions for one preview.
 pub(crate) struct StateComparer {
@@ -154,7 +158,12 @@ impl StateComparer {
         if let Err(error) = &branch.states
             && !current.states.as_ref().is_err_and(|old| old.message == error.message)
         {
-            return self.failure(error, branch.compiling.has_placeholders);
+            let is_misspelt = error.kind == ErrorKind::MissingSls && self.is_literal_name(error);
+            return self.failure(error, branch.compiling.has_placeholders && !is_misspelt);
+        }
+        if branch.selects_nothing && !current.selects_nothing {
+            let error = Error::new(ErrorKind::Other, NO_STATES);
+            return self.failure(&error, branch.compiling.has_placeholders);
         }
         check_current(current, View::Shown(Side::Current))?;
         check_current(&real, view)?;
@@ -175,7 +184,8 @@ impl StateComparer {
         // Without the bridge, one unknown function makes the minion refuse the whole run.
         let unknown_function = functions::first_unknown(current, &branch);
         if let Some(error) = unknown_function.as_ref().filter(|_| !task.has_bridge) {
-            return self.failure(error, branch.compiling.has_placeholders);
+            let is_misspelt = self.is_literal_name(error);
+            return self.failure(error, branch.compiling.has_placeholders && !is_misspelt);
         }
 
         let doubt = doubt.or(has_placeholders.then(|| PLACEHOLDERS.into())).or(branch.trace.doubt);
@@ -196,6 +206,22 @@ impl StateComparer {
             return Err(format!("the branch does not render with placeholders: {error}"));
         }
         Ok(Verdict::Failed(error.to_string()))
+    }
+
+    /// Returns whether the unknown name that `error` quotes is written in the branch's file, so
+    /// that no placeholder can have produced it.
+    fn is_literal_name(&self, error: &Error) -> bool {
+        let Some(name) = error.message.split('\'').nth(1) else { return false };
+        let file = self.files.branch.read(&self.differences.environment, &error.location.file);
+        let Ok(Some(content)) = file else { return false };
+
+        // The text after an expression, as in `{{ role }}.server`, is not a name of its own.
+        let source = String::from_utf8_lossy(&content).replace("}}", "_");
+        let is_separator = |other: char| !other.is_alphanumeric() && !"._-/".contains(other);
+        let mut words = source.split(is_separator).filter(|word| !word.is_empty());
+
+        // A relative include, such as `.config`, has only the end of the name.
+        words.any(|word| word == name || (word.starts_with('.') && name.ends_with(word)))
     }
 
     /// Renders the highstate of `subject`. This is the only place that chooses the files and the
