@@ -240,6 +240,9 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
     // With `--request`, curl would repeat the method after a redirect that asks for GET. Such a
     // request therefore follows no redirects.
     match (method, has_body) {
+        ("", _) => {
+            return Err(ArgumentError("the method is empty; name one, such as GET".into()).into());
+        }
         ("GET", false) | ("POST", _) => switches.push("location"),
         ("HEAD", false) => switches.extend(["location", "head"]),
         _ => options.push(("request", method.to_owned())),

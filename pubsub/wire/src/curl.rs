@@ -3,7 +3,7 @@
 //! Masters and minions pass a request to `curl` on its standard input, so that passwords and tokens
 //! stay off the command line.
 
-/// The option that holds the body of a request.
+/// The name of the `curl` option whose value is the body of the request.
 const BODY: &str = "data-raw";
 
 /// The error for a value that would change the meaning of a request. It names only the option,
@@ -12,14 +12,18 @@ const BODY: &str = "data-raw";
 #[error("the {0} of the request contains a character that HTTP does not allow there; remove it")]
 pub struct InvalidOption(String);
 
-/// Returns the option that sends the header `name` with `value`, which may be empty.
+/// Returns the pair for [`config`] that makes `curl` send the HTTP header `name: value`. The header
+/// is sent even if `value` is empty.
 pub fn header(name: &str, value: &str) -> (&'static str, String) {
     // `curl` drops a header without a value, unless it ends in a semicolon.
     let is_blank = value.trim_ascii().is_empty();
     ("header", if is_blank { format!("{name};") } else { format!("{name}: {value}") })
 }
 
-/// Formats pairs of option and value as a configuration file. A switch has an empty value.
+/// Returns the text for `curl --config`. Each pair is the long name of an option and its value.
+///
+/// An option without a value, such as `insecure`, is paired with an empty string. Other options,
+/// except the body, must not be empty, because `curl` may ignore them.
 ///
 /// Outside of the body, line breaks at the end of a value are dropped, because a token that comes
 /// from a file often has one.

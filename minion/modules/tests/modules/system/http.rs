@@ -58,6 +58,7 @@ fn a_query_refuses_what_it_cannot_send_or_return() {
     host.assert_call_fails("http.query file:///etc/passwd", "the url must begin with http://");
     for (arguments, message) in [
         (r#"text 'header_dict={A: "b\nC: d"}'"#, "contains a character that HTTP does not allow"),
+        ("text method=", "the method is empty; name one, such as GET"),
         ("text decode=True", "cannot decode the body of the response"),
         ("text decode=True decode_type=xml", "is not one of json, yaml and plain"),
         ("text backend=requests", "the argument 'backend' of http.query"),
