@@ -1,6 +1,5 @@
 //! Builds responses as JSON or YAML, and gives errors the HTTP status that Salt's clients expect.
 
-use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_wire::Value;
@@ -60,7 +59,7 @@ impl From<LowstateError> for Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let body = json!({"status": self.status.as_u16(), "return": self.message});
-        let mut response = (self.status, Json(body)).into_response();
+        let mut response = (self.status, json_response(&body)).into_response();
         if self.status == StatusCode::TOO_MANY_REQUESTS {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
@@ -74,7 +73,12 @@ pub(crate) fn encode(headers: &HeaderMap, value: &Value) -> Response {
         let text = saltern_salt_cli::yaml::text(value);
         return ([(header::CONTENT_TYPE, YAML)], text).into_response();
     }
-    Json(value).into_response()
+    json_response(value)
+}
+
+/// Returns a response whose body is `value` as JSON.
+pub(crate) fn json_response(value: &Value) -> Response {
+    ([(header::CONTENT_TYPE, JSON)], value.to_string()).into_response()
 }
 
 /// Returns whether the `Accept` header lists the media type `wanted`, and does so before JSON.

@@ -2,12 +2,13 @@
 
 use crate::body;
 use crate::command::{Action, Command};
+use crate::reply::json_response;
 use crate::reply::{Failure, JSON, YAML};
 use crate::{NativeApi, router};
+use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Extensions, HeaderMap, Request, StatusCode};
 use axum::routing::post;
-use axum::{Json, Router};
 use saltern_config::salt_api::{SaltApiConfig, SaltClient};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::Value;
@@ -44,7 +45,7 @@ async fn post_with_faults(
         let error = ApiError::new(codes[seen.len().min(codes.len() - 1)], "a fault");
         seen.push(headers[REQUEST_HEADER].to_str().unwrap().to_owned());
         let status = StatusCode::from_u16(error.code.status()).unwrap();
-        std::future::ready((status, Json(json!({"error": error}))))
+        std::future::ready((status, json_response(&json!({"error": error}))))
     };
     let api = NativeApi {
         router: Router::new().route("/v1/jobs", post(submit)),

@@ -1,6 +1,6 @@
 //! Converts every failure of a request into the one JSON error body that clients parse.
 
-use axum::Json;
+use super::json::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};

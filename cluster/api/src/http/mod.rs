@@ -28,6 +28,7 @@ pub mod cluster;
 pub mod error;
 pub mod extract;
 pub mod guesses;
+pub mod json;
 pub mod listen;
 pub mod origin;
 pub mod rate;

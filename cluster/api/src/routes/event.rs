@@ -2,6 +2,7 @@
 //! that sends all streams of this API.
 
 use super::{Api, ApiResult};
+use crate::http::json::with_json_data;
 use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
@@ -115,7 +116,7 @@ pub async fn events(
             Some(id) => sse.id(id.to_string()),
             None => sse,
         };
-        sse.json_data(&event)
+        with_json_data(sse, &event)
     });
 
     let sse = futures::stream::iter([opening]).chain(sse);

@@ -3,6 +3,7 @@
 use super::event::sse_response;
 use super::filter::GlobFilter;
 use super::{Api, ApiResult};
+use crate::http::json::with_json_data;
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
@@ -433,9 +434,7 @@ pub async fn events(
             JobEvent::Done { .. } => "done",
         };
 
-        // `json_data` would search each token of the JSON for line breaks separately.
-        let data = serde_json::to_string(&event).map_err(axum::Error::new)?;
-        Ok(SentEvent::default().event(event_name).data(data))
+        with_json_data(SentEvent::default().event(event_name), &event)
     });
 
     Ok(sse_response(&api, slot, operator, sse_events).into_response())

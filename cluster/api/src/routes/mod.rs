@@ -82,14 +82,15 @@ pub mod webhook;
 
 pub use table::openapi_document;
 
+use crate::http::json::Json;
 use crate::http::request_context::{self, DeadlineState, RequestContext, current_request};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
 use crate::http::users::LocalUsers;
 use crate::http::{Authenticator, HttpError, Operator};
 use crate::reports::DrillReports;
+use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get, post};
-use axum::{Json, Router};
 use metrics::Metrics;
 use middleware::{RouteGuard, check_cluster_and_record, guard_route};
 use saltern_consensus::admission::Client;

@@ -9,6 +9,7 @@
 use super::Api;
 use super::event::sse_response;
 use super::job::no_such_job;
+use crate::http::json::with_json_data;
 use crate::http::{HttpError, Operator, PathPart};
 use crate::routes::extract::Fresh;
 use axum::Extension;
@@ -125,7 +126,7 @@ pub async fn stream(
             OutputEvent::End { .. } => "end",
             OutputEvent::Done => "done",
         };
-        SentEvent::default().event(event_name).json_data(&event)
+        with_json_data(SentEvent::default().event(event_name), &event)
     });
 
     Ok(sse_response(&api, slot, operator, sse_events).into_response())

@@ -7,6 +7,7 @@ use super::Api;
 use super::event::sse_response;
 use super::extract::Fresh;
 use crate::http::extract::parse_json;
+use crate::http::json::with_json_data;
 use crate::http::{HttpError, Operator};
 use axum::Extension;
 use axum::extract::{FromRequest, FromRequestParts, Request, State};
@@ -130,7 +131,7 @@ pub async fn create(
     let minions = comparison.minions.len();
     tracing::info!(by = %operator.name, minions, "previewing a branch");
     let events = compare(Arc::clone(&api), slot, comparison, report);
-    let events = events.map(|event| SentEvent::default().json_data(&event));
+    let events = events.map(|event| with_json_data(SentEvent::default(), &event));
     Ok(PreviewStream(sse_response(&api, stream_slot, operator, events).into_response()))
 }
 

@@ -4,11 +4,12 @@
 //! defines the formats, so these responses carry no revision.
 
 use super::Api;
+use crate::http::json::Json;
 use crate::http::{HttpError, Operator, PathPart};
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use saltern_statistics::export::exposition;
 use saltern_statistics::summary::STALE_INTERVALS;
 use saltern_statistics::{Newest, StatisticsError};

@@ -7,7 +7,7 @@ use super::{
     job, job_control, key, login, machine, member, mine, minion, moves, oidc, orchestration,
     output, pillar, preview, rollout, saved_command, scrape, snapshot, token, webhook,
 };
-use axum::Json;
+use crate::http::json::Json;
 use saltern_wire::Value;
 use saltern_wire::access::Role::{Operator, Viewer};
 use saltern_wire::trace::TRACE_HEADER;

@@ -3,10 +3,10 @@
 
 use super::{config, file_names};
 use crate::bootstrap::{self, JoinError, Joined, grant, init, join, read_pending_proposal, token};
+use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::post;
-use axum::{Json, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
@@ -187,21 +187,23 @@ impl Replica for FirstMaster {
     }
 }
 
-/// The HTTP response to a join request.
-type JoinResponse = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>;
+/// The HTTP response to a join request, with its body as JSON.
+type JoinResponse = Result<String, (StatusCode, String)>;
 
 /// Handles `POST /v1/cluster/join` as the real API does, but without the rest of a master.
 async fn handle_join(
     State(first_master): State<Arc<FirstMaster>>,
     headers: axum::http::HeaderMap,
-    Json(request): Json<JoinRequest>,
+    body: String,
 ) -> JoinResponse {
+    let request: JoinRequest = serde_json::from_str(&body).expect("a join request");
     let request_id = headers
         .get(REQUEST_HEADER)
         .and_then(|text| text.to_str().ok()?.parse().ok())
         .expect("a request id");
     let to_response = |error: ApiError| {
-        (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }))
+        let status = StatusCode::from_u16(error.code.status()).expect("a status");
+        (status, serde_json::to_string(&ApiErrorBody { error }).expect("JSON"))
     };
 
     let applicant = grant::validate_join(&*first_master, &request).await.map_err(to_response)?;
@@ -211,13 +213,14 @@ async fn handle_join(
             .map_err(to_response)?;
 
     let as_of = first_master.tables.time();
-    Ok(Json(Answer {
+    let answer: Answer<JoinGrant> = Answer {
         revision,
         as_of,
         stale_ms: None,
         master: first_master.credentials.name.clone(),
         value,
-    }))
+    };
+    Ok(serde_json::to_string(&answer).expect("JSON"))
 }
 
 /// Serves the join route of `first_master` over TLS until `stop` is cancelled. Returns the address
