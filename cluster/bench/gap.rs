@@ -2,8 +2,8 @@
 
 use crate::load;
 use crate::request::{Bench, into_object};
-use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
+use saltern_wire::lock::Mutex;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use std::time::Duration;

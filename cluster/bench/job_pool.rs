@@ -1,11 +1,11 @@
 //! Opens jobs in advance, so that the benchmark has a supply of outstanding returns to send.
 
 use anyhow::Context;
-use parking_lot::Mutex;
 use saltern_delivery::submit::Jobs;
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::lock::Mutex;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
 use std::collections::VecDeque;

@@ -4,7 +4,6 @@
 //! and the pre-vote that keeps an isolated member from deposing the leader. Another checks the
 //! leader's two queues: small, urgent control proposals go before bulk proposals.
 
-use parking_lot::Mutex;
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::{Request, Response};
 use saltern_consensus::mesh::server::{MeshService, PeerRejection, serve};
@@ -21,6 +20,7 @@ use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::{Address, Link, TransportError};
+use saltern_wire::lock::Mutex;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{LogicalTime, MasterId, Ordinal, Value};
 use std::collections::{BTreeMap, BTreeSet};

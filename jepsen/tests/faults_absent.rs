@@ -254,6 +254,7 @@ fn every_fault_point_is_registered_and_used_in_its_own_program() {
         "cluster/pillar",
         "cluster/delivery",
         "cluster/automation",
+        "cluster/gateway",
         "cluster/members",
         "cluster/node",
         "cluster/api",

@@ -13,10 +13,10 @@ mod entry;
 mod world;
 
 use entry::{Entry, entries, entry};
-use parking_lot::{Mutex, MutexGuard};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, StoreError, StoreHealth};
+use saltern_wire::lock::{Mutex, MutexGuard};
 use saltern_wire::testing::fault;
 use std::path::Path;
 use std::sync::mpsc::channel;

@@ -1,6 +1,7 @@
 //! Serves the API and the web UI on the Unix socket and on the TLS port.
 
 use crate::download;
+use crate::http::panic::ErrorFormat;
 use crate::http::serve::serve_tcp;
 use crate::http::{Caller, ConnectionContext, HttpError, serve_plain, serve_tls, serve_unix};
 use crate::routes::statistics::refresh_summaries;
@@ -87,6 +88,7 @@ pub fn router_without_pages(api: &Arc<Api>) -> Router {
 pub fn serve_salt_api(
     api: &Arc<Api>,
     routes: Router,
+    error_format: ErrorFormat,
     tcp: TcpListener,
     congestion: Congestion,
     tls: Option<rustls::ServerConfig>,
@@ -99,7 +101,8 @@ pub fn serve_salt_api(
         std::future::ready(response)
     }));
 
-    let context = ConnectionContext::new(counted, rejections, node.stopping().clone());
+    let context = ConnectionContext::new(counted, rejections, node.stopping().clone())
+        .with_error_format(error_format);
     let tasks = node.tasks();
     tasks.spawn(serve_tcp(tcp, congestion, tls.map(Arc::new), context, tasks.clone()));
 }

@@ -17,8 +17,8 @@
 
 use crate::mesh::Mesh;
 use crate::mesh::message::{Channel, Request};
-use parking_lot::Mutex;
 use saltern_wire::io::Disk;
+use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterList;
 use saltern_wire::{LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};

@@ -6,10 +6,10 @@
 
 use crate::local::{LocalTree, spool};
 use crate::peers::WORKING_AFTER;
-use parking_lot::Mutex;
 use saltern_consensus::mesh::files::FilesReply;
 use saltern_wire::MasterId;
 use saltern_wire::files::{ObjectId, TreeKind};
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! A stock minion makes about forty requests in one small state run. Each of them needs the same
 //! rows, and reading those costs more than answering most requests.
 
-use parking_lot::Mutex;
+use saltern_wire::lock::Mutex;
 
 /// The last value that was derived from the tables, with the log index at which it was derived.
 pub(crate) struct Memo<T>(Mutex<Option<(u64, T)>>);

@@ -4,10 +4,10 @@
 //! 17 digits in between are random, so only a minion that has received the query can answer it.
 
 use crate::context::Context;
-use parking_lot::Mutex;
 use saltern_consensus::mesh::message::{Channel, Request};
 use saltern_wire::id::JOB_SLOTS;
 use saltern_wire::io::draw;
+use saltern_wire::lock::Mutex;
 use saltern_wire::stock::{Finding, QueryAnswer, StockConfig};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use serde::Deserialize;

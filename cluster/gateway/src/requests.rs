@@ -9,6 +9,7 @@ use crate::keys::Keys;
 use crate::services::{AcceptedMinion, Services, crypto_failed, network};
 use crate::{files, pillar, queries, sign_in};
 use saltern_consensus::admission::rejections::Reason;
+use saltern_pubsub::panic::{Scope, isolate};
 use saltern_pubsub::zmq::stock::RequestConnection;
 use saltern_salt_protocol::{
     Crypticle, Envelope, Packed, ProtocolError, Request, SealedRequest, bad_load, ping_reply,
@@ -16,7 +17,7 @@ use saltern_salt_protocol::{
 use saltern_wire::io::draw;
 use saltern_wire::session::CallError;
 use saltern_wire::stock::{Finding, QueryAnswer};
-use saltern_wire::{JobId, Map, MinionId, Value, cast};
+use saltern_wire::{JobId, Map, MinionId, Value, cast, fault_point};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -127,7 +128,14 @@ async fn answer(
                 services.refuse(Reason::SessionCalls, minion.id.as_str(), cause);
                 return None;
             }
-            answer_minion(services, keys, request, len).await
+
+            // From here on, the log names the minion for a panic, and not only its address.
+            let id = minion.id.clone();
+            let answering = async move {
+                fault_point!("gateway.request.before");
+                answer_minion(services, keys, request, len).await
+            };
+            isolate(Scope::Gateway, id, answering).await?
         }
         Err(Refusal(reason, cause)) => {
             services.refuse(reason, &network(peer), &cause);

@@ -7,11 +7,12 @@ use crate::context::Context;
 use crate::keys::KeyError;
 use crate::services::Services;
 use crate::{requests, subscription};
-use parking_lot::Mutex;
 use saltern_consensus::period;
+use saltern_pubsub::panic::{Scope, isolate};
 use saltern_pubsub::zmq::stock::{StockConnection, StockListener, StockTransport};
 use saltern_wire::api::{GatewayPorts, GatewayState};
 use saltern_wire::io::Address;
+use saltern_wire::lock::Mutex;
 use saltern_wire::stock::QueryAnswer;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -173,11 +174,15 @@ impl Server {
             let stop = stop.clone();
             match connection {
                 StockConnection::Request(connection) => {
-                    let serve = requests::serve(services, connection);
+                    let peer = connection.peer();
+                    let serve =
+                        isolate(Scope::Gateway, peer, requests::serve(services, connection));
                     tasks.spawn(stop.run_until_cancelled_owned(serve));
                 }
                 StockConnection::Publish(connection) => {
-                    let serve = subscription::serve(services, connection);
+                    let peer = connection.peer();
+                    let serve =
+                        isolate(Scope::Gateway, peer, subscription::serve(services, connection));
                     tasks.spawn(stop.run_until_cancelled_owned(serve));
                 }
             }

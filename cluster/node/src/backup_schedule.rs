@@ -16,7 +16,6 @@
 //! Backups that are configured on a single master therefore continue across elections.
 
 use crate::node::Node;
-use parking_lot::Mutex;
 use saltern_config::BackupPlan;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
@@ -24,6 +23,7 @@ use saltern_fileserver::Files;
 use saltern_members::backup::archive::{ArchiveSummary, ArchiveWriteError, write};
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use saltern_wire::{ClusterId, LogIndex};
 use std::fs::{File, OpenOptions};
 use std::io::Write;

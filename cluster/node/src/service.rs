@@ -1,7 +1,6 @@
 //! The server side of the mesh. It routes each request from another master to the module that
 //! handles it.
 
-use parking_lot::RwLock;
 use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::feature_level;
@@ -24,6 +23,7 @@ use saltern_store::command::{Command, CommandError, FilesCommand, MasterCommand,
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
+use saltern_wire::lock::RwLock;
 use saltern_wire::master::MasterState;
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::BTreeSet;

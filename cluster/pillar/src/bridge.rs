@@ -5,7 +5,6 @@
 //! with the master's privileges, so code from a pillar file runs only if `pillar_host_access` is
 //! set.
 
-use parking_lot::Mutex;
 use saltern_bridge::{Bridge, Peer, Request};
 use saltern_config::pillar::BridgeConfig;
 use saltern_sls::data::{from_json, map_of, pairs};
@@ -13,6 +12,7 @@ use saltern_sls::{BASE, Host, Minion, Tree};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

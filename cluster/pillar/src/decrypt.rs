@@ -2,8 +2,8 @@
 //! decrypted once rather than once per minion.
 
 use crate::programs::Programs;
-use parking_lot::Mutex;
 use saltern_sls::Decrypt;
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::process::Command;

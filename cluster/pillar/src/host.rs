@@ -14,7 +14,6 @@ use crate::snapshot::Snapshot;
 use crate::worker::{MasterAccess, MasterResponse, TaskInputs, WorkerRequest};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
-use parking_lot::Mutex;
 use saltern_bridge::{Request, needs_daemons};
 use saltern_config::pillar::path_keys;
 use saltern_repository::passes::Pass;
@@ -29,6 +28,7 @@ use saltern_wire::files::ObjectId;
 use saltern_wire::function::{Invocation, split_command_line};
 use saltern_wire::io::draw;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
+use saltern_wire::lock::PrivateMutex;
 use saltern_wire::master_options::top_file_path;
 use saltern_wire::pillar::Labels;
 use saltern_wire::target::{Budget, NodeGroups, Target, TargetKind};
@@ -79,17 +79,17 @@ pub(crate) struct RenderHost {
     pub snapshot: Arc<Snapshot>,
     pub inputs: RenderInputs,
     /// The pass that a worker is rendering, which decides the files that it reads.
-    pub pass: Mutex<Pass>,
+    pub pass: PrivateMutex<Pass>,
     pub secrets: Secrets,
-    pub reads: Mutex<Reads>,
+    pub reads: PrivateMutex<Reads>,
     /// The permit under the limit on renderings that compute at the same time.
     pub render_permit: RenderPermit,
     /// The master's single permit for a large decoded pillar, held once this rendering has such a
     /// pillar in memory.
-    pub large_permit: Mutex<Option<OwnedSemaphorePermit>>,
+    pub large_permit: PrivateMutex<Option<OwnedSemaphorePermit>>,
     /// The budget for target matching that all `mine.get` calls of this rendering share. It is
     /// needed because their targets may come from the minion's grains.
-    pub target_budget: Mutex<Budget>,
+    pub target_budget: PrivateMutex<Budget>,
     /// The restrictions of a rendering whose result a preview may show.
     pub sandbox: Option<Sandbox>,
 }

@@ -1,7 +1,7 @@
 //! The permit that a pillar rendering needs to use a worker process, a CPU and a lot of memory. A
 //! rendering releases it while it waits for an external server.
 
-use parking_lot::Mutex;
+use saltern_wire::lock::PrivateMutex;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
@@ -9,14 +9,14 @@ use tokio::sync::OwnedSemaphorePermit;
 /// A pillar rendering's permit under the limit on renderings that compute at the same time. It can
 /// be released temporarily while the rendering waits for an external source.
 pub(crate) struct RenderPermit {
-    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    permit: PrivateMutex<Option<OwnedSemaphorePermit>>,
     /// The permit after `hold` was called. It stays here until the rendering finishes.
-    held: Mutex<Vec<OwnedSemaphorePermit>>,
+    held: PrivateMutex<Vec<OwnedSemaphorePermit>>,
 }
 
 impl RenderPermit {
     pub(crate) fn new(permit: Option<OwnedSemaphorePermit>) -> Self {
-        Self { permit: Mutex::new(permit), held: Mutex::default() }
+        Self { permit: PrivateMutex::new(permit), held: PrivateMutex::default() }
     }
 
     /// Keeps the permit until the rendering finishes, even while it waits.

@@ -5,6 +5,7 @@
 //! command line.
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use saltern_pubsub::panic;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use std::io::{self, Write};
 use std::process::{Output, Stdio};
@@ -75,7 +76,7 @@ pub async fn curl_post(
     timeout: Duration,
 ) -> Result<(u16, Vec<u8>), String> {
     // Older versions of `curl` take at most 100 KiB from their options, so the body is a file.
-    let stored = tokio::task::spawn_blocking(move || {
+    let stored = panic::spawn_blocking(move || {
         let mut file = NamedTempFile::new()?;
         file.write_all(&body).map(|()| file)
     });

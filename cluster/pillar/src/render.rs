@@ -11,7 +11,6 @@ use crate::passes;
 use crate::permit::RenderPermit;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::{TaskOutput, WorkerTask};
-use parking_lot::Mutex;
 use saltern_repository::passes::Pass;
 use saltern_sls::data::{Value, from_json, lookup_path, map_of, pack, to_json, unpack};
 use saltern_sls::pillar;
@@ -20,6 +19,7 @@ use saltern_sls::top::UNLISTED_PILLARENV_IS_EMPTY;
 use saltern_wire::environment::TopFileRule;
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
+use saltern_wire::lock::PrivateMutex;
 use saltern_wire::pillar::{LABELS_GRAIN, Pillar, PillarOrigin, set_labels};
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};
@@ -177,11 +177,11 @@ impl Rendering {
             snapshot,
             inputs,
             secrets,
-            pass: Mutex::default(),
-            reads: Mutex::default(),
+            pass: PrivateMutex::default(),
+            reads: PrivateMutex::default(),
             render_permit: permit,
-            large_permit: Mutex::default(),
-            target_budget: Mutex::default(),
+            large_permit: PrivateMutex::default(),
+            target_budget: PrivateMutex::default(),
             sandbox: None,
         };
 

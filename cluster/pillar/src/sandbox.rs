@@ -5,11 +5,11 @@
 
 use crate::placeholder::{self, Frozen};
 use crate::worker::{MasterResponse, WorkerRequest, Workers};
-use parking_lot::Mutex;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS, RUNNER_FUNCTIONS};
 use saltern_wire::Value;
 use saltern_wire::access::ReadScope;
 use saltern_wire::function::Invocation;
+use saltern_wire::lock::PrivateMutex;
 use std::sync::Arc;
 
 /// The replacement for the master in one pillar rendering.
@@ -23,7 +23,7 @@ pub(crate) struct Sandbox {
     pub frozen: Frozen,
     /// Whether a real rendering could use stock Salt.
     pub has_bridge: bool,
-    pub record: Mutex<SandboxRecord>,
+    pub record: PrivateMutex<SandboxRecord>,
 }
 
 /// The ways in which a restricted rendering may differ from a real one.

@@ -1,7 +1,6 @@
 //! A read-only view of a tree at one revision of each environment, which caches the files that were
 //! read.
 
-use parking_lot::RwLock;
 use saltern_config::pillar::PillarConfig;
 use saltern_fileserver::Files;
 use saltern_repository::manifest::{self, Part};
@@ -12,6 +11,7 @@ use saltern_wire::files::{
     EntryKind, Environment, Modes, ObjectId, ObjectKind, TreeKind, split_path,
 };
 use saltern_wire::limits::PILLAR_BYTES_MAX;
+use saltern_wire::lock::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;

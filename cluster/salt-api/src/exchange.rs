@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use saltern_config::salt_api::SaltApiConfig;
+use saltern_pubsub::panic;
 use saltern_wire::api::login::LoginRequest;
 use saltern_wire::api::web_request::{FORM, media_type};
 use saltern_wire::limits::API_BODY_BYTES_MAX;
@@ -192,7 +193,7 @@ impl Exchange {
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let Some(permit) = self.permit.take() else { return self.count_failure(work()).await };
-        let task = tokio::task::spawn_blocking(move || (work(), permit));
+        let task = panic::spawn_blocking(move || (work(), permit));
         let (result, permit) = task.await.map_err(internal)?;
         self.permit = Some(permit);
         result

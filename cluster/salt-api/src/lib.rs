@@ -22,6 +22,7 @@ mod routes;
 mod runners;
 
 pub use native::NativeApi;
+pub use reply::error_response;
 pub use routes::router;
 
 #[cfg(test)]

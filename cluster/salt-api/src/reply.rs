@@ -67,6 +67,11 @@ impl IntoResponse for Failure {
     }
 }
 
+/// Builds salt-api's response for `error`.
+pub fn error_response(error: ApiError) -> Response {
+    Failure::from(error).into_response()
+}
+
 /// Encodes `value` in the format that the request's `headers` ask for. The default is JSON.
 pub(crate) fn encode(headers: &HeaderMap, value: &Value) -> Response {
     if prefers(headers, YAML) {

@@ -13,6 +13,7 @@ use saltern_wire::MasterId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{EnvironmentRecord, SourceKind};
 use saltern_wire::files::TreeKind;
+use saltern_wire::lock::Exclusive;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -114,10 +115,12 @@ impl Followers {
     pub async fn update(&self) -> Vec<String> {
         let mut failures = Vec::new();
         for remotes in &self.remotes {
-            failures.extend(self.update_remotes(&mut *remotes.lock().await, false).await);
+            let mut remotes = Exclusive::new(remotes.lock().await);
+            failures.extend(self.update_remotes(&mut remotes, false).await);
         }
         for watched in &self.watched {
-            failures.extend(self.update_dirs(&mut *watched.lock().await).await);
+            let mut watched = Exclusive::new(watched.lock().await);
+            failures.extend(self.update_dirs(&mut watched).await);
         }
 
         let mut problems: Vec<String> =

@@ -8,6 +8,7 @@ use saltern_config::sources::SourcesConfig;
 use saltern_consensus::handle::Consensus;
 use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
+use saltern_pubsub::panic;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{PushResult, RemoveSources};
@@ -618,7 +619,7 @@ pub(crate) fn repository_error_to_api(error: impl Into<RepositoryError>) -> ApiE
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RepositoryError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work)
+    panic::spawn_blocking(work)
         .await
         .map_err(|error| repository_error_to_api(std::io::Error::from(error)))?
         .map_err(repository_error_to_api)

@@ -1,7 +1,7 @@
 //! A fixed number of slots for expensive work, of which one caller may hold only half.
 
-use parking_lot::Mutex;
 use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 

@@ -40,12 +40,22 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-/// Installs a panic hook that aborts the process after printing the panic's message. Threads that
-/// render pillar are exempt, and so are the QUIC and LDAP libraries.
+/// Installs a panic hook that aborts the process after printing the panic's message. Sessions,
+/// requests, threads that render pillar and the QUIC and LDAP libraries are exempt, unless they
+/// were changing shared state.
 ///
 /// A master that lost a task or a thread, such as the log writer, would continue half working. Its
 /// peers and systemd cope much better with a dead master.
 fn abort_on_panic() {
+    saltern_pubsub::panic::enable_isolation();
+    saltern_wire::lock::set_panic_handler(|| {
+        tracing::error!(
+            "a panic may have left shared state half changed, so this master stops; start it \
+             again, and please report the panic as a bug"
+        );
+        std::process::abort();
+    });
+
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);

@@ -73,7 +73,8 @@ impl Listener {
             entropy: Arc::clone(&node.io.entropy),
         };
         let router = saltern_salt_api::router(self.options, native);
-        server::serve_salt_api(api, router, self.tcp, self.congestion, tls, node);
+        let error_format = saltern_salt_api::error_response;
+        server::serve_salt_api(api, router, error_format, self.tcp, self.congestion, tls, node);
         Ok(())
     }
 }

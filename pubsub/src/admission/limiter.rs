@@ -19,9 +19,9 @@
 use super::limits::ConnectionLimits;
 use super::violation::{ViolationLog, increment};
 use crate::clock::SystemClock;
-use parking_lot::Mutex;
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

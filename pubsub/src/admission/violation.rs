@@ -7,8 +7,8 @@
 //! total.
 
 use crate::clock::SystemClock;
-use parking_lot::Mutex;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

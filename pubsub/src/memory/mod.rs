@@ -19,9 +19,9 @@ mod transport;
 
 pub use transport::MemoryTransport;
 
-use parking_lot::Mutex;
 use pipe::Pipe;
 use saltern_wire::io::{Address, Capability, Link};
+use saltern_wire::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, mpsc};

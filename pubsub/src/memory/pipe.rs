@@ -3,7 +3,7 @@
 
 use super::SharedNetwork;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use saltern_wire::lock::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;

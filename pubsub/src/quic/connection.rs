@@ -8,11 +8,11 @@ use super::config;
 use crate::clock;
 use crate::panic;
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use quinn_proto::{
     ConnectionError, ConnectionEvent, Dir, EndpointEvent, Event, ReadError, StreamEvent, StreamId,
     Transmit, VarInt, WriteError,
 };
+use saltern_wire::lock::Mutex;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

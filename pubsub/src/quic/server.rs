@@ -17,9 +17,9 @@ use crate::admission::limiter::{ConnectionLimiter, Permit};
 use crate::admission::violation::{ProxyCounters, increment};
 use crate::clock;
 use crate::panic;
-use parking_lot::Mutex;
 use quinn_proto::{ConnectionHandle, DatagramEvent, Endpoint, EndpointEvent, Incoming, Transmit};
 use quinn_udp::{RecvMeta, UdpSocketState};
+use saltern_wire::lock::Mutex;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::SocketAddr;
@@ -141,7 +141,11 @@ impl Server {
             for packet in buffer[..source.len].chunks(source.stride.max(1)) {
                 let accepted = self.with_routes(|routes| self.route(routes, packet, &source));
                 if let Some(task) = accepted.flatten() {
-                    self.tasks.spawn(task.run());
+                    self.tasks.spawn(panic::isolate(
+                        panic::Scope::Transport,
+                        task.peer,
+                        task.run(),
+                    ));
                 }
             }
         }

@@ -16,10 +16,11 @@ use super::socket::PeerSocket;
 use crate::admission::limiter::{ConnectionLimiter, Permit};
 use crate::admission::limits::ConnectionLimits;
 use crate::admission::violation::ViolationLog;
+use crate::panic::{Scope, isolate};
 use crate::quic::ServerSettings;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -98,7 +99,10 @@ impl SessionProxy {
         let port = self.port;
         let limits = self.limits.clone();
         let connection = RelayConnection { link_state, permit: Some(permit), peer, port, limits };
-        relay(streams, connection, self.violation_log.clone()).await;
+
+        // The entry has to be removed after a panic, too.
+        isolate(Scope::Transport, peer, relay(streams, connection, self.violation_log.clone()))
+            .await;
         self.pending_links.lock().remove(&connection_id);
     }
 
@@ -226,7 +230,11 @@ pub(super) async fn listen(
     tokio::spawn(route(sender, receiver, session_proxy.clone(), accepted, closing.clone()));
     let guard = closing.clone().drop_guard();
     let serve = move |socket, peer, permit| {
-        tokio::spawn(session_proxy.clone().serve(socket, peer, permit));
+        tokio::spawn(isolate(
+            Scope::Transport,
+            peer,
+            session_proxy.clone().serve(socket, peer, permit),
+        ));
     };
     listener.start(limiter, closing, serve).map_err(address_error)?;
     Ok(Box::new(SessionListener { address, links, port, _closing: guard }))

@@ -26,11 +26,12 @@ use super::{proxy, subscriber_task};
 use crate::admission::limiter::ConnectionLimiter;
 use crate::admission::limits::ConnectionLimits;
 use crate::admission::violation::{ViolationLog, increment};
+use crate::panic::{Scope, isolate};
 use crate::quic::ServerSettings;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
+use saltern_wire::lock::Mutex;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -314,7 +315,8 @@ impl FanoutWorker {
         let accept_hub = hub.clone();
         let serve = move |peer_socket, peer, permit| {
             // The task ends with its connection, or with the runtime.
-            tokio::spawn(subscriber_task::serve(accept_hub.clone(), peer_socket, peer, permit));
+            let serving = subscriber_task::serve(accept_hub.clone(), peer_socket, peer, permit);
+            tokio::spawn(isolate(Scope::Transport, peer, serving));
         };
         let accepting = bound.and_then(|_| {
             listener.start(limiter, stop.clone(), serve).map_err(|error| error.to_string())

@@ -177,6 +177,23 @@ impl Drop for LinkGuard {
     }
 }
 
+/// The guard that reports the end of a connection to its link and to the zeromq socket if the relay
+/// panics.
+struct EndOnPanic<'a> {
+    link_state: &'a LinkState,
+    to_socket: MuxSender<'a>,
+}
+
+impl Drop for EndOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.link_state.ended.cancel();
+            // Sending fails only if the socket is gone, and its links with it.
+            let _ = self.to_socket.send(control_message(CLOSED));
+        }
+    }
+}
+
 /// The receiving half of a link or subscription. It yields the messages that the relay forwarded
 /// through the zeromq socket.
 ///
@@ -233,6 +250,7 @@ pub(super) async fn relay(
     let RelayStreams { peer_socket, read_ahead, mut mux_channel } = streams;
     let (to_socket, from_socket) = mux_channel.split();
     let RelayConnection { link_state: flow, permit, peer, port, limits } = connection;
+    let _end_on_panic = EndOnPanic { link_state: &flow, to_socket };
     let (reply_sender, reply_receiver) = mpsc::channel(HEARTBEATS_WAITING_MAX);
     let eviction = permit.as_deref().map(Permit::eviction_token);
 

@@ -98,6 +98,7 @@ pub mod job;
 pub mod key;
 pub mod limits;
 pub mod live;
+pub mod lock;
 pub mod lowstate;
 pub mod master;
 pub mod migration;

@@ -64,6 +64,7 @@ mod work;
 
 use crate::http::DeadlineState;
 use crate::http::authorise::{authorise, require_role};
+use crate::http::panic::isolate_request;
 use crate::http::request_context::enforce_deadline;
 use crate::routes::{Api, event, job};
 use axum::Router;
@@ -224,6 +225,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .merge(public)
         .route("/", get(redirect_to_home))
         .route("/ui", get(redirect_to_home))
+        .layer(from_fn(isolate_request))
         .layer(from_fn_with_state(Arc::clone(api), render_errors_anonymously))
         .layer(from_fn(add_security_headers))
 }

@@ -12,10 +12,10 @@
 //! Each master counts for itself, in memory, and whether or not the user exists.
 
 use lru::LruCache;
-use parking_lot::Mutex;
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;

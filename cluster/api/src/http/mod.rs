@@ -31,6 +31,7 @@ pub mod guesses;
 pub mod json;
 pub mod listen;
 pub mod origin;
+pub mod panic;
 pub mod rate;
 pub mod request_context;
 pub mod scope;

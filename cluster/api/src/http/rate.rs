@@ -8,11 +8,11 @@
 
 use super::authorise::{Caller, Operator};
 use super::error::HttpError;
-use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_wire::access::TokenId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 

@@ -3,11 +3,14 @@
 //! A client that already has its share of the connections is refused further ones. A client that
 //! does not read its response is disconnected ([`super::stall`]).
 //!
+//! A panic ends only its request. Once the response has begun, it ends the connection instead.
+//!
 //! Each connection runs as a task on the caller's tracker. After cancellation, no new connection is
 //! accepted and idle ones are closed. A request in progress gets [`DRAIN_TIMEOUT`] to finish.
 
 use super::authorise::Caller;
 use super::error::HttpError;
+use super::panic::{ErrorFormat, json_error, panic_response, route_of};
 use super::stall::WriteTimeoutStream;
 use super::unread_body::UnreadBody;
 use axum::Router;
@@ -20,10 +23,14 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::FairBudget;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_pubsub::congestion::Congestion;
+use saltern_pubsub::panic::{Scope, isolate};
 use saltern_pubsub::zmq::{HttpConnection, source_network};
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
+use saltern_wire::lock::PrivateMutex;
+use std::convert::Infallible;
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,14 +77,32 @@ pub struct ConnectionContext {
     /// The budget of concurrent connections, shared fairly among clients.
     slots: FairBudget<Client>,
     rejections: Arc<RejectionLog>,
+    /// The format of the error for a request that has panicked.
+    error_format: ErrorFormat,
     cancel: CancellationToken,
+}
+
+/// The latest request of a connection, by which the log names a response that panics.
+#[derive(Clone, Default)]
+struct LatestRoute(Arc<PrivateMutex<String>>);
+
+impl fmt::Display for LatestRoute {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0.lock())
+    }
 }
 
 impl ConnectionContext {
     /// Creates a context whose connections are served by `router` until `cancel` is cancelled.
     /// Refused connections are counted in `rejections`.
     pub fn new(router: Router, rejections: Arc<RejectionLog>, cancel: CancellationToken) -> Self {
-        Self { router, slots: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
+        let slots = FairBudget::new(CONNECTIONS_MAX);
+        Self { router, slots, rejections, error_format: json_error, cancel }
+    }
+
+    /// Returns this context with another format for errors than that of the API.
+    pub fn with_error_format(self, error_format: ErrorFormat) -> Self {
+        Self { error_format, ..self }
     }
 
     /// Returns this context with another limit than [`CONNECTIONS_MAX`].
@@ -308,10 +333,12 @@ async fn serve_connection<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let ConnectionContext { router, rejections, cancel, slots: _ } = context;
+    let ConnectionContext { router, rejections, error_format, cancel, slots: _ } = context;
+    let latest_route = LatestRoute::default();
 
     // Attach the connection's identity to each request, for the middleware and the handlers.
     let request_client = client.clone();
+    let request_route = latest_route.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let router = router.clone();
         let (head, incoming) = request.into_parts();
@@ -323,10 +350,17 @@ async fn serve_connection<S>(
         }
 
         request.extensions_mut().insert(request_client.clone());
+
+        *request_route.0.lock() = route_of(&request);
+        let method = request.method().clone();
+        let handling = isolate(Scope::Request, request_route.clone(), router.oneshot(request));
         async move {
-            let response = router.oneshot(request).await;
+            let response = match handling.await {
+                Some(Ok(response)) => response,
+                None => panic_response(&method, error_format),
+            };
             unread_body.discard().await;
-            response
+            Ok::<_, Infallible>(response)
         }
     });
 
@@ -338,15 +372,18 @@ async fn serve_connection<S>(
     tokio::pin!(connection);
 
     // On cancellation, give a request in progress some time to finish.
-    let result = tokio::select! {
-        result = connection.as_mut() => result,
-        () = cancel.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            tokio::time::timeout(DRAIN_TIMEOUT, connection).await.unwrap_or(Ok(()))
+    let serving = async {
+        tokio::select! {
+            result = connection.as_mut() => result,
+            () = cancel.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                tokio::time::timeout(DRAIN_TIMEOUT, connection.as_mut()).await.unwrap_or(Ok(()))
+            }
         }
     };
 
-    if let Err(error) = result {
+    // The connection also polls the body of each response, which is where streams do their work.
+    if let Some(Err(error)) = isolate(Scope::Request, latest_route, serving).await {
         if is_stall(&error) {
             rejections.count_and_report(Reason::ApiSlowReader, &client.to_string());
         }

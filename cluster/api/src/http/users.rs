@@ -5,13 +5,13 @@
 //! is missing, is about to expire or has other groups.
 
 use super::error::HttpError;
-use parking_lot::Mutex;
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_identity::{LoginError, local_identity};
 use saltern_store::command::{AccessCommand, Command, LoginKey, LoginOwner};
 use saltern_wire::access::{Identity, Provider, TokenId};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,6 +11,7 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
+use saltern_pubsub::panic;
 use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
@@ -157,7 +158,7 @@ pub async fn content(
         api.browser(&operator, environment_query).content(query.at.as_deref(), &query.path).await?;
 
     // `copy` feeds the file into `content` while the response is being sent.
-    api.tasks.spawn(copy);
+    api.tasks.spawn(panic::inherit(copy));
     let headers =
         [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, size.to_string())];
     Ok((headers, body_of(content)).into_response())
@@ -312,14 +313,12 @@ impl Api {
     /// Otherwise a cancelled file push would stop counting against the limit on concurrent pushes
     /// while its git process is still running.
     ///
-    /// Fails with `Unknown` if the master stops first or the task panics.
+    /// Fails with `Unknown` if the master stops first.
     pub(super) async fn run_detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, HttpError> {
-        let ended =
-            self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(work))).await;
-        ended.ok().flatten().ok_or_else(|| {
+        self.run_in_background(work).await.ok_or_else(|| {
             HttpError::new(
                 ApiErrorCode::Unknown,
                 "this master is shutting down, so the outcome of the file update is unknown; \

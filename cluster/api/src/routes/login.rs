@@ -18,7 +18,6 @@ use crate::http::users::{propose_as_master, record_user};
 use crate::http::{Caller, HttpError, Operator};
 use axum::Extension;
 use axum::extract::State;
-use parking_lot::Mutex;
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::{Bucket, Buckets};
 use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
@@ -31,6 +30,7 @@ use saltern_wire::api::login::{
     EndedLogin, LoginMethods, LoginRequest, NewLogin, PasswordProvider,
 };
 use saltern_wire::io::draw;
+use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -273,8 +273,7 @@ async fn check_password(
         Err(reports.failed(&client, provider, Some(&request.user), error).await)
     };
 
-    let checked = api.tasks.spawn(api.stop.clone().run_until_cancelled_owned(check)).await;
-    checked.ok().flatten().unwrap_or_else(|| {
+    api.run_in_background(check).await.unwrap_or_else(|| {
         let message = "this master is shutting down; sign in on another master";
         Err(HttpError::new(ApiErrorCode::Unavailable, message))
     })

@@ -4,7 +4,6 @@
 //! only in the master's log, because it may tell whether a user exists.
 
 use crate::http::HttpError;
-use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -17,6 +16,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::login::PasswordProvider;
 use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 
 /// The number of failed sign-ins that are logged each second after a burst.

@@ -109,16 +109,18 @@ use saltern_identity::Providers;
 use saltern_members::drill::Drill;
 use saltern_node::Node;
 use saltern_node::backup_schedule::BackupSchedule;
+use saltern_pubsub::panic;
 use saltern_pubsub::zmq::{ProxyCounters, Violations};
 use saltern_sources::Followers;
 use saltern_statistics::summary::Summaries;
 use saltern_store::Tables;
 use saltern_store::command::Command;
-use saltern_wire::RequestId;
 use saltern_wire::access::Role;
 use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Io;
+use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterList;
+use saltern_wire::{RequestId, fault_point};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -170,7 +172,7 @@ pub struct Api {
     /// This master's name, keys and certificates.
     pub credentials: Arc<Credentials>,
     /// The operator's own TLS certificates, of which each port has at most one.
-    certificates: parking_lot::Mutex<Vec<Arc<ReloadingCertificate>>>,
+    certificates: Mutex<Vec<Arc<ReloadingCertificate>>>,
     /// The view of which minion is connected to which master.
     pub presence: Presence,
     /// The minion sessions of this master.
@@ -269,7 +271,7 @@ impl Api {
             configured_settings: node.configured_settings.clone(),
             pillar: node.pillar.clone(),
             credentials: Arc::clone(&node.credentials),
-            certificates: parking_lot::Mutex::default(),
+            certificates: Mutex::default(),
             presence: node.presence.clone(),
             sessions: node.sessions.clone(),
             statistics: node.statistics.clone(),
@@ -338,7 +340,9 @@ impl Api {
             .with_id(request_id)
             .on_behalf_of(operator.actor())
             .within(self.time_left());
-        Ok(self.consensus.propose(proposal).await?)
+        let committed = self.consensus.propose(proposal).await?;
+        fault_point!("request.propose.after");
+        Ok(committed)
     }
 
     /// Wraps the result of a write in a response that carries this master's current revision. The
@@ -367,7 +371,7 @@ impl Api {
     /// Runs `read` on the tables at a single revision, and returns the result with that revision.
     /// Applying log entries may have to wait meanwhile (see [`Tables::at_one_revision`]).
     ///
-    /// Fails if `read` fails or panics, if the client has too many reads waiting, or if no read
+    /// Fails if `read` fails, if the client has too many reads waiting, or if no read
     /// permit becomes free before the request's deadline.
     pub async fn read<T, F>(self: &Arc<Self>, read: F) -> ApiResult<T>
     where
@@ -396,10 +400,11 @@ impl Api {
         let api = Arc::clone(self);
         let context = current_request();
         let permit = self.acquire_read_permit().await?;
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = panic::spawn_blocking(move || {
             // The read continues after its request has timed out, so it holds the permit until it
             // finishes.
             let _permit = permit;
+            fault_point!("request.read.before");
             let value = read(&api, api.consensus.tables())?;
             Ok(api.answer_to(context.as_ref(), value))
         });
@@ -446,6 +451,17 @@ impl Api {
         };
         let timeout = LONG_POLL_MAX.min(self.time_left() / 2);
         tokio::time::timeout(timeout, waiting).await.unwrap_or(Ok(()))
+    }
+
+    /// Runs `work` in a background task, so that it finishes even if the client disconnects.
+    /// Returns `None` if the master stops first. A panic in `work` counts as one of the request.
+    pub(crate) async fn run_in_background<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let work = self.stop.clone().run_until_cancelled_owned(panic::inherit(work));
+        let ended = self.tasks.spawn(work).await.ok()??;
+        Some(ended.unwrap_or_else(|panicked| panicked.resume()))
     }
 
     /// Returns the newest master list. Returns `None` before the cluster has been bootstrapped, or

@@ -9,6 +9,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use saltern_members::backup::archive::{ArchiveWriteError, write};
+use saltern_pubsub::panic;
 use saltern_wire::api::ApiErrorCode;
 use std::io;
 use std::ops::ControlFlow;
@@ -66,10 +67,10 @@ pub async fn save(
 
     // The writer stops when the response body, which owns the receiver, is dropped, or when the
     // master stops.
-    api.tasks.spawn(async move {
+    api.tasks.spawn(panic::inherit(async move {
         // If the writer fails to run, the client notices that the archive has no end marker.
         let _ = disk_work.run(move || write_archive(&writer_api, &sender, permit)).await;
-    });
+    }));
 
     // Stream the sections of the archive as the writer produces them.
     let sections = futures::stream::unfold(receiver, |mut receiver| async {

@@ -6,10 +6,10 @@
 
 use super::{Batch, Destination, Setup, WriteError};
 use crate::runners::{PythonSession, Runners};
-use parking_lot::Mutex;
 use saltern_bridge::Request;
 use saltern_wire::access::Grant;
 use saltern_wire::event::Cursor;
+use saltern_wire::lock::Mutex;
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
 use serde_json::json;

@@ -5,12 +5,12 @@
 use super::arguments::Arguments;
 use super::http::HttpQuery;
 use super::{Runners, files, invalid, python};
-use parking_lot::Mutex;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_wire::access::Grant;
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::catalog::{Callee, Runner, Work, classify};
 use saltern_wire::automation::runner::{RunnerCall, StartedRunner};
+use saltern_wire::lock::Mutex;
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -10,6 +10,7 @@
 use super::{Runners, invalid};
 use saltern_bridge::{Bridge, Peer, Request, Settings};
 use saltern_config::pillar::PillarConfig;
+use saltern_pubsub::panic;
 use saltern_repository::View;
 use saltern_sls::data::{from_json, map_of};
 use saltern_sls::{BASE, Minion, Tree};
@@ -100,7 +101,7 @@ pub(super) async fn run(
             of_master: built_in.chain(REFUSED.iter().map(|(name, _)| *name)).collect(),
         })
     };
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    panic::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
 /// Returns the current revision of the environment `base`, if there is one.
@@ -146,8 +147,7 @@ impl PythonSession {
             master.modules = master.find_modules().map_err(|error| error.to_string())?;
             Ok(master)
         };
-        let master =
-            tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())??;
+        let master = panic::spawn_blocking(work).await.map_err(|error| error.to_string())??;
 
         let config = &services.config.bridge;
         let settings = Settings {

@@ -13,7 +13,6 @@ mod windows;
 
 use crate::context::{Blocked, Renderer};
 use crate::{Automations, Context};
-use parking_lot::Mutex;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
 use saltern_delivery::presence::Presence;
@@ -33,6 +32,7 @@ use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::event::{Cursor, Event};
 use saltern_wire::io::{Entropy, Io};
 use saltern_wire::job::Job;
+use saltern_wire::lock::Mutex;
 use saltern_wire::settings::Settings;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;

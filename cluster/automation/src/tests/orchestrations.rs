@@ -5,7 +5,6 @@ use super::{Driver, World, admin, assert_failed, minion, pass, runner_call, shop
 use crate::Context;
 use crate::context::{Blocked, Renderer};
 use crate::runners::plan_call;
-use parking_lot::Mutex;
 use saltern_consensus::replica::Replica;
 use saltern_pillar::orchestrations::{CompileRequest, Rendered, Source};
 use saltern_sls::compile::Low;
@@ -20,6 +19,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::{Cause, Event};
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::lock::Mutex;
 use saltern_wire::settings::Settings;
 use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
 use serde_json::json;

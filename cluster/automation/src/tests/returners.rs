@@ -2,12 +2,12 @@
 
 use super::{Driver, World, pass};
 use crate::returners::{Batch, Destination, Record, Setup, WriteError};
-use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeError;
 use saltern_store::command::Command;
 use saltern_wire::api::automation::ReturnerStatus;
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::event::Cursor;
+use saltern_wire::lock::Mutex;
 use serde_json::json;
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@
 //! caller that sets short deadlines cannot run more computations than there are permits.
 
 use super::semaphore::{FairSemaphore, QueueFull};
+use saltern_pubsub::panic;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use tokio::runtime::Handle;
 
@@ -50,7 +51,7 @@ impl FairWorkers {
     /// If the future is dropped while it waits, `work` never runs.
     ///
     /// Fails with `Full` if the caller has too many computations waiting. Fails with `Stopped` if
-    /// the runtime is shutting down or `work` panics.
+    /// the runtime is shutting down. A panic in `work` counts as one of the caller.
     pub async fn run<T: Send + 'static>(
         &self,
         caller: &str,
@@ -59,7 +60,7 @@ impl FairWorkers {
         let permit = self.permits.acquire(caller.to_owned()).await?;
         let Some(runtime) = &self.runtime else { return Ok(work()) };
 
-        let task = runtime.spawn_blocking(move || {
+        let task = panic::spawn_blocking_on(runtime, move || {
             let _permit = permit;
             work()
         });

@@ -15,7 +15,7 @@
 //! applied.
 
 use super::{Consensus, LEADER_POLL};
-use parking_lot::MutexGuard;
+use saltern_wire::lock::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 

@@ -14,7 +14,7 @@
 use super::{Consensus, Lane};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::message::ProposeRefusal;
-use parking_lot::Mutex;
+use saltern_wire::lock::Mutex;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -5,11 +5,11 @@
 use crate::mesh::message::{Channel, Numbered, Request, Response};
 use crate::mesh::{DIAL_TIMEOUT, Mesh, MeshError};
 use bytes::Bytes;
-use parking_lot::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::io::{Link, LinkReceiver, LinkSender};
 use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
+use saltern_wire::lock::{Exclusive, Mutex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -136,7 +136,7 @@ impl Caller {
         mesh: &Arc<Mesh>,
         timeout: Duration,
     ) -> Result<Arc<Connection>, MeshError> {
-        let mut slot = self.slot.lock().await;
+        let mut slot = Exclusive::new(self.slot.lock().await);
         if let Some(connection) =
             slot.connection.as_ref().filter(|connection| !connection.closed.is_cancelled())
         {

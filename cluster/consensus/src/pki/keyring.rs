@@ -21,11 +21,11 @@
 //! Older CA key shares are erased, so that a thief who steals disks on different days cannot
 //! collect a majority.
 
-use parking_lot::Mutex;
 use saltern_store::view::CertificateAuthority;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::{Disk, Entropy, draw};
+use saltern_wire::lock::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -29,7 +29,6 @@ pub mod tls;
 
 pub use credentials::Credentials;
 
-use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyUsagePurpose,
 };
@@ -38,6 +37,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use saltern_wire::crypto::identity::Statement;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, PublicKey, Signature, Signed};
+use saltern_wire::lock::Mutex;
 use saltern_wire::master::{Certificate, Endpoints, MasterList};
 use saltern_wire::{ClusterId, MasterId};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};

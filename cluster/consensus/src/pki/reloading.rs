@@ -5,7 +5,6 @@
 //! certificate beside the old key. Such a pair is reported, and the previous one stays in use.
 
 use super::PkiError;
-use parking_lot::Mutex;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -13,6 +12,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use saltern_wire::LogicalTime;
 use saltern_wire::io::Disk;
+use saltern_wire::lock::Mutex;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

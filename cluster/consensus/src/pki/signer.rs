@@ -3,12 +3,12 @@
 
 use super::CertificateSubject;
 use super::keyring::Keyring;
-use parking_lot::{Mutex, MutexGuard};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Commitment, Nonces, Share, ThresholdError};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::freshness::FreshnessStatement;
+use saltern_wire::lock::{Mutex, MutexGuard};
 use saltern_wire::master::{Certificate, MasterList};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

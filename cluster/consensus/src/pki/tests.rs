@@ -4,9 +4,9 @@
 use super::*;
 use crate::mesh::MeshTransport;
 use crate::mesh::tls::TlsMesh;
-use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use saltern_wire::io::{Address, Disk};
+use saltern_wire::lock::Mutex;
 use saltern_wire::master::{MasterRecord, MasterState};
 use std::collections::BTreeMap;
 use std::io;

@@ -12,6 +12,7 @@ use openraft::storage::{
     ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot,
 };
 use openraft::{EntryPayload, OptionalSend};
+use saltern_pubsub::panic;
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
 use saltern_store::{
     AppliedEntry, CommittedEntry, Payload, Snapshot as Files, Snapshots, StoreError, Tables,
@@ -65,7 +66,7 @@ impl DiskWork {
 
     /// Runs the blocking function `work` and returns its result.
     ///
-    /// Fails if `work` panics on a blocking thread, or if the runtime is shutting down.
+    /// Fails if the runtime is shutting down. A panic in `work` counts as one of the caller.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -73,7 +74,7 @@ impl DiskWork {
         match self {
             Self::InPlace => Ok(work()),
             Self::Threads { common, .. } => {
-                common.spawn_blocking(work).await.map_err(io::Error::other)
+                panic::spawn_blocking_on(common, work).await.map_err(io::Error::other)
             }
         }
     }

@@ -21,10 +21,10 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
-use parking_lot::Mutex;
 use saltern_store::Snapshot as Files;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Clock, Link};
+use saltern_wire::lock::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;

@@ -17,10 +17,10 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
-use parking_lot::Mutex;
 use saltern_store::{IncomingSnapshot, Manifest, Snapshots, StoreError};
 use saltern_wire::MasterId;
 use saltern_wire::io::{Link, LinkReceiver};
+use saltern_wire::lock::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, VecDeque};

@@ -4,9 +4,9 @@
 //! wake-ups. A subscriber, which receives entries through a channel, can filter them by effect. An
 //! observer is a callback that runs directly on the thread that applied the entries.
 
-use parking_lot::Mutex;
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
+use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 

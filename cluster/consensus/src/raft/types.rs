@@ -3,10 +3,10 @@
 use crate::raft::group::GroupError;
 use crate::raft::runtime::Runtime;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
-use parking_lot::Mutex;
 use saltern_store::LogEntry;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::codec::{CodecError, Encoded};
+use saltern_wire::lock::Mutex;
 use saltern_wire::{LogIndex, LogicalTime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -5,8 +5,8 @@
 //! changes. A client that needs a full record should store the event stream.
 
 use super::{Presence, PresenceChange, PresenceTransition};
-use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::replica::Replica;
+use saltern_wire::lock::{Mutex, MutexGuard};
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -21,7 +21,6 @@ pub use table::{Coverage, MinionPresence, PresenceChange, PresenceTransition};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::{
@@ -30,6 +29,7 @@ use saltern_consensus::mesh::presence::{
 use saltern_consensus::replica::Replica;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::io::{Io, draw};
+use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterState;
 use saltern_wire::stock::StockReport;
 use saltern_wire::{LogicalTime, MasterId, MinionId};

@@ -7,10 +7,10 @@
 use super::calls::Caller;
 use super::{Sessions, SessionsState};
 use crate::inbox::{InboxCaller, to_call_error, unreadable_table_error};
-use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::{EventCopy, MinionEvents};
+use saltern_wire::lock::Mutex;
 use saltern_wire::minion_event::{
     CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent, check_tag_owner,
 };

@@ -73,12 +73,12 @@ use crate::sessions::flow_control::FlowControl;
 use crate::sessions::limits::AttachLimits;
 use crate::sessions::queue::AttachQueue;
 use crate::sessions::roster::Session;
-use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_fileserver::FileServer;
 use saltern_pillar::Pillars;
+use saltern_pubsub::panic::{Scope, isolate};
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession, UnauthenticatedPeer};
 use saltern_statistics::Statistics;
@@ -86,6 +86,7 @@ use saltern_store::StoreError;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
+use saltern_wire::lock::{Mutex, MutexGuard};
 use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::time::human_millis;
@@ -686,7 +687,9 @@ async fn accept_connections(
             continue;
         };
 
-        tasks.spawn(serve_connection(Arc::clone(&shared), link, permit, cancel.child_token()));
+        let peer = link.peer.clone();
+        let serving = serve_connection(Arc::clone(&shared), link, permit, cancel.child_token());
+        tasks.spawn(isolate(Scope::Session, peer, serving));
     }
 }
 
@@ -724,7 +727,11 @@ async fn serve_connection(
             }
 
             let id = roster::SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));
-            session::run(shared, served, session::SessionStart { attach, id, peer }, ended).await;
+            let start = session::SessionStart { attach, id, peer };
+
+            // From here on, the log names the minion for a panic, and not only its address.
+            let minion = served.minion.clone();
+            isolate(Scope::Session, minion, session::run(shared, served, start, ended)).await;
         }
         Err(error) => tracing::info!(%peer, %error, "handshake with a connecting minion failed"),
     }

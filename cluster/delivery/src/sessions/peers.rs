@@ -9,7 +9,6 @@ use super::mine::within_budget;
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use crate::submit::{self, Jobs};
-use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_pillar::ReadingRunners;
@@ -21,6 +20,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::peers::is_runner_for_peers;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
+use saltern_wire::lock::Mutex;
 use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RESPONSE_BYTES_MAX, TIMEOUT_MS_MAX,
     user_name,

@@ -8,7 +8,6 @@
 use super::pace::AttachRateEstimator;
 use super::slots::{SlotCounts, SlotDecision, Slots};
 use crate::presence::Presence;
-use parking_lot::Mutex;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::mesh::presence::AttachCapacity;
 use saltern_consensus::period;
@@ -19,6 +18,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::handshake::{Initiator, MasterRequirements, Responder};
 use saltern_wire::io::{Io, draw};
+use saltern_wire::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

@@ -12,13 +12,14 @@
 
 use crate::sessions::outbound::Outbound;
 use crate::sessions::standby::Standby;
-use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::fault_point;
 use saltern_wire::io::Capability;
 use saltern_wire::io::TransportStatus;
+use saltern_wire::lock::Mutex;
 use saltern_wire::session::ToMinion;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -284,6 +285,7 @@ impl Roster {
     pub fn insert(&self, mut session: Session, retry_after_ms: u64) -> Option<Session> {
         let mut table = self.table.lock();
         let mut replaced = table.take(&session.public_key);
+        fault_point!("session.register.before");
         if let Some(old) = &mut replaced {
             if session.standby.is_none() {
                 session.in_presence = std::mem::take(&mut old.in_presence);

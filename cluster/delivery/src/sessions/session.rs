@@ -49,7 +49,7 @@ use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, MoveReason, SessionRole,
     ToMaster, ToMinion,
 };
-use saltern_wire::{LogIndex, LogicalTime, MasterId, MinionId, Ordinal};
+use saltern_wire::{LogIndex, LogicalTime, MasterId, MinionId, Ordinal, fault_point};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -128,6 +128,7 @@ pub(crate) async fn run(
 
     // Register the session. An older session with the same key is ended, but its agent report is
     // needed later to detect a cloned minion.
+    let _registration = UnregisterOnPanic { shared: &shared, context: &context };
     let replaced = shared
         .roster
         .insert(session, REPLACED_RETRY_AFTER_MS)
@@ -169,6 +170,22 @@ pub(crate) async fn run(
     }
 
     unregister(&shared, &context);
+}
+
+/// The guard that takes a session out of the roster and out of presence if the session panics.
+struct UnregisterOnPanic<'a> {
+    shared: &'a SessionsState,
+    context: &'a SessionContext,
+}
+
+impl Drop for UnregisterOnPanic<'_> {
+    fn drop(&mut self) {
+        // Otherwise the session has unregistered itself, or the whole runtime is being dropped.
+        if std::thread::panicking() {
+            self.context.send_queue.end(Vec::new());
+            unregister(self.shared, self.context);
+        }
+    }
 }
 
 /// Removes a session that has ended from the roster, and releases its resources.
@@ -738,6 +755,7 @@ impl Reader<'_> {
     /// Replies with an error at once if the minion is not accepted, the session is a standby, or
     /// the session exceeds its limits.
     fn handle_call(&mut self, sequence: u64, deadline_ms: u64, call: Call) {
+        fault_point!("session.call.before");
         let revision = self.shared.replica.revision();
         let refuse = |error| {
             self.context.send_queue.push(Arc::new(ToMinion::Reply {

@@ -10,7 +10,6 @@ use super::roster::{QueueReceiver, SendQueue, Session, SessionId};
 use super::session::{self, SessionContext};
 use super::{Sessions, SessionsState, enrolment};
 use crate::inbox::{to_call_result, unreadable_table_error};
-use parking_lot::Mutex;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::Command;
@@ -19,6 +18,7 @@ use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::EnrolmentProof;
 use saltern_wire::feature_level::LEVEL;
+use saltern_wire::lock::Mutex;
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, KeyStatus, SessionRole, ToMinion,
 };

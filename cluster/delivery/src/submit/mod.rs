@@ -23,7 +23,6 @@ mod scheduled;
 pub use reaction::{PreparedJob, StepOptions};
 
 use crate::target::explain_unmatched;
-use parking_lot::Mutex;
 use resolve::Caller;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::semaphore::FairSemaphore;
@@ -43,6 +42,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, JOB_BYTES_MAX};
+use saltern_wire::lock::Mutex;
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::trace::TraceParent;

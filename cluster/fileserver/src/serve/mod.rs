@@ -14,6 +14,7 @@ mod received;
 
 use crate::handle::{Files, RevisionUnavailable};
 use large::LargeFiles;
+use saltern_pubsub::panic;
 use saltern_repository::{
     ObjectCache, Repository, RepositoryError, ResponseRanges, ServedRevision, TreeCache,
 };
@@ -242,8 +243,7 @@ impl FileServer {
         };
 
         let stored =
-            tokio::task::spawn_blocking(move || received::store(&dir, &minion, &push, limits))
-                .await;
+            panic::spawn_blocking(move || received::store(&dir, &minion, &push, limits)).await;
         stored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -8,13 +8,14 @@ use crate::context::{Context, Minion};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use lru::LruCache;
-use parking_lot::Mutex;
+use saltern_pubsub::panic;
 use saltern_repository::ObjectCache;
 use saltern_salt_protocol::Packed;
 use saltern_wire::Ordinal;
 use saltern_wire::fetch::{FileRequest, FileResponse, ObjectName, ObjectReadRequest};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::limits::TREE_FILES_MAX;
+use saltern_wire::lock::Mutex;
 use saltern_wire::session::{Call, CallError, CallResponse};
 use sha2::{Digest as _, Sha256};
 use std::io::{self, Write};
@@ -126,7 +127,7 @@ impl Downloads {
 
         let mut reply = vec![("dest".into(), path.as_str().into())];
         if let Some(level) = request.gzip.filter(|level| *level > 0) {
-            let compressed = tokio::task::spawn_blocking(move || compress(&data, level)).await;
+            let compressed = panic::spawn_blocking(move || compress(&data, level)).await;
             data = compressed.map_err(unanswered)?.map_err(unanswered)?;
             reply.push(("gzip".into(), level.into()));
         }

@@ -13,8 +13,9 @@ use super::{fetch, new_request};
 use crate::context::{Context, Minion, unreadable};
 use crate::pinning;
 use lru::LruCache;
-use parking_lot::Mutex;
+use saltern_pubsub::panic;
 use saltern_sls::secrets::Secrets;
+use saltern_wire::lock::Mutex;
 use saltern_wire::pillar::{Pillar, PillarRequest};
 use saltern_wire::session::CallError;
 use saltern_wire::{Ordinal, Value};
@@ -96,7 +97,7 @@ impl KnownSecrets {
             secrets.mask_json(&mut masked);
             masked
         };
-        *value = tokio::task::spawn_blocking(search).await.map_err(|_| CallError::Unknown)?;
+        *value = panic::spawn_blocking(search).await.map_err(|_| CallError::Unknown)?;
         Ok(())
     }
 

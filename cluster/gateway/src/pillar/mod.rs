@@ -10,6 +10,7 @@ mod masking;
 use crate::context::{Context, Minion, parse, unreadable};
 use crate::pinning;
 use masking::KnownSecrets;
+use saltern_pubsub::panic;
 use saltern_salt_protocol::{Packed, packed};
 use saltern_sls::data::{self, ValueKind};
 use saltern_sls::pillar::with_overrides;
@@ -139,7 +140,7 @@ impl PillarService {
             let overrides = data::from_json(&overrides.into(), false);
             to_packed(&with_overrides(&data::unpack(&pillar.data), &overrides, merges_lists))
         };
-        tokio::task::spawn_blocking(merge).await.map_err(|_| CallError::Unknown)
+        panic::spawn_blocking(merge).await.map_err(|_| CallError::Unknown)
     }
 }
 

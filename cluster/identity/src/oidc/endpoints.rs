@@ -5,9 +5,10 @@
 
 use crate::LoginError;
 use openidconnect::url::{Url, form_urlencoded};
-use parking_lot::Mutex;
 use saltern_config::oidc::OidcConfig;
+use saltern_pubsub::panic;
 use saltern_wire::io::{Io, read_secret};
+use saltern_wire::lock::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -166,7 +167,7 @@ impl ProviderClient {
         let Some(file) = self.config.client_secret_file.clone() else { return Ok(None) };
         let disk = Arc::clone(&self.io.disk);
 
-        let reading = tokio::task::spawn_blocking(move || read_secret(disk.as_ref(), &file));
+        let reading = panic::spawn_blocking(move || read_secret(disk.as_ref(), &file));
         let secret = reading.await.map_err(|error| LoginError::Unavailable(error.to_string()))?;
         secret.map(Some).map_err(|error| LoginError::Unavailable(error.to_string()))
     }

@@ -35,10 +35,10 @@ pub use link_faults::DrillMesh;
 pub use wrappers::{DrillClock, DrillTransport};
 
 use active_faults::{ActiveFaults, FaultEffects};
-use parking_lot::Mutex;
 use saltern_consensus::period;
 use saltern_consensus::space::Quota;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use saltern_wire::{MasterId, RequestId};
 use std::fmt;
 use std::sync::Arc;

@@ -31,10 +31,10 @@ pub(crate) use reactions::{Calls, ReactionTask, TreeVersion};
 
 use crate::error::RenderError;
 use crate::large::LargePillarLimit;
-use parking_lot::Mutex;
 use process::WorkerProcess;
 use saltern_config::pillar::WorkerConfig;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use templates::Templates;

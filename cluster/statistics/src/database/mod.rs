@@ -30,11 +30,11 @@ mod schemas;
 pub(crate) use add::{Added, Arrival, NewRow};
 
 use crate::row::{Resolution, RowHeader, StoredRow};
-use parking_lot::{Mutex, RwLock};
 use saltern_store::StoreError;
 use saltern_store::kv::{Batch, Direction, KeyRange, Kv, Table};
 use saltern_wire::codec::{Encoded, decode};
 use saltern_wire::io::Clock;
+use saltern_wire::lock::{Mutex, RwLock};
 use saltern_wire::statistics::{CollectorProblem, SchemaId};
 use saltern_wire::{MinionId, Ordinal};
 use serde::{Deserialize, Serialize};

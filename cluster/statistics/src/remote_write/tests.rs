@@ -4,8 +4,8 @@ use super::protocol::{Verdict, WriteRequest};
 use super::*;
 use crate::database::{Added, Arrival, NewRow};
 use crate::row::StoredRow;
-use parking_lot::Mutex;
 use prost::Message;
+use saltern_wire::lock::Mutex;
 use saltern_wire::statistics::{Schema, Series, SeriesKind};
 use saltern_wire::{MinionId, Ordinal};
 

@@ -10,11 +10,11 @@ use crate::feed::{FeedPosition, FeedScope};
 use crate::handle::{Statistics, StoreConfig};
 use crate::row::{DAY_MS, HOUR_MS, Resolution};
 use crate::status::Refusal;
-use parking_lot::Mutex;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use saltern_wire::statistics::{
     CollectorProblem, Row, Schema, Series, SeriesKind, StatisticsReport, StatisticsVerdict,
 };

@@ -74,13 +74,22 @@ fn needs_schedules(point: &Point) -> bool {
     point.name.starts_with("step.") || point.name.starts_with("schedule.")
 }
 
+/// Returns whether `point` exists for the tests of panics in one session or request. The workloads
+/// do not reliably pass these points.
+fn tests_isolation(point: &Point) -> bool {
+    ["session.", "gateway.", "request."].iter().any(|subject| point.name.starts_with(subject))
+}
+
 impl Crash {
     /// Returns one nemesis for each fault point that jobs and writes pass. `purged_after` is the
     /// number of log entries that a master must miss before it needs a snapshot.
     pub fn for_job_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
         // No workload runs states. The minion's own tests kill a run at each of those points.
         let is_wanted = |point: &Point| {
-            point.program != Program::StateRun && !needs_reactor(point) && !needs_schedules(point)
+            point.program != Program::StateRun
+                && !needs_reactor(point)
+                && !needs_schedules(point)
+                && !tests_isolation(point)
         };
         Self::for_points(is_wanted, purged_after)
     }
@@ -266,7 +275,11 @@ impl Crash {
 
         // A fault in a job's supervisor ends only the supervisor, which is a child process of the
         // victim.
-        let must_exit = is_fatal && self.point.program != Program::Supervisor;
+        let ends_supervisor = self.point.program == Program::Supervisor;
+
+        // A session acknowledges returns, and a panic there ends only that session.
+        let ends_session = action == "panic" && self.point.name == "return.acknowledge.after";
+        let must_exit = is_fatal && !ends_supervisor && !ends_session;
         let Some(process) = testbed.process(victim) else { return };
         let exited = process
             .wait(if must_exit { WAIT_TIMEOUT } else { OPTIONAL_EXIT_TIMEOUT })

@@ -13,8 +13,8 @@ use crate::zmq::frame::{Frame, READY_BYTES_MAX, check_socket_type, heartbeat_rep
 use crate::zmq::proxy::set_socket_options;
 use crate::zmq::stream::{FrameReader, StreamError, exchange_greetings, write_some};
 use bytes::Bytes;
-use parking_lot::Mutex;
 use saltern_wire::io::Clock;
+use saltern_wire::lock::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -31,6 +31,7 @@ use super::socket::PeerSocket;
 use crate::admission::limiter::ConnectionLimiter;
 use crate::admission::limits::{ConnectionLimits, STOCK_REQUEST_CONNECTIONS};
 use crate::admission::violation::ViolationLog;
+use crate::panic::{Scope, isolate};
 use connection::{Connection, PingGroups};
 use memory::RequestMemory;
 use saltern_wire::cast;
@@ -116,10 +117,12 @@ impl StockTransport {
         let memory = Arc::clone(&self.memory);
         let requests = sender.clone();
         self.start(request_port, STOCK_REQUEST_CONNECTIONS, &closing, move |connection| {
-            tokio::spawn(request::serve(connection, Arc::clone(&memory), requests.clone()));
+            spawn_isolated(connection, |connection| {
+                request::serve(connection, Arc::clone(&memory), requests.clone())
+            });
         })?;
         self.start(publish_port, 1, &closing, move |connection| {
-            tokio::spawn(publish::serve(connection, sender.clone()));
+            spawn_isolated(connection, |connection| publish::serve(connection, sender.clone()));
         })?;
         Ok(listener)
     }
@@ -170,4 +173,18 @@ impl StockListener {
     pub async fn accept(&mut self) -> Option<StockConnection> {
         self.accepted.recv().await
     }
+}
+
+/// Serves `connection` in a task of its own. A panic there only closes the connection.
+fn spawn_isolated<F>(connection: Connection, serve: impl FnOnce(Connection) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let closed = connection.closed.clone();
+    let serving = isolate(Scope::Transport, connection.peer, serve(connection));
+    tokio::spawn(async move {
+        if serving.await.is_none() {
+            closed.cancel();
+        }
+    });
 }

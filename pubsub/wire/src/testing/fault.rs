@@ -61,7 +61,7 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
 }
 
 /// All fault points: the named places at which a test can make a program die, sleep or fail.
-pub const POINTS: [Point; 43] = {
+pub const POINTS: [Point; 48] = {
     use Program::{Master, Minion, StateRun, Supervisor};
 
     [
@@ -86,6 +86,11 @@ pub const POINTS: [Point; 43] = {
         point("return.acknowledge.after", Master, false),
         point("step.propose.before", Master, false),
         point("step.propose.after", Master, false),
+        point("session.register.before", Master, false),
+        point("session.call.before", Master, false),
+        point("gateway.request.before", Master, false),
+        point("request.read.before", Master, false),
+        point("request.propose.after", Master, false),
         point("journal.append.before", Minion, true),
         point("journal.append.after", Minion, false),
         point("job.start.before", Minion, false),

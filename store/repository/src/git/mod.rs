@@ -20,10 +20,10 @@ pub use untrusted_pack::UntrustedPack;
 
 use crate::engine::{ObjectInfo, Repository, RepositoryError};
 use crate::stream::check_readable;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use program::{Git, Limits, feed_text, run};
 use reader::Reader;
 use saltern_wire::files::{Object, ObjectId};
+use saltern_wire::lock::{Mutex, RwLock, RwLockReadGuard};
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,6 +1,5 @@
 //! The metric of the drift that the cluster's schedules find with `state.plan`.
 
-use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -9,6 +8,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::api::automation::{AutomationStatus, ScheduleStatus};
 use saltern_wire::automation::{Automation, AutomationId, DefinitionKind};
 use saltern_wire::cast;
+use saltern_wire::lock::Mutex;
 use saltern_wire::plan::PLAN;
 use std::collections::BTreeMap;
 

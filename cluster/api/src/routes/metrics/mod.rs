@@ -21,6 +21,7 @@ mod machines;
 mod moves;
 mod orchestrations;
 mod output;
+mod panics;
 mod pressure;
 mod previews;
 mod reactor;
@@ -199,6 +200,7 @@ impl Metrics {
 
         moves::register(&mut registry, api);
         transports::register(&mut registry, api);
+        panics::register(&mut registry);
         output::register(&mut registry, api);
         previews::register(&mut registry, api);
         traffic::register(&mut registry, api);

@@ -10,7 +10,6 @@ use axum::routing::post;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use parking_lot::Mutex;
 use saltern_config::Config;
 use saltern_consensus::ca::CaSigningError;
 use saltern_consensus::ca::root_key::RootKey;
@@ -30,6 +29,7 @@ use saltern_wire::api::{
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::io::Address;
+use saltern_wire::lock::Mutex;
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::{LogIndex, LogicalTime, MasterId, RequestId};
 use std::path::Path;

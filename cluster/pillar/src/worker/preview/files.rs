@@ -4,11 +4,11 @@
 
 use super::task::{PreviewRequest, Side, Sides, Trees};
 use crate::worker::protocol::{MasterAccess, WorkerRequest};
-use parking_lot::Mutex;
 use saltern_bridge::CustomModules;
 use saltern_repository::Listing;
 use saltern_sls::Tree;
 use saltern_wire::files::{Modes, ObjectId, split_path};
+use saltern_wire::lock::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
