@@ -159,7 +159,7 @@ pub enum KeyCommand {
         by: String,
     },
     /// Rejects exactly the listed minion keys and ends their sessions. The keys stay stored, so
-    /// that they are refused in future.
+    /// that they are refused in future. Refused if another key has taken over one of the minions.
     Reject {
         /// The minion id and fingerprint of each key to reject.
         keys: Vec<(MinionId, Fingerprint)>,
@@ -172,6 +172,10 @@ pub enum KeyCommand {
         keys: Vec<(MinionId, Fingerprint)>,
         /// The name of the operator who deletes the keys.
         by: String,
+        /// Whether the operator has selected minions, and not single keys. The command is then
+        /// refused if one of those minions has a key that is neither listed nor denied.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        whole_minions: bool,
     },
 }
 
@@ -783,6 +787,8 @@ pub enum Reply {
         /// The time at which the token expires.
         expires: LogicalTime,
     },
+    /// An API token was revoked. This was its record.
+    Revoked(Box<saltern_wire::access::TokenRecord>),
 }
 
 /// The reason why the state machine refused a command, which then changed nothing. A refusal is

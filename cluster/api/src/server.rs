@@ -1,11 +1,11 @@
 //! Serves the API and the web UI on the Unix socket and on the TLS port.
 
-use crate::download;
 use crate::http::panic::ErrorFormat;
 use crate::http::serve::serve_tcp;
 use crate::http::{Caller, ConnectionContext, HttpError, serve_plain, serve_tls, serve_unix};
 use crate::routes::statistics::refresh_summaries;
-use crate::routes::{Api, router};
+use crate::routes::{Api, Pages, router};
+use crate::{dashboard, download};
 use axum::Router;
 use axum::http::Extensions;
 use axum::middleware::map_response;
@@ -45,7 +45,8 @@ pub fn serve(
     }
 
     let tls = Arc::new(tls::api_and_browser_server(&api.credentials, browser_certificate)?);
-    let router = router(Arc::clone(api), crate::dashboard::router);
+    let pages = Pages { routes: dashboard::router, error_page: dashboard::error_page };
+    let router = router(Arc::clone(api), Some(pages));
     let tasks = node.tasks();
     let stop = node.stopping();
     let context =
@@ -80,7 +81,7 @@ pub fn serve_downloads(api: &Arc<Api>, connections: mpsc::Receiver<HttpConnectio
 
 /// Returns the routes of the API without the web UI, for calls within this process.
 pub fn router_without_pages(api: &Arc<Api>) -> Router {
-    router(Arc::clone(api), |_, _| Router::new())
+    router(Arc::clone(api), None)
 }
 
 /// Spawns the task that serves the `routes` of salt-api on `tcp`, until `node` stops. The listener

@@ -8,7 +8,7 @@ use crate::explain::find_event;
 use crate::filter::{TagPattern, cause_of};
 use crate::kinds::phases::values::Values;
 use crate::reaction::{self, Call};
-use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::access::Actor;
@@ -27,7 +27,6 @@ pub(crate) async fn retry(
     request: RequestId,
 ) -> Result<(ReactionRecord, LogIndex), ApiError> {
     let tables = context.tables();
-    context.replica.confirm(PROPOSE_TIMEOUT).await?;
 
     // A repeated request finds nothing left to retry, so it gets its first result.
     if let Some((revision, applied)) = tables.stored_reply(request)? {

@@ -5,7 +5,7 @@
 
 use crate::context::Context;
 use roaring::RoaringBitmap;
-use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::watch::{ViewError, changes};
 use saltern_store::Tables;
 use saltern_store::command::{Applied, AutomationCommand, Command, CommandError, Reply};
@@ -37,7 +37,6 @@ pub(crate) async fn preview(
     actor: Actor,
     request: RolloutRequest,
 ) -> Result<RolloutPreview, ApiError> {
-    context.replica.confirm(PROPOSE_TIMEOUT).await?;
     let Draft { spec, waves, notices } = draft(context, &actor, request).await?;
     let tables = context.tables();
     tables.check_rollout(&actor, &spec)?;
@@ -60,7 +59,6 @@ pub(crate) async fn start(
     request: RolloutRequest,
     id: RequestId,
 ) -> Result<(JobId, LogIndex), ApiError> {
-    context.replica.confirm(PROPOSE_TIMEOUT).await?;
     if let Some((revision, applied)) = context.tables().stored_reply(id)? {
         return Ok((started_id(applied)?, revision));
     }

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::kinds::schedule::{now_ms, plan_run};
 use crate::runners::{MapFileCall, plan_call};
-use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_consensus::handle::ProposeRequest;
 use saltern_delivery::submit;
 use saltern_store::command::{AutomationCommand, Command};
 use saltern_wire::RequestId;
@@ -57,7 +57,6 @@ pub(crate) async fn run_now(
     request: RequestId,
 ) -> Result<ReactionRecord, ApiError> {
     let tables = context.tables();
-    context.replica.confirm(PROPOSE_TIMEOUT).await?;
     let not_found = || {
         let message = format!("no schedule is named {:?}; see `saltern schedule list`", id.0);
         ApiError::new(ApiErrorCode::NotFound, message)

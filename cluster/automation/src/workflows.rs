@@ -4,7 +4,7 @@
 use crate::context::{Blocked, Context};
 use crate::runners::{OrchestrateCall, plan_call};
 use roaring::RoaringBitmap;
-use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
+use saltern_consensus::handle::ProposeRequest;
 use saltern_store::Tables;
 use saltern_store::command::{AutomationCommand, Command, JobCommand, Reply};
 use saltern_wire::access::{Actor, Grant};
@@ -55,8 +55,6 @@ async fn start_once(
     request: RequestId,
     plan: impl FnOnce(&RunnerCall) -> Result<RunnerWork, ApiError>,
 ) -> Result<JobId, ApiError> {
-    context.replica.confirm(PROPOSE_TIMEOUT).await?;
-
     let applied = match context.tables().stored_reply(request)? {
         Some((_, applied)) => applied,
         None => {

@@ -100,7 +100,6 @@ pub async fn remove(
     id: BinaryId,
     request: RequestId,
 ) -> Result<(), ApiError> {
-    sources.confirm().await?;
     let earlier_attempt = sources
         .consensus()
         .tables()

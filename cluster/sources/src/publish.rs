@@ -10,6 +10,7 @@ use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_pubsub::panic;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
+use saltern_wire::RequestId;
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{PushResult, RemoveSources};
 use saltern_wire::api::{ApiError, ApiErrorCode};
@@ -121,7 +122,7 @@ impl Sources {
     }
 
     /// Removes all file sources of one kind, such as all git remotes, from an environment. If the
-    /// request names no kind, removes the entire environment.
+    /// request names no kind, removes the entire environment, once for each `request_id`.
     ///
     /// Fails with `Forbidden` unless `pusher` may force a push to the environment, and with
     /// `NotFound` if it does not exist. Also fails if the change conflicts with another or cannot
@@ -130,24 +131,32 @@ impl Sources {
         &self,
         pusher: &Pusher,
         request: RemoveSources,
+        request_id: Option<RequestId>,
     ) -> Result<PushResult, ApiError> {
         let RemoveSources { tree, environment, source } = request;
         let force = true;
         self.require_push_permission(pusher, tree, &environment, force).await?;
-        self.confirm().await?;
+
+        let removed = PushResult {
+            tree,
+            environment: environment.clone(),
+            commit: None,
+            changed: true,
+            warnings: Vec::new(),
+        };
+        if let Some(request_id) = request_id
+            && let Some((_, applied)) = self.consensus().tables().stored_reply(request_id)?
+        {
+            applied?;
+            return Ok(removed);
+        }
 
         let current =
             self.current(tree, &environment).ok_or_else(|| no_environment(tree, &environment))?;
         let actor = Some(pusher.actor.clone());
         let Some(kind) = source else {
-            self.files.remove(actor, tree, environment.clone(), current.version, None).await?;
-            return Ok(PushResult {
-                tree,
-                environment,
-                commit: None,
-                changed: true,
-                warnings: Vec::new(),
-            });
+            self.files.remove(actor, tree, environment, current.version, request_id).await?;
+            return Ok(removed);
         };
 
         // Removing one kind is a change that replaces its sources with none.

@@ -7,7 +7,7 @@
 //! ```
 
 use crate::reactor::rules;
-use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
+use saltern_consensus::handle::{Consensus, PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_members::bootstrap::grant::{create_token, issue, validate_join, validate_rejoin};
 use saltern_members::bootstrap::token;
@@ -312,14 +312,17 @@ async fn handle_request(
             Ok(OperatorResponse::Written(revision, None))
         }
         OperatorRequest::Orchestrate { call, request } => {
+            node.consensus.confirm(PROPOSE_TIMEOUT).await?;
             let jid = node.automations.start_orchestration(call, admin(), request).await?;
             Ok(OperatorResponse::Written(node.consensus.revision(), Some(jid)))
         }
         OperatorRequest::StartRollout { rollout, request } => {
+            node.consensus.confirm(PROPOSE_TIMEOUT).await?;
             let (id, revision) = node.automations.start_rollout(admin(), *rollout, request).await?;
             Ok(OperatorResponse::Written(revision, Some(id)))
         }
         OperatorRequest::Machines { work, request } => {
+            node.consensus.confirm(PROPOSE_TIMEOUT).await?;
             let jid = node.automations.start_machine_operation(admin(), *work, request).await?;
             Ok(OperatorResponse::Written(node.consensus.revision(), Some(jid)))
         }

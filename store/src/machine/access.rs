@@ -68,16 +68,16 @@ pub(super) fn apply(
             Ok(Reply::Token { expires })
         }
         AccessCommand::Revoke { id } => {
-            if !tx.index.access.contains_key(id) {
+            let Some(record) = tx.index.access.get(id).map(|row| row.record(*id)) else {
                 return Err(CommandError::NotFound(format!(
                     "token {id} not found; it may have expired or been revoked, see `saltern \
                      token list`"
                 ))
                 .into());
-            }
+            };
 
             revoke(tx, &[*id], &by)?;
-            Ok(Reply::Done)
+            Ok(Reply::Revoked(Box::new(record)))
         }
         AccessCommand::SetRules { rules } => login::set_rules(tx, rules, &by),
         AccessCommand::LogIn { owner, login: key } => login::log_in(tx, owner, key.as_ref()),

@@ -31,7 +31,7 @@ use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::{MinionId, Ordinal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The name under which a minion key's acceptance is recorded, in place of a user's name, if the
 /// `auto_accept` setting accepted it.
@@ -40,7 +40,7 @@ const AUTO_ACCEPT: &str = "auto_accept";
 /// Applies a command on minion keys. The reply lists the keys that changed.
 ///
 /// Fails if there are too many pending or denied keys, if an enrolment command is rejected, if ids
-/// differ only in case, or on a storage error.
+/// differ only in case, if a key to reject or delete has been replaced, or on a storage error.
 pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Reply, ApplyError> {
     let mut changed = Vec::new();
     match command {
@@ -60,11 +60,15 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Re
             }
         }
         KeyCommand::Reject { keys, by } => {
+            check_not_replaced(tx.index, keys)?;
             for (minion, fingerprint) in keys {
                 changed.extend(reject(tx, minion, fingerprint, by)?);
             }
         }
-        KeyCommand::Delete { keys, by: _ } => {
+        KeyCommand::Delete { keys, by: _, whole_minions } => {
+            if *whole_minions {
+                check_not_replaced(tx.index, keys)?;
+            }
             for (minion, fingerprint) in keys {
                 changed.extend(delete(tx, minion, fingerprint)?);
             }
@@ -136,6 +140,26 @@ pub(super) fn check_spellings<'a>(
             return Err(CommandError::Invalid(format!(
                 "cannot accept minion {minion}, because its id differs from {other} only in case; \
                  rename one of them, or delete its key"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `keys` lists the present key of each of its minions that has one. Otherwise that key
+/// has replaced a listed one since the selection, and would survive a revocation of its minion.
+pub(super) fn check_not_replaced(
+    index: &Index,
+    keys: &[(MinionId, Fingerprint)],
+) -> Result<(), CommandError> {
+    let listed: BTreeSet<_> = keys.iter().map(|(minion, key)| (minion, *key)).collect();
+    for (minion, _) in keys {
+        if let Some(present) = index.keys.get(minion)
+            && !listed.contains(&(minion, present.fingerprint()))
+        {
+            return Err(CommandError::Conflict(format!(
+                "nothing was changed, because minion {minion} has another key by now; check it \
+                 with `saltern key show {minion}`, and repeat the command"
             )));
         }
     }

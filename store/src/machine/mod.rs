@@ -315,6 +315,7 @@ fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applie
             | Reply::Joined { .. }
             | Reply::Runner(_)
             | Reply::Claimed(_)
+            | Reply::Revoked(_)
             | Reply::Token { .. },
         )
         | Err(_) => StoredResponse::Whole(applied.clone()),

@@ -5,7 +5,7 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::{Grant, Identity, TokenId};
+use saltern_wire::access::{Grant, Identity, TokenId, TokenRecord};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,21 @@ pub(crate) struct ApiTokenRow {
     /// The user for whom the token stands, or `None` for an ordinary token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) identity: Option<Identity>,
+}
+
+impl ApiTokenRow {
+    /// Returns the metadata of this token, whose id is `id`.
+    pub(crate) fn record(&self, id: TokenId) -> TokenRecord {
+        TokenRecord {
+            id,
+            name: self.name.clone(),
+            grant: self.grant.clone(),
+            created: self.created,
+            created_by: self.created_by.clone(),
+            expires: self.expires,
+            identity: self.identity.clone(),
+        }
+    }
 }
 
 impl Encoded for ApiTokenRow {

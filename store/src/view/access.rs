@@ -3,7 +3,6 @@
 use crate::command::{Command, CommandError};
 use crate::error::StoreError;
 use crate::machine::{access, login};
-use crate::table::access::ApiTokenRow;
 use crate::table::login::StoredLogin;
 use crate::table::timeline::{self, TimerKind};
 use crate::tables::Tables;
@@ -27,14 +26,13 @@ impl Tables {
     pub fn token(&self, id: TokenId) -> Option<StoredToken> {
         let live = self.live();
         let row = live.index.access.get(&id)?;
-        Some(StoredToken { public_key: row.public_key, record: token_record(id, row) })
+        Some(StoredToken { public_key: row.public_key, record: row.record(id) })
     }
 
     /// Returns all API tokens, sorted by name.
     pub fn tokens(&self) -> Vec<TokenRecord> {
         let live = self.live();
-        let mut all: Vec<_> =
-            live.index.access.iter().map(|(id, row)| token_record(*id, row)).collect();
+        let mut all: Vec<_> = live.index.access.iter().map(|(id, row)| row.record(*id)).collect();
         all.sort_by(|left, right| left.name.cmp(&right.name));
         all
     }
@@ -79,17 +77,5 @@ impl Tables {
         time: LogicalTime,
     ) -> Result<Result<(), CommandError>, StoreError> {
         self.read_checked(|live| access::authorize(&live.kv, &live.index, time, actor, command))
-    }
-}
-
-fn token_record(id: TokenId, row: &ApiTokenRow) -> TokenRecord {
-    TokenRecord {
-        id,
-        name: row.name.clone(),
-        grant: row.grant.clone(),
-        created: row.created,
-        created_by: row.created_by.clone(),
-        expires: row.expires,
-        identity: row.identity.clone(),
     }
 }

@@ -130,7 +130,9 @@ fn a_revocation_renews_only_the_key_for_publications() {
     assert!(replica.tables.all_sealed_secrets().unwrap().contains(&before.private));
 
     let keys = vec![(minion_id("web"), StockKey("web".into()).fingerprint())];
-    replica.run(Command::Key(KeyCommand::Delete { keys, by: "admin".into() })).unwrap();
+    replica
+        .run(Command::Key(KeyCommand::Delete { keys, by: "admin".into(), whole_minions: false }))
+        .unwrap();
     let after = replica.tables.gateway_key().unwrap().unwrap();
     assert!(after.epoch > before.epoch && after.session_epoch == before.session_epoch);
 }

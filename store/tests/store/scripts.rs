@@ -103,6 +103,7 @@ impl ScriptRunner {
             }
             Reply::Runner(outcome) => format!("{outcome:?}"),
             Reply::Joined { master } => format!("master {master}"),
+            Reply::Revoked(record) => format!("revoked {}", record.name),
             Reply::Token { expires } => {
                 format!("until +{}s", expires.since(self.start_time).as_secs())
             }
@@ -244,7 +245,7 @@ impl ScriptRunner {
                 Command::Key(match verb {
                     "accept" => KeyCommand::Accept { keys, by },
                     "reject" => KeyCommand::Reject { keys, by },
-                    _ => KeyCommand::Delete { keys, by },
+                    _ => KeyCommand::Delete { keys, by, whole_minions: false },
                 })
             }
             "facts" => {

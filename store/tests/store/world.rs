@@ -199,6 +199,7 @@ pub fn delete_key(name: &str) -> Command {
     Command::Key(KeyCommand::Delete {
         keys: vec![(minion_id(name), fingerprint(name))],
         by: "ops".into(),
+        whole_minions: false,
     })
 }
 

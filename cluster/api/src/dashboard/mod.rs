@@ -62,18 +62,20 @@ mod text;
 mod tokens;
 mod work;
 
-use crate::http::DeadlineState;
 use crate::http::authorise::{authorise, require_role};
 use crate::http::panic::isolate_request;
 use crate::http::request_context::enforce_deadline;
+use crate::http::{DeadlineState, HttpError};
 use crate::routes::{Api, event, job};
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use futures::future::BoxFuture;
 use html::Path;
 use layout::{Page, Tab};
 use maud::{Markup, html};
@@ -230,15 +232,26 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .layer(from_fn(add_security_headers))
 }
 
+/// Shows `error` as a page, for a `request` that was refused before it reached [`router`].
+pub fn error_page(api: &Api, request: Parts, error: HttpError) -> BoxFuture<'_, Response> {
+    Box::pin(async move {
+        let viewer = session::viewer_of(api, &request).await;
+        with_security_headers(replace_json_error(api, viewer.as_ref(), error.into_response()).await)
+    })
+}
+
 /// Serves `GET /` and `GET /ui` by redirecting to the home page.
 async fn redirect_to_home() -> Response {
     session::redirect(&Path::new("/ui/"))
 }
 
-/// Adds the security headers to a response, and forbids caching unless the handler allowed it.
+/// Applies [`with_security_headers`] to every response, as axum middleware.
 async fn add_security_headers(request: Request, next: Next) -> Response {
-    let mut response = next.run(request).await;
+    with_security_headers(next.run(request).await)
+}
 
+/// Adds the security headers to `response`, and forbids caching unless the handler allowed it.
+fn with_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in SECURITY_HEADERS {
         headers.insert(name, value);

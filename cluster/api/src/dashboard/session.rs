@@ -241,6 +241,17 @@ pub async fn require_session(
     response
 }
 
+/// Returns the user whose session `request` belongs to, or `None` if it has no active session. The
+/// CSRF checks are not made, so the result serves only to render a page.
+pub(super) async fn viewer_of(api: &Api, request: &Parts) -> Option<Viewer> {
+    let caller = request.extensions.get::<Caller>().copied();
+    let session = SESSION_COOKIE.read::<Session>(api, caller, &request.headers);
+    let session = session.filter(|session| session.is_active(api))?;
+
+    let operator = api.authenticator().identify(session.token.as_bytes()).await.ok()?;
+    Some(Viewer { name: operator.name, role: operator.role, form_key: session.form_key.clone() })
+}
+
 /// Ends a streaming response when the session that opened it ends.
 pub async fn end_with_session(
     State(api): State<Arc<Api>>,

@@ -314,7 +314,7 @@ impl Authenticator {
         let Some(replica) = &self.replica else { return Ok(()) };
         let is_known =
             || replica.tables().login(id).is_some() || replica.tables().token(id).is_some();
-        if is_known() || self.try_catch_up().await || is_known() {
+        if is_known() || self.catch_ups.wait(&**replica).await || is_known() {
             return Ok(());
         }
 
@@ -323,13 +323,6 @@ impl Authenticator {
              is new; try again, or use another master"
         );
         Err(HttpError::new(ApiErrorCode::NoQuorum, message))
-    }
-
-    /// Catches up with the committed log for a caller that is not authenticated yet. Returns
-    /// `false` if that fails.
-    pub(crate) async fn try_catch_up(&self) -> bool {
-        let Some(replica) = &self.replica else { return false };
-        self.catch_ups.wait(&**replica).await
     }
 
     /// Checks that an authenticated operator still has access, and returns it with its current role

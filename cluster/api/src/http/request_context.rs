@@ -67,6 +67,13 @@ pub fn current_request() -> Option<RequestContext> {
     ASKING.try_with(Clone::clone).ok()
 }
 
+/// The extension of a request for which this master has caught up with the majority.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CaughtUp {
+    /// The monotonic time at which the request arrived. The catch-up counts against its deadline.
+    pub(crate) arrived: Duration,
+}
+
 /// The state of the middleware that enforces request deadlines.
 #[derive(Clone)]
 pub struct DeadlineState {
@@ -99,9 +106,12 @@ pub(crate) async fn with_deadline<F: Future<Output = Response>>(
     let client = request.extensions().get::<Client>().cloned().unwrap_or(Client::Unknown);
 
     let is_read = request.method() == Method::GET;
-    let deadline = state.clock.monotonic() + timeout;
+    let now = state.clock.monotonic();
+    let caught_up = request.extensions().get::<CaughtUp>();
+    let deadline = caught_up.map_or(now, |caught_up| caught_up.arrived) + timeout;
+
     let work = ASKING.scope(RequestContext::new(client, deadline), handler(request));
-    match tokio::time::timeout(timeout + DEADLINE_GRACE, work).await {
+    match tokio::time::timeout(deadline.saturating_sub(now) + DEADLINE_GRACE, work).await {
         Ok(response) => response,
         Err(_) => {
             state.rejections.count_expired(Queue::Api);
@@ -131,7 +141,7 @@ pub fn timeout_error(timeout: Duration, is_read: bool) -> HttpError {
 
 /// Returns the timeout from the client's deadline header, capped at `REQUEST_TIMEOUT`, which is
 /// also the default. Fails if the header is not a positive number of milliseconds.
-fn requested_timeout(headers: &HeaderMap) -> Result<Duration, HttpError> {
+pub(crate) fn requested_timeout(headers: &HeaderMap) -> Result<Duration, HttpError> {
     let Some(value) = headers.get(DEADLINE_HEADER) else { return Ok(REQUEST_TIMEOUT) };
     let text = value.to_str().unwrap_or("(not text)");
     match text.parse::<u64>() {

@@ -5,7 +5,7 @@
 //! needs the permission to read all minions. Only admins may change, try or export a rule, because
 //! reaction files and the URLs of a definition may hold passwords.
 
-use super::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
+use super::extract::{ClientRequestId, Fresh};
 use super::{Api, ApiResult, patterns};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use axum::Extension;
@@ -111,9 +111,6 @@ pub async fn push(
     api.automations.check_schedules(&definitions)?;
     api.automations.check_returners(&definitions)?;
 
-    // The check and the difference must take the files and definitions that were just pushed at
-    // another master into account.
-    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
     let mut problems = api.pillar.reactions().check(&definitions).await;
     if !problems.is_empty() && !request.force {
         let message = format!(
@@ -240,7 +237,6 @@ pub async fn retry(
     JsonBody(request): JsonBody<RetryReactionRequest>,
 ) -> ApiResult<ReactionRecord> {
     let request_id = request_id.bind(&api, &operator, "automation.retry", &(&id, &request))?;
-    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
 
     let id = AutomationId(id);
     let retried = api.automations.retry(operator.actor(), &id, request.event, request_id);

@@ -239,9 +239,12 @@ pub async fn push(
 pub async fn remove(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
+    Extension(operator): Extension<Operator>,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<RemoveSources>,
 ) -> ApiResult<PushResult> {
-    Ok(api.answer(api.sources().remove(&pusher, request).await?))
+    let request_id = request_id.bind(&api, &operator, "files.remove", &request)?;
+    Ok(api.answer(api.sources().remove(&pusher, request, Some(request_id)).await?))
 }
 
 /// Handles `POST /v1/files/rollback`: makes an earlier revision current again, and holds the

@@ -2,7 +2,7 @@
 
 use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator};
-use crate::routes::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
@@ -112,7 +112,7 @@ pub async fn unfreeze(
     }))
 }
 
-/// Resolves `target` against the newest tables, and commits `action` for the matching minions.
+/// Resolves `target` and commits `action` for the matching minions.
 /// Returns their ordinals.
 async fn propose(
     api: &Api,
@@ -121,7 +121,6 @@ async fn propose(
     action: FreezeAction,
     request_id: RequestId,
 ) -> Result<RoaringBitmap, HttpError> {
-    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
     let actor = operator.actor();
     let (minions, unmatched) = api.jobs.resolve(Some(&actor), target).await?;
 

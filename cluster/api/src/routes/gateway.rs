@@ -4,7 +4,7 @@
 //! The private key is encrypted before it is proposed, and no response or message contains it. The
 //! routes also work on a master whose own gateway is off.
 
-use super::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
+use super::extract::{ClientRequestId, Fresh};
 use super::{Api, ApiResult, cluster, pillar};
 use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
@@ -56,7 +56,6 @@ pub async fn init(
     JsonBody(request): JsonBody<InitGateway>,
 ) -> ApiResult<GatewayKeyChange> {
     let request_id = request_id.bind(&api, &operator, "gateway.init", &request)?;
-    catch_up(&api).await?;
 
     let changed = request.replace || api.consensus.tables().gateway_key()?.is_none();
     if changed {
@@ -108,7 +107,6 @@ pub async fn import_key(
 
     // Bind the id to the public key, because a digest of the passphrase must not enter the log.
     let request_id = request_id.bind(&api, &operator, "gateway.key", &(&master_finger, replace))?;
-    catch_up(&api).await?;
 
     let current = api.consensus.tables().gateway_key()?.map(|key| key.public.salt_fingerprint());
     let changed = current.as_ref() != Some(&master_finger);
@@ -148,7 +146,6 @@ pub async fn import_minion_keys(
         stock_key(&key.public_key).map(|public| (key.minion, public, key.state))
     };
     let parsed: Vec<_> = compute(&api, move || keys.into_iter().map(parse).collect()).await?;
-    catch_up(&api).await?;
 
     // Propose only the keys that are news, so that a repeated import writes nothing.
     let tables = api.consensus.tables();
@@ -229,12 +226,6 @@ fn explain_skip(state: KeyState) -> KeyImportOutcome {
     KeyImportOutcome::Failed(advice.into())
 }
 
-/// Waits until this master has applied every committed write. Fails without a quorum.
-async fn catch_up(api: &Api) -> Result<(), HttpError> {
-    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
-    Ok(())
-}
-
 /// Runs `work`, which generates or parses RSA keys, on a blocking thread. It counts as a read, so
 /// that the number of such threads is bounded.
 async fn compute<T: Send + 'static>(
@@ -252,7 +243,7 @@ async fn store_key(
     replace: bool,
     request_id: RequestId,
 ) -> Result<(), HttpError> {
-    pillar::confirm_encryption_key(api).await?;
+    pillar::require_settled_encryption_key(api)?;
 
     let tables = api.consensus.tables();
     let command = set_key_command(tables, &api.credentials.ring, &*api.io.entropy, key, replace)

@@ -151,12 +151,7 @@ async fn authenticate(
 ) -> Result<(StoredWebhook, Bytes), HttpError> {
     let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| body_too_large())?;
 
-    // Another master may just have created or replaced the webhook.
-    let mut stored = find_authentic(api, name, &parts.headers, &body)?;
-    if stored.is_err() && api.authenticator.try_catch_up().await {
-        stored = find_authentic(api, name, &parts.headers, &body)?;
-    }
-
+    let stored = find_authentic(api, name, &parts.headers, &body)?;
     let sender = Operator { role: Role::Viewer, ..Operator::local_admin(name) };
     let admitted = if stored.is_ok() { Ok(sender) } else { Err(denied()) };
     let caller = parts.extensions.get::<Caller>().copied();

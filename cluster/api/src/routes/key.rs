@@ -1,8 +1,10 @@
 //! Routes for listing, accepting, rejecting and deleting minion keys.
 //!
 //! A command in the log always names exact pairs of minion id and fingerprint, never a pattern.
-//! This module resolves the operator's selection against the newest tables. If a key changes before
-//! the command is applied, the state machine skips it.
+//! This module resolves the operator's selection against current data. If another key has taken
+//! over a selected minion when the command is applied, the state machine refuses it.
+//!
+//! A selection of particular keys succeeds only if it has changed one.
 
 use super::filter::GlobFilter;
 use super::{Api, ApiResult, step_request_id};
@@ -22,6 +24,12 @@ use std::sync::Arc;
 /// The maximum number of minion keys in one Raft log entry. This keeps an entry below its size
 /// limit even with the longest minion ids.
 const KEYS_PER_ENTRY_MAX: usize = 1024;
+
+/// The step that records that a decision takes several log entries, before the first of them.
+const STEP_LONG_BEGUN: u32 = u32::MAX - 1;
+
+/// The step that records that all entries of such a decision have been committed.
+const STEP_LONG_FINISHED: u32 = u32::MAX;
 
 /// The minimum number of hex digits in a fingerprint prefix that selects a key, which is 32 bits.
 const FINGERPRINT_DIGITS_MIN: usize = 8;
@@ -49,12 +57,17 @@ impl Decision {
     }
 
     /// Builds the log command that applies this decision to `keys` on behalf of the operator named
-    /// `by`.
-    fn command(self, keys: Vec<(MinionId, Fingerprint)>, by: String) -> Command {
+    /// `by`. `whole_minions` is whether the operator has selected minions, and not single keys.
+    fn command(
+        self,
+        keys: Vec<(MinionId, Fingerprint)>,
+        by: String,
+        whole_minions: bool,
+    ) -> Command {
         Command::Key(match self {
             Self::Accept => KeyCommand::Accept { keys, by },
             Self::Reject => KeyCommand::Reject { keys, by },
-            Self::Delete => KeyCommand::Delete { keys, by },
+            Self::Delete => KeyCommand::Delete { keys, by, whole_minions },
         })
     }
 
@@ -140,68 +153,96 @@ async fn decide(
     };
     let request_id = request_id.bind(api, &operator, action, request)?;
 
-    let mut changed = Vec::new();
+    let tables = api.consensus.tables();
+    let stored_reply = |step| tables.stored_reply(step_request_id(request_id, step));
+    let commit = |keys: Vec<(MinionId, Fingerprint)>, step| {
+        let command = decision.command(keys, operator.name.clone(), !is_exact(&request.select));
+        let proposed = api.propose(&operator, command, step_request_id(request_id, step));
+        async move { changed_keys(proposed.await?.applied?) }
+    };
 
     // On a retry, first collect the results of the steps that the earlier attempt committed.
     // Resolving the selection again would give different keys by now.
+    let mut changed = Vec::new();
     let mut step = 0;
-    while let Some((_, applied)) =
-        api.consensus.tables().stored_reply(step_request_id(request_id, step))?
-    {
-        let keys = changed_keys(applied?)?;
-        let is_last_step = keys.len() < KEYS_PER_ENTRY_MAX;
-        changed.extend(keys);
+    while let Some((_, applied)) = stored_reply(step)? {
+        changed.extend(changed_keys(applied?)?);
         step += 1;
+    }
 
-        // A step that was not full was the last one, so the earlier attempt completed.
-        if is_last_step {
-            if changed.is_empty() {
-                // The earlier attempt found no key to change. Select again only for the error: if
-                // there is still no such key, the retry fails in the same way.
-                select(&all_keys(api.consensus.tables())?, decision, request)?;
-            }
+    let was_long = stored_reply(STEP_LONG_BEGUN)?.is_some();
+    let is_finished = if was_long { stored_reply(STEP_LONG_FINISHED)?.is_some() } else { step > 0 };
+    let mut contested = Vec::new();
+    let mut selection_error = None;
 
-            return Ok(api.answer(KeyChanges {
-                changed: changed.iter().map(view).collect(),
-                contested: Vec::new(),
-            }));
+    if !is_finished {
+        // Resolve the selection to exact keys. Contested minions have several keys and are skipped.
+        let mut selected = Vec::new();
+        match resolve_selection(&all_keys(tables)?, decision, request) {
+            Ok(resolved) => ResolvedSelection { keys: selected, contested } = resolved,
+            Err(error) if error.0.code == ApiErrorCode::Invalid => return Err(error),
+            Err(error) => selection_error = Some(error),
+        }
+
+        // There is an entry even if no key is selected, so that a retry changes nothing either. An
+        // earlier attempt may still be on its way into the log, and the first entry decides.
+        let entries = split_into_entries(&selected);
+        let is_long = was_long || entries.len() > 1;
+        if is_long {
+            commit(Vec::new(), STEP_LONG_BEGUN).await?;
+        }
+        for keys in entries {
+            changed.extend(commit(keys, step).await?);
+            step += 1;
+        }
+        if is_long {
+            commit(Vec::new(), STEP_LONG_FINISHED).await?;
         }
     }
 
-    // Resolve the selection to exact keys. Contested minions have several keys and are skipped.
-    let ResolvedSelection { keys: selected, contested } =
-        match resolve_selection(&all_keys(api.consensus.tables())?, decision, request) {
-            Ok(selected) => selected,
-            Err(error) if error.0.code == ApiErrorCode::Invalid => return Err(error),
-            Err(error) => {
-                // This master finds no key to change. But an earlier attempt with this request id,
-                // sent to a master that has since died, may still be on its way into the log.
-                // Propose an empty command under the same id, so that whichever is committed first
-                // determines the result.
-                let command = decision.command(Vec::new(), operator.name.clone());
-                let committed =
-                    api.propose(&operator, command, step_request_id(request_id, step)).await?;
-                changed.extend(changed_keys(committed.applied?)?);
-                if changed.is_empty() {
-                    return Err(error);
-                }
+    if changed.is_empty() {
+        if let Some(error) = selection_error {
+            return Err(error);
+        }
 
-                return Ok(api.answer(KeyChanges {
-                    changed: changed.iter().map(view).collect(),
-                    contested: Vec::new(),
-                }));
-            }
-        };
-
-    // Commit the decision, one chunk of keys in each log entry.
-    for keys in selected.chunks(KEYS_PER_ENTRY_MAX) {
-        let command = decision.command(keys.to_vec(), operator.name.clone());
-        let committed = api.propose(&operator, command, step_request_id(request_id, step)).await?;
-        changed.extend(changed_keys(committed.applied?)?);
-        step += 1;
+        // This is a retry, or another request was quicker. Select again only to learn the reason.
+        select(&all_keys(tables)?, decision, request)?;
+        if !matches!(request.select, KeySelection::All) {
+            return Err(nothing_changed_error());
+        }
     }
 
     Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested }))
+}
+
+/// Returns whether `selection` names one key, and not minions.
+fn is_exact(selection: &KeySelection) -> bool {
+    matches!(selection, KeySelection::Fingerprint(_) | KeySelection::Key { .. })
+}
+
+/// Splits `keys`, which are sorted by minion id, into the lists for at least one log entry. The
+/// keys of one minion stay together, because the state machine checks that none is missing.
+fn split_into_entries(keys: &[(MinionId, Fingerprint)]) -> Vec<Vec<(MinionId, Fingerprint)>> {
+    let mut entries = Vec::new();
+    let mut entry = Vec::new();
+    for of_minion in keys.chunk_by(|one, other| one.0 == other.0) {
+        if entry.len() + of_minion.len() > KEYS_PER_ENTRY_MAX {
+            entries.push(std::mem::take(&mut entry));
+        }
+        entry.extend_from_slice(of_minion);
+    }
+
+    entries.push(entry);
+    entries
+}
+
+/// Builds the error for a request that changed no key, although its selection matches one by now.
+fn nothing_changed_error() -> HttpError {
+    HttpError::new(
+        ApiErrorCode::NotFound,
+        "no key was changed, because the selection matched no eligible key when this request was \
+         decided; check `saltern key list`, and repeat the command with a new request id",
+    )
 }
 
 /// Extracts the changed minion keys from the state machine's reply. Any other kind of reply means
@@ -216,6 +257,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
         | Reply::Joined { .. }
         | Reply::Runner(_)
         | Reply::Claimed(_)
+        | Reply::Revoked(_)
         | Reply::Token { .. } => Err(HttpError::new(
             ApiErrorCode::Conflict,
             "this request id was already used for a different write; retry with a new request id",
@@ -272,8 +314,7 @@ fn resolve_selection(
     decision: Decision,
     request: &KeyDecision,
 ) -> Result<ResolvedSelection, HttpError> {
-    let is_exact =
-        matches!(request.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
+    let is_exact = is_exact(&request.select);
 
     // A key is marked as cloned when two machines have used it. Accepting it again clears the mark.
     // This requires a fingerprint, so that a script that accepts all pending keys cannot do it by
@@ -536,6 +577,20 @@ mod tests {
                 "{context}"
             );
         }
+    }
+
+    #[test]
+    fn the_keys_of_one_minion_stay_in_one_log_entry() {
+        let pair =
+            |id: &str, byte| (id.parse().expect("an id"), PublicKey([byte; 32]).fingerprint());
+        let mut keys: Vec<_> =
+            (1..KEYS_PER_ENTRY_MAX).map(|n| pair(&format!("db-{n}"), 1)).collect();
+        keys.extend([pair("web-1", 2), pair("web-1", 3)]);
+
+        let lengths: Vec<usize> = split_into_entries(&keys).iter().map(Vec::len).collect();
+
+        assert_eq!(lengths, [KEYS_PER_ENTRY_MAX - 1, 2]);
+        assert_eq!(split_into_entries(&[]), [Vec::new()]);
     }
 
     #[test]

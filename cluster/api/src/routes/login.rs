@@ -171,11 +171,6 @@ pub async fn log_in_with_password(
 /// Fails with `Forbidden` if no access rule matches, and with `Busy` if the user signs in too
 /// often. Also fails if the login cannot be committed.
 pub async fn log_in(api: &Api, identity: Identity) -> Result<NewLogin, HttpError> {
-    // The user's rule may just have been pushed to another master.
-    if api.consensus.tables().access_rules().grant_for(&identity).is_none() {
-        api.authenticator.try_catch_up().await;
-    }
-
     limit_sign_ins(api, identity.provider.as_str(), identity.token_id())?;
     let (secret, key) = new_secret(api);
     if !record_user(&api.consensus, &identity, Some(key), api.time_left()).await? {

@@ -3,8 +3,9 @@
 //! For each request, every axum layer clones all the layers inside it. So the steps share as few
 //! layers as possible, and the state of a layer is cheap to clone.
 
-use super::Api;
 use super::openapi::QueryParameters;
+use super::{Api, ErrorPage, writes};
+use crate::http::HttpError;
 use crate::http::authorise::{add_operator, require_role};
 use crate::http::cluster::require_own_ca;
 use crate::http::request_context::{DeadlineState, with_deadline};
@@ -26,17 +27,44 @@ pub(super) struct RouteGuard {
     pub(super) parameters: Option<QueryParameters>,
 }
 
-/// Refuses a request for a cluster with another CA than `own_ca`, and records the status and the
-/// duration of every request in the metrics.
-pub(super) async fn check_cluster_and_record(
-    State((api, own_ca)): State<(Arc<Api>, Fingerprint)>,
-    request: Request,
+/// The state of the layer that every request passes first.
+pub(super) struct Entrance {
+    pub(super) api: Arc<Api>,
+    /// The fingerprint of this cluster's CA.
+    pub(super) own_ca: Fingerprint,
+    /// The function that shows an error to a user of the web UI, if the router has one.
+    pub(super) error_page: Option<ErrorPage>,
+}
+
+impl Entrance {
+    /// Builds the response to a `request` that was refused before it reached its route.
+    async fn refuse(&self, request: Request, refusal: HttpError) -> Response {
+        match self.error_page {
+            Some(error_page) if request.uri().path().starts_with("/ui/") => {
+                error_page(&self.api, request.into_parts().0, refusal).await
+            }
+            Some(_) | None => refusal.into_response(),
+        }
+    }
+}
+
+/// Refuses a request for a cluster with another CA, and catches up with the majority for a request
+/// that writes. Records the status and the duration of every request in the metrics.
+pub(super) async fn enter(
+    State(entrance): State<Arc<Entrance>>,
+    mut request: Request,
     next: Next,
 ) -> Response {
+    let api = &entrance.api;
     let begun = api.io.clock.monotonic();
-    let response = match require_own_ca(own_ca, request.headers()) {
+    let admitted = match require_own_ca(entrance.own_ca, request.headers()) {
+        Ok(()) => writes::catch_up(api, &mut request).await,
+        Err(refusal) => Err(refusal),
+    };
+
+    let response = match admitted {
         Ok(()) => next.run(request).await,
-        Err(refusal) => refusal.into_response(),
+        Err(refusal) => entrance.refuse(request, refusal).await,
     };
     api.metrics.record_response(response.status(), api.io.clock.monotonic().saturating_sub(begun));
     response

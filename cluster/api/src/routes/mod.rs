@@ -3,9 +3,8 @@
 //! [`saltern_wire::api`].
 //!
 //! ```text
-//!   request ─▶ authentication, deadline ─▶ handler
-//!                                            ├─ read:  wait until fresh, read the tables ─▶ reply
-//!                                            └─ write: propose, wait until applied here ──▶ reply
+//!   read ──────────────▶ authentication, deadline ─▶ wait until fresh, read the tables ─▶ reply
+//!   write ─▶ catch up ─▶ authentication, deadline ─▶ propose, wait until applied here ──▶ reply
 //! ```
 //!
 //! Every response carries a revision, which is the index of a log entry. The handlers keep these
@@ -15,8 +14,8 @@
 //!   its next request therefore never reads older data.
 //! - A list shows the state at exactly its revision, so the events after that revision are all that
 //!   a client needs to keep the list current.
-//! - A selection, such as a pattern of minion keys, is resolved to exact names against the local
-//!   tables before anything is proposed.
+//! - A write is decided on current data (`writes.rs`). A selection, such as a pattern of minion
+//!   keys, is resolved to exact names before anything is proposed.
 //! - A write that is retried with the same request id gets the result of the first attempt. The id
 //!   is first bound to the caller and the request (see [`extract::ClientRequestId`]).
 //!
@@ -79,6 +78,7 @@ mod table;
 pub mod token;
 mod warnings;
 pub mod webhook;
+mod writes;
 
 pub use table::openapi_document;
 
@@ -89,10 +89,13 @@ use crate::http::users::LocalUsers;
 use crate::http::{Authenticator, HttpError, Operator};
 use crate::reports::DrillReports;
 use axum::Router;
+use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
+use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
+use futures::future::BoxFuture;
 use metrics::Metrics;
-use middleware::{RouteGuard, check_cluster_and_record, guard_route};
+use middleware::{Entrance, RouteGuard, enter, guard_route};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
@@ -529,9 +532,20 @@ pub struct ZmtpProxy {
     pub violations: Arc<Violations>,
 }
 
+/// A function that shows an error as a page, for the request with these [`Parts`].
+pub type ErrorPage = for<'a> fn(&'a Api, Parts, HttpError) -> BoxFuture<'a, Response>;
+
+/// The parts of the web UI that the router needs.
+pub struct Pages {
+    /// The function that builds the routes.
+    pub routes: fn(&Arc<Api>, DeadlineState) -> Router<Arc<Api>>,
+    /// The function that shows why a request was refused before it reached those routes.
+    pub error_page: ErrorPage,
+}
+
 /// Builds the router for the entire API, with authentication, a role check and a deadline on each
-/// route that needs them. `pages` builds the routes of the web UI.
-pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<Api>>) -> Router {
+/// route that needs them. With `pages`, it includes the web UI.
+pub fn router(api: Arc<Api>, pages: Option<Pages>) -> Router {
     let deadlines = DeadlineState {
         clock: Arc::clone(&api.io.clock),
         rejections: Arc::clone(api.rejections()),
@@ -552,6 +566,12 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
         router = router.route(route.path, handler);
     }
 
+    let entrance = Entrance {
+        api: Arc::clone(&api),
+        own_ca: api.credentials.ca_fingerprint(),
+        error_page: pages.as_ref().map(|pages| pages.error_page),
+    };
+
     // Monitoring systems and the senders of webhooks may add query parameters of their own.
     let guard = |handler, role| guard(handler, role, /* has_deadline */ true, None);
     router
@@ -562,14 +582,11 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
         .route("/hook/{name}/", guard(post(hook::receive), None))
         .route("/hook/{name}/{*path}", guard(post(hook::receive), None))
         .merge(git::router(&api))
-        .merge(pages(&api, deadlines))
+        .merge(pages.map_or_else(Router::new, |pages| (pages.routes)(&api, deadlines)))
         .route("/livez", get(health::livez))
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
-        .layer(from_fn_with_state(
-            (Arc::clone(&api), api.credentials.ca_fingerprint()),
-            check_cluster_and_record,
-        ))
+        .layer(from_fn_with_state(Arc::new(entrance), enter))
         .with_state(api)
 }
 

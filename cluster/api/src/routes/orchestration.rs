@@ -169,7 +169,7 @@ pub async fn kill(
 ) -> ApiResult<OrchestrationSummary> {
     let jid: JobId = jid.parse()?;
     let request_id = request_id.bind(&api, &operator, "orchestration.kill", &jid)?;
-    require_known(&api, jid, &operator).await?;
+    require_known(&api, jid, &operator)?;
 
     api.automations.kill_workflow(jid, operator.actor(), request_id, api.time_left()).await?;
     Ok(api.answer(find(api.consensus.tables(), jid, &operator)?))
@@ -185,7 +185,7 @@ async fn set_paused(
 ) -> ApiResult<OrchestrationSummary> {
     let action = if paused { "orchestration.pause" } else { "orchestration.resume" };
     let request_id = request_id.bind(api, operator, action, &jid)?;
-    require_known(api, jid, operator).await?;
+    require_known(api, jid, operator)?;
 
     let command = Command::Job(JobCommand::Pause { jid, paused, by: operator.name.clone() });
     api.propose(operator, command, request_id).await?.applied?;
@@ -194,11 +194,7 @@ async fn set_paused(
 
 /// Checks that `jid` is an orchestration that `operator` may read. The commands that pause and kill
 /// would also accept the id of a job.
-async fn require_known(api: &Api, jid: JobId, operator: &Operator) -> Result<(), HttpError> {
-    // The orchestration may have been started a moment ago, through another master.
-    if api.consensus.tables().orchestration_summary(jid)?.is_none() {
-        api.consensus.confirm(api.time_left() / 2).await?;
-    }
+fn require_known(api: &Api, jid: JobId, operator: &Operator) -> Result<(), HttpError> {
     find(api.consensus.tables(), jid, operator).map(drop)
 }
 

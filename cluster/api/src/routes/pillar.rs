@@ -3,7 +3,7 @@
 
 use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
-use crate::routes::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_consensus::pki::secrets::DataKeys;
@@ -105,10 +105,7 @@ pub async fn set_secret(
         request_id.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
 
     // Encrypt (seal) the value before it enters the log.
-    let sealed = match &value {
-        Some(value) => Some(seal(&api, value).await?),
-        None => None,
-    };
+    let sealed = value.as_ref().map(|value| seal(&api, value)).transpose()?;
     let command = PillarCommand::SetSecret { name: name.clone(), value: sealed, readers };
     let committed = api.propose(&operator, Command::Pillar(command), request_id).await?;
     committed.applied?;
@@ -164,26 +161,20 @@ pub async fn delete_secret(
     Ok(api.answer(secret))
 }
 
-/// Validates and encrypts the value of a pillar secret, after a majority has confirmed that this
-/// master's encryption keys are current.
+/// Validates and encrypts the value of a pillar secret.
 ///
-/// Fails if the value is invalid, if there is no quorum, or if the keys are unavailable or being
-/// rotated.
-pub(super) async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
+/// Fails if the value is invalid, or if the keys are unavailable or being rotated.
+pub(super) fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
-    confirm_encryption_key(api).await?;
+    require_settled_encryption_key(api)?;
 
     let keys = DataKeys::load(api.consensus.tables(), &api.credentials.ring)
         .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
     Ok(keys.seal(value, &*api.io.entropy))
 }
 
-/// Has a majority confirm that this master's cluster encryption key is current.
-///
-/// Fails if there is no quorum, or if the key is being rotated.
-pub(super) async fn confirm_encryption_key(api: &Api) -> Result<(), HttpError> {
-    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
-
+/// Fails if the cluster encryption key is being rotated.
+pub(super) fn require_settled_encryption_key(api: &Api) -> Result<(), HttpError> {
     // Do not encrypt during a rotation, because a master that was just removed still has the
     // current state secret.
     let state_secret = api.consensus.tables().secret_epochs()?;

@@ -56,8 +56,11 @@ pub async fn call(
         return Ok(api.answer(response));
     }
 
-    // A retry must not plan again, because the keys that the call selects may have changed.
+    // The router could not tell that this request writes.
     operator.require_role(Role::Operator)?;
+    api.consensus.catch_up_for_write(api.time_left()).await?;
+
+    // A retry must not plan again, because the keys that the call selects may have changed.
     let request_id = request_id.bind(&api, &operator, "runner.call", &call)?;
     let stored_reply = api.consensus.tables().stored_reply(request_id)?;
     let is_repeated = stored_reply.is_some();

@@ -6,7 +6,7 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::State;
 use saltern_store::Tables;
-use saltern_store::command::{AccessCommand, Command};
+use saltern_store::command::{AccessCommand, Command, CommandError, Reply};
 use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
 use saltern_wire::api::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::io::draw;
@@ -132,10 +132,19 @@ pub async fn revoke(
     request_id: ClientRequestId,
 ) -> ApiResult<TokenRecord> {
     let request_id = request_id.bind(&api, &operator, "token.revoke", &id_or_name)?;
-    let record = find(api.consensus.tables(), &id_or_name)?;
-    api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), request_id)
-        .await?
-        .applied?;
+
+    // A retry no longer finds the token, or finds a new one of the same name.
+    let applied = match api.consensus.tables().stored_reply(request_id)? {
+        Some((_, applied)) => applied,
+        None => {
+            let id = find(api.consensus.tables(), &id_or_name)?.id;
+            let command = Command::Access(AccessCommand::Revoke { id });
+            api.propose(&operator, command, request_id).await?.applied
+        }
+    };
+    let Reply::Revoked(record) = applied? else {
+        return Err(CommandError::RequestIdReused.into());
+    };
 
     tracing::info!(
         token = %record.id,
@@ -143,7 +152,7 @@ pub async fn revoke(
         operator = operator.name,
         "API token revoked"
     );
-    Ok(api.answer(record))
+    Ok(api.answer(*record))
 }
 
 /// Returns the token with the given id or name, or fails with `NotFound`.

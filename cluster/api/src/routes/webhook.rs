@@ -40,7 +40,7 @@ pub async fn create(
     let arguments = (&name, kind, &tag_prefix, replace);
     let request_id = request_id.bind(&api, &operator, "webhook.create", &arguments)?;
 
-    let sealed = pillar::seal(&api, &secret).await?;
+    let sealed = pillar::seal(&api, &secret)?;
     let command =
         WebhookCommand::Create { name: name.clone(), kind, tag_prefix, secret: sealed, replace };
     api.propose(&operator, Command::Webhook(command), request_id).await?.applied?;

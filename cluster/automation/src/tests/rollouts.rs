@@ -592,7 +592,7 @@ async fn a_running_minion_whose_key_is_deleted_counts_as_failed() {
     let run = fleet.start(json!({ "waves": ["100%"] })).await;
     run.accept(1);
 
-    let delete = |keys| KeyCommand::Delete { keys, by: "ann".into() };
+    let delete = |keys| KeyCommand::Delete { keys, by: "ann".into(), whole_minions: true };
     fleet.world.replica.decide(delete, &web(1), &key_of(1)).unwrap();
 
     assert_eq!((run.reason(), run.states()[0]), (StopReason::Budget, Lost));

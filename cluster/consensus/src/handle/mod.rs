@@ -21,6 +21,7 @@
 //! revocation of a key.
 
 mod attempts;
+mod catch_up;
 mod confirm;
 mod denials;
 mod disk_space;
@@ -41,7 +42,7 @@ use crate::pki::keyring::Keyring;
 use crate::pki::signer::Signer;
 use crate::quarantine::PeerQuarantines;
 use crate::raft::{Group, GroupError, LeaderSummary};
-use crate::space::{DiskSpace, SpaceLevel, SpaceMonitor};
+use crate::space::{DiskSpace, SpaceMonitor};
 use attempts::ProposalAttempts;
 use confirm::Confirmations;
 use denials::DenialRateLimits;
@@ -286,12 +287,7 @@ impl Consensus {
         let proposal =
             Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
 
-        // With an exhausted disk, this master accepts no log entries and would never apply this
-        // one. The caller may succeed on another master.
-        if self.space().level() == SpaceLevel::Exhausted {
-            self.space().count_refusal();
-            return Err(ProposeError::NoDiskSpace(Box::new(self.space().disk_space())));
-        }
+        self.require_room_for_entries()?;
 
         let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
         let deadline = self.0.clock.monotonic() + timeout;

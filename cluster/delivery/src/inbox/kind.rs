@@ -172,6 +172,7 @@ impl BatchKind for Deliveries {
             | Reply::Joined { .. }
             | Reply::Runner(_)
             | Reply::Claimed(_)
+            | Reply::Revoked(_)
             | Reply::Token { .. } => {
                 return None;
             }

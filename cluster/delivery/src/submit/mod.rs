@@ -189,6 +189,20 @@ impl Jobs {
         user: &str,
         request: RequestId,
     ) -> Result<(SubmittedJob, LogIndex), ApiError> {
+        // Catch up with the majority, so that the target includes every key that any master
+        // accepted before this call.
+        let quorum = self.replica.quorum();
+        let without_contact = Duration::from_millis(quorum.stale_ms.unwrap_or(0));
+
+        // Without contact, an election may be in progress. The longer contact has been lost, the
+        // less it is worth waiting.
+        let confirm_timeout = if quorum.contact {
+            CONFIRM_TIMEOUT
+        } else {
+            CONFIRM_TIMEOUT.saturating_sub(without_contact).max(CONFIRM_TIMEOUT_MIN)
+        };
+        self.replica.confirm(confirm_timeout).await.map_err(propose_error_to_api)?;
+
         self.submit_for(
             Submitter { actor: None, trace: None, user, explicit_targets: None },
             submit,
@@ -201,8 +215,8 @@ impl Jobs {
     /// Submits a job on behalf of `actor`, as a part of `trace`. Returns the job and the log index
     /// at which it was opened.
     ///
-    /// `timeout` is the time that the client waits. A retry with the same `request` id returns the
-    /// first job.
+    /// The caller has caught up with the majority, as the API does for every write. `timeout` is
+    /// the time that the client waits. A retry with the same `request` id returns the first job.
     ///
     /// Fails with `Invalid` for a malformed or oversized job, `NoMatch` if no minion matches, and
     /// `Forbidden` if `actor` lacks permission. Nothing was written after `NoQuorum` or `Busy`.
@@ -235,20 +249,6 @@ impl Jobs {
     ) -> Result<(SubmittedJob, LogIndex), ApiError> {
         check(&submit, submitter.user)?;
         let call = invocation(&submit)?;
-
-        // Catch up with the majority, so that the target includes every key that any master
-        // accepted before this call.
-        let quorum = self.replica.quorum();
-        let without_contact = Duration::from_millis(quorum.stale_ms.unwrap_or(0));
-
-        // Without contact, an election may be in progress. The longer contact has been lost, the
-        // less it is worth waiting.
-        let confirm_timeout = if quorum.contact {
-            CONFIRM_TIMEOUT
-        } else {
-            CONFIRM_TIMEOUT.saturating_sub(without_contact).max(CONFIRM_TIMEOUT_MIN)
-        };
-        self.replica.confirm(confirm_timeout.min(timeout)).await.map_err(propose_error_to_api)?;
 
         // A retried request returns the job that it opened the first time.
         if let Some(first) = self.find_earlier_submission(request)? {
@@ -460,6 +460,7 @@ impl Jobs {
                 | Reply::Joined { .. }
                 | Reply::Runner(_)
                 | Reply::Claimed(_)
+                | Reply::Revoked(_)
                 | Reply::Token { .. },
             )
             | Err(_) => None,
@@ -527,6 +528,7 @@ impl Jobs {
                 | Reply::Joined { .. }
                 | Reply::Runner(_)
                 | Reply::Claimed(_)
+                | Reply::Revoked(_)
                 | Reply::Token { .. },
             ) => {
                 let message = format!(

@@ -246,7 +246,7 @@ mod tests {
 
         // Delete the planned minion's key, and accept it again.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let delete = |keys| KeyCommand::Delete { keys, by: "root".into() };
+        let delete = |keys| KeyCommand::Delete { keys, by: "root".into(), whole_minions: true };
         consensus.decide(delete, &web, &web_key).expect("deleted");
         consensus.enrol(&web, &web_key);
 

@@ -9,7 +9,7 @@ use saltern_wire::api::files::RemoveSources;
 async fn remove(fixture: &Fixture, kind: SourceKind) -> PushResult {
     let environment = Environment::base();
     let request = RemoveSources { tree: fixture.tree, environment, source: Some(kind) };
-    fixture.sources.remove(&pusher_with(Grant::admin()), request).await.unwrap()
+    fixture.sources.remove(&pusher_with(Grant::admin()), request, None).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

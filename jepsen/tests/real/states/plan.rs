@@ -352,6 +352,7 @@ impl PlanScenario {
         self.check_output("saltern drift 'minion-[12]' owing", 1, &shown)?;
         self.check_web_page("drift", "owed since an earlier run changed")?;
 
+        self.check_output("saltern dismiss minion-2 --owed misspelt", 2, &[])?;
         self.check_output("saltern dismiss minion-2 --owed restart", 0, &["/owing.conf"])?;
         let plan = self.plan("'minion-[12]' owing", 0, &["1 with changes, 1 unchanged"])?;
         self.run(&format!("saltern apply {plan}"))?;

@@ -2,6 +2,7 @@
 //! `saltern drift` report. It runs one job, and changes nothing else on the hosts.
 
 use super::run::{self, RunArguments};
+use super::tally::Tally;
 use super::target::TargetOptions;
 use super::{CliError, Session};
 use serde_json::json;
@@ -15,7 +16,8 @@ Examples:
   saltern dismiss web-1 --owed nginx
   saltern dismiss 'web-*' --leftover /etc/cron.d/backup --leftover telnet
 
-The exit codes are those of `saltern run`."
+The command exits with 2 if no minion has anything that matches. The other exit codes are those of
+`saltern run`."
 )]
 pub struct DismissArguments {
     /// The minions to target: a glob of minion ids, unless a target option selects another kind of
@@ -44,5 +46,13 @@ pub async fn run(arguments: DismissArguments, session: &mut Session) -> Result<u
         ("state.dismiss_owed", format!("states={}", json!(owed)))
     };
 
-    run::run(RunArguments::of_call(expression, target, function, argument)?, session).await
+    let mut arguments = RunArguments::of_call(expression, target, function, argument)?;
+    arguments.no_match = Some(nothing_dismissed);
+    run::run(arguments, session).await
+}
+
+/// Returns the message for a job in which no minion has dismissed anything.
+fn nothing_dismissed(tally: &Tally) -> Option<&'static str> {
+    let is_empty = tally.returns().values().all(|view| view.value["dismissed"] == json!([]));
+    is_empty.then_some("nothing was dismissed, because nothing matches; see `saltern plan`")
 }

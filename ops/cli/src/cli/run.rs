@@ -116,6 +116,9 @@ pub struct RunArguments {
     show_jid: bool,
     #[command(flatten)]
     states: Highstate,
+    /// The function that returns a message if a successful job found nothing to act on
+    #[arg(skip)]
+    pub(super) no_match: Option<fn(&Tally) -> Option<&'static str>>,
 }
 
 impl RunArguments {
@@ -305,10 +308,18 @@ async fn wait_and_report(
     // Print the results so far even if the final lookup fails, and return its error afterwards.
     let fetch_error = fetch_remaining_outcomes(arguments, &mut tally, session).await?;
     print_final_report(arguments, &tally, session)?;
-    match fetch_error {
-        Some(error) => Err(error),
-        None => Ok(tally.exit_code()),
+    if let Some(error) = fetch_error {
+        return Err(error);
     }
+
+    let code = tally.exit_code();
+    if code == 0
+        && let Some(message) = arguments.no_match.and_then(|no_match| no_match(&tally))
+    {
+        session.screen.error(message)?;
+        return Ok(EXIT_NO_MATCH);
+    }
+    Ok(code)
 }
 
 /// Follows the job's events and prints each new return. Returns the reason why the wait ended.

@@ -216,6 +216,11 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         None
     };
 
+    // A change must not miss a key that this master has not heard of yet.
+    if action.is_some() {
+        session.client.set_consistent(true);
+    }
+
     let keys: Vec<KeyView> = {
         let response = session.client.get("/v1/keys", "").await?;
         session.unwrap_response(response)?
@@ -396,6 +401,17 @@ async fn change_keys(
                         let message = format!("Key for minion {minion} {}.", action.past_tense());
                         arguments.common.print_message(&message, session)?;
                     }
+                }
+
+                // Only a key that was displaced since the listing has become denied.
+                let is_denied = |key: &KeyView| key.state == KeyState::Denied;
+                if !is_denied(key) && changes.changed.iter().any(is_denied) {
+                    let id = &key.minion;
+                    session.screen.error(&format!(
+                        "another key was accepted for {id} in the meantime, and remains; check it \
+                         with `saltern key show {id}`"
+                    ))?;
+                    code = 1;
                 }
                 decided.extend(changes.changed.into_iter().map(|key| key.minion));
             }

@@ -155,13 +155,16 @@ pub(super) fn run(
         RunnerWork::Keys { change: KeyChange::Accept, keys } => {
             key::check_spellings(tx.index, keys.iter().map(|(minion, _)| minion))?;
         }
+        RunnerWork::Keys { change: KeyChange::Reject | KeyChange::Delete, keys } => {
+            key::check_not_replaced(tx.index, keys)?;
+        }
         RunnerWork::SendEvent { tag, data } => {
             check_custom_tag(tag).map_err(|error| CommandError::Invalid(error.to_string()))?;
             event::check(tag, data)?;
         }
         RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
         RunnerWork::Machines(request) => cloud::start(tx, &started, grant, request)?,
-        RunnerWork::Keys { .. } | RunnerWork::Start => {}
+        RunnerWork::Start => {}
     }
 
     send(tx, &started, tag_of(&started, "new"), event_data(&started).into());
@@ -377,7 +380,7 @@ fn change_keys(
     let (command, list) = match change {
         KeyChange::Accept => (KeyCommand::Accept { keys, by }, Some("minions")),
         KeyChange::Reject => (KeyCommand::Reject { keys, by }, Some("minions_rejected")),
-        KeyChange::Delete => (KeyCommand::Delete { keys, by }, None),
+        KeyChange::Delete => (KeyCommand::Delete { keys, by, whole_minions: true }, None),
     };
 
     let mut lists = Map::new();

@@ -121,7 +121,7 @@ async fn late_and_deleted_minions_are_not_offered_their_queued_jobs() {
     let long_job = cluster.submit(0, "gone", DAY_MS).await;
     tokio::time::sleep(MINUTE).await;
     let consensus = &cluster.masters[0].consensus;
-    let delete = |keys| KeyCommand::Delete { keys, by: "root".into() };
+    let delete = |keys| KeyCommand::Delete { keys, by: "root".into(), whole_minions: true };
     consensus.decide(delete, &id("gone"), &key_of("gone")).expect("it is there");
     let ordinal_of =
         |name: &str| cluster.masters[0].consensus.replica().tables().ordinal_of(&id(name));

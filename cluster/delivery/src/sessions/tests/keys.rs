@@ -15,7 +15,7 @@ fn reject(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyComman
 }
 
 fn delete(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyCommand {
-    KeyCommand::Delete { keys, by: "root".into() }
+    KeyCommand::Delete { keys, by: "root".into(), whole_minions: true }
 }
 
 /// Checks that a minion with a pending key is admitted on its open session as soon as any master

@@ -112,7 +112,11 @@ async fn every_missing_return_has_a_reason() {
     let jid = cluster.submit(0, "*", ttl_ms).await;
     running.wait_for_offer().await;
     running.call(Call::Accept(vec![jid])).await.1.expect("accepted");
-    let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
+    let delete = |keys| saltern_store::command::KeyCommand::Delete {
+        keys,
+        by: "root".into(),
+        whole_minions: true,
+    };
     cluster.masters[0]
         .consensus
         .decide(delete, &id("revoked"), &key_of("revoked"))

@@ -100,7 +100,11 @@ async fn revoking_a_key_also_ends_its_standby_session() {
     let (_primary, _) = cluster.join(0, "web-1").await;
     let mut standby = cluster.open_standby(1, "web-1", 1).await;
     standby.key_status().await;
-    let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
+    let delete = |keys| saltern_store::command::KeyCommand::Delete {
+        keys,
+        by: "root".into(),
+        whole_minions: true,
+    };
     cluster.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     assert!(standby.wait_for_bye().await.contains("deleted"));
     eventually("it is gone", || {

@@ -23,6 +23,8 @@ pub(super) async fn roll_back(
     yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
+    // The operator must be shown the revision that the masters would restore.
+    session.client.set_consistent(true);
     let tree = which.tree();
     let log: Vec<FileRevision> = get_files_resource("log", &which.query(&[]), session).await?;
     let restored = History { tree, environment: &which.environment, revisions: &log }

@@ -280,6 +280,7 @@ async fn confirm_and_send(
     session: &mut Session,
 ) -> Result<(), CliError> {
     if !selection.yes {
+        session.client.set_consistent(true);
         let response = session.client.get(&path(selection.id), "").await?;
         let view: RolloutView = session.unwrap_response(response)?;
         session.screen.note(&pages::headline(&view.summary))?;
