@@ -7,6 +7,7 @@
 
 mod tidy {
     mod formats;
+    mod locks;
     pub mod manifest;
     mod paths;
     pub mod source;

@@ -7,7 +7,9 @@
 use crate::fleet::{StockFleet, salt};
 use crate::shell::check_command_output;
 use saltern_jepsen::real::RealClusterOptions;
+use saltern_jepsen::real::faults::FaultControl;
 use saltern_lab::stock::Release;
+use serde_json::json;
 
 const ATTACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stock/hostile/attacks.py");
 
@@ -38,5 +40,25 @@ async fn attacks_are_refused_and_counted_and_stop_nothing() -> anyhow::Result<()
     check_command_output(ATTACKS, &output, 0, &["... ok"])?;
 
     assert_eq!(fleet.call("minion-1", "test.ping")?, true);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_in_the_gateway_ends_only_its_connection() -> anyhow::Result<()> {
+    let mut fleet = StockFleet::start(1).await?;
+    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+    fleet.shell.retry("salt web test.ping")?;
+    let master = &fleet.real.cluster.fleet.masters[0];
+
+    FaultControl::of(&master.dir).arm("gateway.request.before=panic")?;
+    let jid = fleet.submit("web", "test.ping", &[]).await?;
+
+    // The minion gets no reply, so it repeats its request on a new connection.
+    assert_eq!(fleet.wait_for_return(jid).await?.value, true);
+    let socket = master.socket();
+    let metrics = format!("curl -sS --noproxy '*' --unix-socket {socket:?} http://master/metrics");
+    fleet.shell.check_output(&metrics, 0, &["saltern_panics_total{scope=\"gateway\"} 1\n"])?;
+    let log = master.process.as_ref().map(|process| process.read_log()).unwrap_or_default();
+    assert!(log.lines().any(|line| line.contains("a panic has ended") && line.contains("web")));
     Ok(())
 }

@@ -286,6 +286,18 @@ groups:
             event watch --tag 'saltern/notice/*'` on this master, or search its log for the reason.
           runbook: ops/docs/runbook/suspicious-minion.md
 
+      - alert: SalternPanics
+        expr: sum by (job, instance, scope) (increase(saltern_panics_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the master has survived a panic ({{ $labels.scope }})"
+          description: >-
+            A bug has ended a minion's connection or an API request, and the master continues.
+            Search this master's log for `a panic has ended`, which names the minion or the route,
+            and report the bug.
+          runbook: ops/docs/runbook/master-died.md
+
       - alert: SalternMinionCloned
         expr: max by (job) (saltern_minions_cloned) > 0
         for: 1m

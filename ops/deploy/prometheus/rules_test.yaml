@@ -306,6 +306,28 @@ tests:
                 `saltern key reject`.
               runbook: ops/docs/runbook/suspicious-minion.md
 
+  - name: one request panics, and an hour later the alert has ended
+    interval: 1m
+    input_series:
+      - series: 'saltern_panics_total{job="saltern", instance="m1", scope="request"}'
+        values: '0x5 1x70'
+      - series: 'saltern_panics_total{job="saltern", instance="m1", scope="session"}'
+        values: '0x76'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SalternPanics
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1, scope: request }
+            exp_annotations:
+              summary: "m1: the master has survived a panic (request)"
+              description: >-
+                A bug has ended a minion's connection or an API request, and the master continues.
+                Search this master's log for `a panic has ended`, which names the minion or the
+                route, and report the bug.
+              runbook: ops/docs/runbook/master-died.md
+      - eval_time: 70m
+        alertname: SalternPanics
+
   - name: a master that fails its requests
     interval: 1m
     input_series:

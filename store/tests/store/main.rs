@@ -35,6 +35,7 @@ mod marks;
 mod minion_events;
 mod orchestrations;
 mod properties;
+mod replaced_keys;
 mod requests;
 mod retention;
 mod rollouts;

@@ -7,5 +7,6 @@ mod join_port;
 mod keys;
 mod local_users;
 pub mod misbehaving_minions;
+mod panics;
 pub mod permissions;
 mod stolen_disk;

@@ -2,6 +2,7 @@
 
 pub mod backup_steps;
 pub mod fixture_keys;
+pub mod http;
 pub mod machine;
 pub mod mariadb;
 pub mod minion_builds;

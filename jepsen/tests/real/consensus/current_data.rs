@@ -1,0 +1,231 @@
+//! Tests that every write is decided on current data, at whichever master it arrives.
+
+use crate::support::http::{HttpResponse, request};
+use crate::support::shell::{Shell, check_command_output};
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::faults::FAULTS;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
+use saltern_wire::Value;
+use serde_json::json;
+
+/// The routes that work without a quorum, although their method may write.
+const LOCAL_ROUTES: [&str; 10] = [
+    "POST /v1/master/stop",
+    "POST /v1/moves",
+    "POST /v1/drill",
+    "POST /v1/drills/{name}",
+    "POST /v1/reactor/try",
+    "POST /v1/login/device",
+    "POST /v1/runners",
+    "POST /git/update",
+    "POST /ui/login",
+    "POST /ui/logout",
+];
+
+/// Routes that write and are not in the OpenAPI document: one of each kind.
+const OTHER_ROUTES: [&str; 6] = [
+    "POST /hook/{name}",
+    "POST /git/files/git-receive-pack",
+    "POST /ui/keys/decide",
+    "POST /ui/tokens/{id}/revoke",
+    "POST /ui/login/password",
+    "GET /ui/login/oidc/callback",
+];
+
+/// Sends a write to `master` with the request id that consists of the hexadecimal `digit`.
+fn write(
+    test_cluster: &RealCluster,
+    master: usize,
+    digit: &str,
+    route: &str,
+    body: &Value,
+) -> anyhow::Result<HttpResponse> {
+    let header = format!("saltern-request: {}", digit.repeat(32));
+    request(test_cluster, master, route, &[&header], &body.to_string())
+}
+
+/// Returns the ids of the minions in a list of keys that are accepted, or were until their deletion.
+fn accepted(keys: &Value) -> Vec<&str> {
+    let keys = keys.as_array().into_iter().flatten();
+    let accepted = keys.filter(|key| key["state"] == "accepted");
+    accepted.filter_map(|key| key["minion"].as_str()).collect()
+}
+
+/// Starts the minion with index `number`, and accepts its key through `master`.
+async fn enrol(test_cluster: &mut RealCluster, master: usize, number: usize) -> anyhow::Result<()> {
+    let cluster = &mut test_cluster.cluster;
+    cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
+    cluster.fleet.start_minion(number)?;
+
+    let decision = json!({"select": {"glob": cluster.fleet.minions[number].id}});
+    let mut client = cluster.client(master);
+    eventually(async || Ok(client.post::<_, Value>("/v1/keys/accept", &decision).await?)).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_master_deletes_the_keys_that_it_has_not_heard_of() -> anyhow::Result<()> {
+    let master_extra = format!("{SLOW_ELECTIONS}snapshot_entries: 200\nlog_keep_entries: 20\n");
+    let options = RealClusterOptions { masters: 3, minions: 5, master_extra, ..Default::default() };
+    let mut test_cluster = RealCluster::start_masters_only(options).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let leader = test_cluster.leader(0).await?;
+    let follower = (leader + 1) % 3;
+    enrol(&mut test_cluster, follower, 0).await?;
+
+    // The follower misses four keys, and so many entries that it needs a snapshot.
+    test_cluster.kill_master(follower)?;
+    for number in 1..5 {
+        enrol(&mut test_cluster, leader, number).await?;
+    }
+    let mut client = test_cluster.cluster.client(leader);
+    for _ in 0..500 {
+        client.post::<_, Value>("/v1/events", &json!({"tag": "filler"})).await?;
+    }
+
+    // Its disk is slow, so it responds before it has the snapshot.
+    let environment = &mut test_cluster.cluster.fleet.masters[follower].environment;
+    environment.insert(FAULTS.into(), "snapshot.rename.before=sleep:3000".into());
+    test_cluster.start_master(follower)?;
+    let keys_at = |master| request(&test_cluster, master, "GET /v1/keys", &[], "");
+    let known = eventually(async || keys_at(follower)).await?.json();
+    ensure!(
+        !accepted(&known["value"]).contains(&"minion-2"),
+        "the follower has caught up: {known}"
+    );
+
+    // Delete by glob, with salt-key, with a wheel function and by exact id, all at the follower.
+    let socket = test_cluster.cluster.fleet.masters[follower].socket();
+    let commands = [
+        "saltern key delete 'minion-[12]' --yes",
+        "salt-key -y -d 'minion-[3]'",
+        "salt-run key.delete match=minion-4",
+    ];
+    let exact = json!({"select": {"glob": "minion-5"}});
+    let delete_exact = |master| write(&test_cluster, master, "a", "POST /v1/keys/delete", &exact);
+    let first = std::thread::scope(|scope| {
+        let running = commands.map(|line| {
+            let mut command = shell.command(line);
+            command.env("SALTERN_SERVER", format!("unix://{}", socket.display()));
+            (line, scope.spawn(move || command.output()))
+        });
+        let first = delete_exact(follower)?;
+
+        for (line, thread) in running {
+            let output = thread.join().ok().context("the thread has panicked")??;
+            if output.status.code() == Some(75) {
+                // The follower has given up waiting, which is also correct.
+                shell.run(line)?;
+            } else {
+                check_command_output(line, &output, 0, &[])?;
+            }
+        }
+        anyhow::Ok(first)
+    })?;
+
+    let retried = delete_exact(leader)?.json();
+    assert_eq!(accepted(&retried["value"]["changed"]), ["minion-5"], "{retried}");
+    assert!(first.status == 503 || first.json()["value"] == retried["value"], "{first:?}");
+    let remaining = keys_at(leader)?.json();
+    assert_eq!(accepted(&remaining["value"]), [""; 0], "{remaining}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Result<()> {
+    let options = RealClusterOptions {
+        masters: 3,
+        minions: 1,
+        master_extra: SLOW_ELECTIONS.into(),
+        ..Default::default()
+    };
+    let mut test_cluster = RealCluster::start_masters_only(options).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let delete = "POST /v1/keys/delete";
+
+    // Deletions that found nothing do not take effect when they are retried later.
+    let by_id = json!({"select": {"glob": "minion-1"}});
+    let all = json!({"select": "all"});
+    assert_eq!(write(&test_cluster, 0, "a", delete, &by_id)?.status, 404);
+    assert_eq!(write(&test_cluster, 0, "b", delete, &all)?.status, 200);
+    enrol(&mut test_cluster, 0, 0).await?;
+    for master in 0..3 {
+        assert_eq!(write(&test_cluster, master, "a", delete, &by_id)?.status, 404);
+        let retried = write(&test_cluster, master, "b", delete, &all)?.json();
+        assert_eq!(retried["value"]["changed"], json!([]), "{retried}");
+    }
+
+    // Deletions that succeeded spare the successor of what they deleted.
+    let create = "mkdir -p $LAB/tree && touch $LAB/tree/motd && saltern files push $LAB/tree \
+                  && saltern token create ci --role viewer";
+    let deletions = [
+        ("c", "DELETE /v1/tokens/ci", json!(null)),
+        ("d", "POST /v1/files/remove", json!({"tree": "files", "environment": "base"})),
+    ];
+    shell.run(create)?;
+    let mut answers = Vec::new();
+    for (id, route, body) in &deletions {
+        let first = write(&test_cluster, 1, id, route, body)?;
+        assert_eq!(first.status, 200, "{first:?}");
+        answers.push(first.json()["value"].take());
+    }
+
+    shell.run(create)?;
+    for ((id, route, body), first) in deletions.iter().zip(answers) {
+        assert_eq!(write(&test_cluster, 2, id, route, body)?.json()["value"], first, "{route}");
+    }
+    shell.run(
+        "saltern token list --consistent | grep -w ci \
+         && saltern files environments --consistent | grep -w base",
+    )?;
+    Ok(())
+}
+
+/// Every request has an invalid token and no body. So only a catch-up that comes before everything
+/// else can answer it with `no_quorum`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_route_that_writes_catches_up_first() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    let document = request(&test_cluster, 0, "GET /v1/openapi.json", &[], "")?.json();
+    let mut routes: Vec<String> = OTHER_ROUTES.map(String::from).into();
+    for (path, operations) in document["paths"].as_object().context("no paths")? {
+        let methods = operations.as_object().context("no operations")?.keys();
+        let writing = methods.filter(|method| *method != "get");
+        routes.extend(writing.map(|method| format!("{} {path}", method.to_uppercase())));
+    }
+    routes.retain(|route| !LOCAL_ROUTES.contains(&route.as_str()));
+    assert!(routes.len() > 60, "{routes:?}");
+
+    test_cluster.kill_master(1)?;
+    test_cluster.kill_master(2)?;
+    let send = |route: &str| {
+        let route = route.replace(['{', '}'], "");
+        request(&test_cluster, 0, &route, &["authorization: Bearer wrong"], "")
+    };
+    eventually(async || {
+        ensure!(send("POST /v1/events")?.status == 503, "the lease has not run out");
+        Ok(())
+    })
+    .await?;
+
+    for route in &routes {
+        let response = send(route)?;
+        assert!(response.status == 503 && response.body.contains("no quorum"), "{route}");
+
+        let is_page = response.head.contains("content-security-policy");
+        assert_eq!(is_page, route.contains(" /ui/"), "{route}: {response:?}");
+    }
+    for route in LOCAL_ROUTES {
+        let response = send(route)?;
+        assert!(!response.body.contains("no quorum"), "{route}: {response:?}");
+    }
+
+    // A runner needs a quorum only if it writes.
+    let call = |function: &str| {
+        let call = json!({"function": function, "keywords": {"match": "all"}});
+        write(&test_cluster, 0, "a", "POST /v1/runners", &call)
+    };
+    assert_eq!(call("key.list")?.status, 200);
+    assert_eq!(call("key.delete")?.status, 503);
+    Ok(())
+}
