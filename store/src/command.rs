@@ -7,7 +7,6 @@
 
 use roaring::RoaringBitmap;
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId};
-use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_wire::automation::rollout::record::Wave;
 use saltern_wire::automation::rollout::{RolloutControl, RolloutSpec};
@@ -25,6 +24,7 @@ use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
+pub use saltern_wire::refusal::{CommandError, RefusalKind};
 use saltern_wire::settings::{ChangedSettings, Settings};
 use saltern_wire::{
     ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
@@ -791,39 +791,6 @@ pub enum Reply {
     Revoked(Box<saltern_wire::access::TokenRecord>),
 }
 
-/// The reason why the state machine refused a command, which then changed nothing. A refusal is
-/// deterministic, so it is the same on every replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum CommandError {
-    /// The command is invalid, and retrying it will not help.
-    #[error("{0}")]
-    Invalid(String),
-    /// The command refers to something that does not exist.
-    #[error("{0}")]
-    NotFound(String),
-    /// The target matches no accepted minion.
-    #[error("the target matches no accepted minion; check it against `saltern key list`")]
-    NoTargets,
-    /// The command conflicts with the current replicated state.
-    #[error("{0}")]
-    Conflict(String),
-    /// The command would exceed a limit of the replicated state.
-    #[error("{0}")]
-    Limit(String),
-    /// The join token is unknown, used up or expired.
-    #[error("{0}")]
-    Token(String),
-    /// The operator who issued the command lacks the permission for it.
-    #[error("{0}")]
-    Denied(String),
-    /// The caller has used the request id for a different request.
-    #[error(
-        "this request id was already used for a different request, so nothing was done; repeat \
-         that request unchanged, or use a new id"
-    )]
-    RequestIdReused,
-}
-
 /// A notification to the rest of a master about a change that a command made.
 ///
 /// Effects are only hints, and the tables are authoritative. A periodic sweep makes up for a lost
@@ -943,21 +910,6 @@ pub enum Effect {
     /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
     /// details, so subscribers must read the tables again.
     SnapshotInstalled,
-}
-
-impl From<CommandError> for ApiError {
-    fn from(error: CommandError) -> Self {
-        let code = match &error {
-            CommandError::Invalid(_) => ApiErrorCode::Invalid,
-            CommandError::NotFound(_) => ApiErrorCode::NotFound,
-            CommandError::NoTargets => ApiErrorCode::NoMatch,
-            CommandError::Conflict(_) | CommandError::RequestIdReused => ApiErrorCode::Conflict,
-            CommandError::Limit(_) => ApiErrorCode::Busy,
-            CommandError::Token(_) => ApiErrorCode::Denied,
-            CommandError::Denied(_) => ApiErrorCode::Forbidden,
-        };
-        Self::new(code, error.to_string())
-    }
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use saltern_wire::access::Actor;
 use saltern_wire::api::member::{LevelChange, LevelRequest};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::master::master_name;
+use saltern_wire::refusal::MasterRefusal;
 use std::time::Duration;
 
 /// The maximum time to wait for a master's level. A follower waits longer than this for the leader,
@@ -71,16 +72,18 @@ pub async fn require_supported(consensus: &Consensus, level: u32) -> Result<(), 
 
     // A master that is still joining knows no members. The leader repeats the check.
     let Some(member) = limiting_member(&members) else { return Ok(()) };
-    let problem = match member.level {
-        Some(supported) if supported >= level => return Ok(()),
-        Some(supported) => format!("supports only level {supported}; upgrade it first"),
-        None => "does not respond, so its version is unknown; start or remove it first".into(),
-    };
+    if member.level.is_some_and(|supported| supported >= level) {
+        return Ok(());
+    }
 
     let master_list = consensus.tables().master_list();
     let master_list = master_list.and_then(|signed| signed.decode_unverified().ok());
     let name = master_name(master_list.as_ref(), member.id);
-    Err(CommandError::Conflict(format!("cannot activate feature level {level}: {name} {problem}")))
+    let refusal = match member.level {
+        Some(supported) => MasterRefusal::LevelUnsupported { level, name, supported },
+        None => MasterRefusal::LevelUnknown { level, name },
+    };
+    Err(refusal.into())
 }
 
 /// Returns `member` with the level that it reports now, or without one if it does not respond.

@@ -11,7 +11,7 @@ use saltern_consensus::handle::{ProposeError, ProposeRequest};
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
-use saltern_store::command::{Command, CommandError, MasterCommand};
+use saltern_store::command::{Command, CommandError, MasterCommand, RefusalKind};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
 use saltern_wire::api::ApiError;
@@ -91,7 +91,9 @@ pub(crate) async fn install_planned_list(
     let command = Command::Master(MasterCommand::MasterList { master_list });
     match replica.propose(ProposeRequest::control(command)).await?.applied {
         Ok(_) => Ok(()),
-        Err(CommandError::Conflict(_)) if is_no_longer_planned()? => Ok(()),
+        Err(refused) if refused.kind() == RefusalKind::Conflict && is_no_longer_planned()? => {
+            Ok(())
+        }
         Err(refused) => Err(refused.into()),
     }
 }

@@ -25,6 +25,7 @@ use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
 use saltern_wire::lock::RwLock;
 use saltern_wire::master::MasterState;
+use saltern_wire::refusal::MasterRefusal;
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -150,13 +151,10 @@ fn is_never_forwarded(command: &Command) -> bool {
 /// The sender has either just lost leadership or is hostile.
 async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Command) -> Response {
     let (action, target) = consensus.tables().describe(command);
-    let reason = format!(
-        "the leader does not accept {action} from other masters; if master {from} keeps sending \
-         it, it may be compromised and should be removed with `saltern cluster remove`"
-    );
+    let refused = MasterRefusal::NotForwarded { action: action.clone(), master: from };
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
-    consensus.audit_denied_request(actor, action, target, reason.clone()).await;
-    refusal(consensus, CommandError::Denied(reason))
+    consensus.audit_denied_request(actor, action, target, refused.to_string()).await;
+    refusal(consensus, refused.into())
 }
 
 /// Returns the response to a forwarded command that the leader refuses without writing it.

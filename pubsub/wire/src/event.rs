@@ -5,6 +5,8 @@
 
 use crate::id::{AutomationId, JobId, LogIndex, MinionId, WorkflowKind};
 use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
+use crate::reason::Message;
+use crate::text::truncate_bytes;
 use crate::time::LogicalTime;
 use crate::value::{TooDeep, check_depth, is_hidden};
 use crate::{Map, Value};
@@ -291,10 +293,33 @@ pub struct SentEvent {
     /// is that much earlier than the entry's.
     #[serde(default)]
     pub age_ms: u64,
+    /// A reason that belongs into `data`, with the JSON pointer of the null that it replaces when
+    /// the event is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<(String, Message)>,
+}
+
+impl SentEvent {
+    /// Creates an event that has not waited, and whose data is complete.
+    pub fn new(tag: String, data: Value, origin: Origin, cause: Option<Cause>) -> Self {
+        Self { tag, data, origin, cause, age_ms: 0, message: None }
+    }
+
+    /// Returns the data as readers get it, with the text of the event's reason.
+    pub fn shown_data(&self) -> Value {
+        let mut data = self.data.clone();
+        if let Some((pointer, message)) = &self.message
+            && let Some(field) = data.pointer_mut(pointer)
+        {
+            // The other half of the limit is left for the rest of the data.
+            *field = truncate_bytes(&message.to_string(), EVENT_BYTES_MAX / 2).into();
+        }
+        data
+    }
 }
 
 /// The reason why an event cannot be sent.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum EventError {
     /// The tag is empty, too long or has hidden characters. The field is its beginning.
     #[error(

@@ -142,8 +142,13 @@ pub fn permission(overrides_others: bool) -> Invocation {
 
 /// Joins the first [`NAMED_MAX`] of `items` with commas, and appends the number of the others.
 pub fn name_some(items: &[impl ToString]) -> String {
-    let named: Vec<String> = items.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    match items.len() - named.len() {
+    name_first(items, items.len())
+}
+
+/// Formats a list of `count` items like [`name_some`], given only its `first` items.
+pub(crate) fn name_first(first: &[impl ToString], count: usize) -> String {
+    let named: Vec<String> = first.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    match count.saturating_sub(named.len()) {
         0 => named.join(", "),
         others => format!("{} and {others} more", named.join(", ")),
     }

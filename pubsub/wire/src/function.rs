@@ -10,7 +10,7 @@
 
 use crate::catalog::{self, Flag, Parameter, ParameterKind};
 use crate::mine::{ALLOW, ALLOW_KIND};
-use crate::word::check_word;
+use crate::word::{WordKind, check_word};
 use crate::{Map, Value, value};
 use serde::{Deserialize, Serialize};
 
@@ -313,7 +313,7 @@ impl Invocation {
         fn is_plain(value: &Value) -> bool {
             match value {
                 Value::Null | Value::Bool(_) | Value::Number(_) => true,
-                Value::String(text) => text.is_empty() || check_word("grain", text).is_ok(),
+                Value::String(text) => text.is_empty() || check_word(WordKind::Grain, text).is_ok(),
                 Value::Array(items) => items.iter().all(is_plain),
                 // A map that is rendered among the arguments of a state would add arguments.
                 Value::Object(_) => false,

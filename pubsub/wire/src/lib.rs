@@ -110,6 +110,8 @@ pub mod peer;
 pub mod pillar;
 pub mod plan;
 pub mod profile;
+pub mod reason;
+pub mod refusal;
 pub mod rollback;
 pub mod run_report;
 pub mod sanitize;

@@ -7,7 +7,7 @@
 use crate::access::AccessError;
 use crate::codec::Encoded;
 use crate::files::Environment;
-pub use crate::word::{WordError, check_word};
+pub use crate::word::{WordError, WordKind, check_word};
 
 use crate::limits::{LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 use crate::target::Glob;
@@ -36,7 +36,7 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
 
 /// The error for invalid minion labels, or for invalid conditions on which minions may read a
 /// secret.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum LabelsError {
     /// There are more labels than a minion may have.
     #[error("{0} labels exceed the limit of {LABELS_MAX} per minion; remove some")]
@@ -58,8 +58,8 @@ pub fn check_labels(labels: &Labels) -> Result<(), LabelsError> {
     }
 
     for (name, value) in labels {
-        check_word("label name", name)?;
-        check_word("label value", value)?;
+        check_word(WordKind::LabelName, name)?;
+        check_word(WordKind::LabelValue, value)?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 use crate::environment::{FileRevision, REVISIONS_KEPT};
 use crate::files::{Environment, TreeKind};
+use crate::refusal::FilesRefusal;
 
 /// The keyword argument of `state.plan` that selects an earlier revision of the state tree.
 pub const AT_KEYWORD: &str = "at";
@@ -87,14 +88,8 @@ impl<'a> History<'a> {
 
 /// Describes the hold on an environment whose `current` revision is a rollback, and how to end it.
 pub fn hold_notice(tree: TreeKind, environment: &Environment, current: &FileRevision) -> String {
-    format!(
-        "{tree}/{environment} is held at revision {}, to which {} rolled it back at {}; it takes \
-         no changes until you run `{}`",
-        current.commit.short(),
-        current.by,
-        current.time,
-        files_command("resume", tree, environment)
-    )
+    let FileRevision { commit, by, time, .. } = current.clone();
+    FilesRefusal::Held { tree, environment: environment.clone(), commit, by, time }.to_string()
 }
 
 /// Returns the command line of `saltern files <subcommand>` for an environment.

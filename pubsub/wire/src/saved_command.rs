@@ -8,7 +8,7 @@ use crate::access::Grant;
 use crate::codec::Encoded;
 use crate::submission::SubmitJobRequest;
 use crate::target::TargetKind;
-use crate::word::check_word;
+use crate::word::{WordKind, check_word};
 use crate::{LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ impl SaveCommandRequest {
     ///
     /// Fails with the first of them that is invalid.
     pub fn check(&self) -> Result<(), SaveCommandError> {
-        check_word("name of a saved command", &self.name)
+        check_word(WordKind::SavedCommandName, &self.name)
             .map_err(|error| SaveCommandError::Name(error.to_string()))?;
         if self.description.len() > DESCRIPTION_BYTES_MAX
             || self.description.contains(char::is_control)

@@ -62,7 +62,7 @@ pub struct Webhook {
 }
 
 /// The reason why a webhook cannot be created.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum WebhookError {
     /// The name is not a valid segment of a URL.
     #[error(

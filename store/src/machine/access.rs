@@ -10,7 +10,7 @@
 //! trusted.
 
 use super::automation::{rollout, workflow};
-use super::{ApplyError, Transaction, batch, login};
+use super::{ApplyError, Transaction, batch, login, names};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -22,7 +22,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId, check_name};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Job;
-use saltern_wire::time::human_millis;
+use saltern_wire::refusal::AccessRefusal;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(super) fn apply(
     command: &AccessCommand,
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
-    let by = actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
+    let by = actor.map_or_else(|| names::master(tx.proposer), |actor| actor.name.clone());
     match command {
         AccessCommand::Create { id, public_key, name, grant, ttl_ms } => {
             let expires = validate_new_token(tx, *id, name, grant, *ttl_ms)?;
@@ -69,11 +69,7 @@ pub(super) fn apply(
         }
         AccessCommand::Revoke { id } => {
             let Some(record) = tx.index.access.get(id).map(|row| row.record(*id)) else {
-                return Err(CommandError::NotFound(format!(
-                    "token {id} not found; it may have expired or been revoked, see `saltern \
-                     token list`"
-                ))
-                .into());
+                return Err(AccessRefusal::TokenNotFound { token: *id }.into());
             };
 
             revoke(tx, &[*id], &by)?;
@@ -84,12 +80,7 @@ pub(super) fn apply(
         AccessCommand::LogOut { id } => login::log_out(tx, *id),
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
-                return Err(CommandError::Invalid(format!(
-                    "cannot sign out of the web UI: the session's expiry time {until} is more than \
-                     a day ahead of the cluster's clock; check the masters' clocks, and revoke the \
-                     token to end the session"
-                ))
-                .into());
+                return Err(AccessRefusal::SessionTooLong { until: *until }.into());
             }
 
             // The session counts as signed out for as long as this timer row exists.
@@ -110,25 +101,18 @@ fn validate_new_token(
     grant: &Grant,
     ttl_ms: u64,
 ) -> Result<LogicalTime, CommandError> {
-    let invalid =
-        |error: saltern_wire::access::AccessError| CommandError::Invalid(error.to_string());
-    check_name(name).map_err(invalid)?;
-    grant.check().map_err(invalid)?;
+    check_name(name).map_err(AccessRefusal::InvalidToken)?;
+    grant.check().map_err(AccessRefusal::InvalidToken)?;
     if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
-        return Err(CommandError::Invalid(format!(
-            "invalid token lifetime of {}; specify between {} and 366 days",
-            human_millis(ttl_ms),
-            human_millis(TTL_MS_MIN)
-        )));
+        return Err(AccessRefusal::InvalidLifetime { ttl_ms, min_ms: TTL_MS_MIN }.into());
     }
 
     if let Some((existing, _)) =
         tx.index.access.iter().find(|(existing, row)| **existing == id || row.name == name)
     {
-        return Err(CommandError::Conflict(format!(
-            "a token with the name {name:?} or the same id already exists (token {existing}); \
-             choose another name, or revoke that token with `saltern token revoke`"
-        )));
+        return Err(
+            AccessRefusal::TokenExists { name: name.to_owned(), existing: *existing }.into()
+        );
     }
 
     if tx.index.logins.get(id).is_some() {
@@ -136,10 +120,7 @@ fn validate_new_token(
     }
 
     if tx.index.access.values().filter(|row| row.identity.is_none()).count() >= TOKENS_MAX {
-        return Err(CommandError::Limit(format!(
-            "the cluster has reached the limit of {TOKENS_MAX} API tokens; revoke unused ones \
-             with `saltern token revoke`"
-        )));
+        return Err(AccessRefusal::TooManyTokens { max: TOKENS_MAX }.into());
     }
 
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
@@ -309,7 +290,7 @@ pub(crate) fn authorize(
         Command::Audit(_) => Ok(()),
     };
 
-    Ok(verdict.map_err(|denied: Denied| CommandError::Denied(denied.to_string())))
+    Ok(verdict.map_err(CommandError::Denied))
 }
 
 /// Checks whether `granted`, the permissions of `caller`, allow opening `job`. The results are
@@ -366,12 +347,8 @@ pub(super) fn current_grant(
         return Ok(Grant::from_role(actor.role));
     };
 
-    let expired = || {
-        CommandError::Denied(format!(
-            "token {id} ({}) has expired or was revoked; ask an admin for a new one",
-            actor.name
-        ))
-    };
+    let expired =
+        || CommandError::Access(AccessRefusal::TokenEnded { token: id, name: actor.name.clone() });
 
     index
         .access

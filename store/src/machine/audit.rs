@@ -10,7 +10,7 @@
 //!   deleted soon afterwards.
 
 use super::tick::time_before;
-use super::{ApplyError, Transaction};
+use super::{ApplyError, Transaction, names};
 use crate::command::{
     AccessCommand, Applied, AuditCommand, AutomationCommand, Command, JobCommand, KeyCommand,
     MasterCommand, Proposal, Reply, SecretCommand, SettingsCommand,
@@ -22,11 +22,13 @@ use crate::table::audit;
 use crate::webhook::WebhookCommand;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::audit::{AuditEntry, DONE, truncate_audit_text};
+use saltern_wire::audit::{
+    AuditOutcome, AuditRecord, AuditTarget, GrantSummary, truncate_audit_text,
+};
 use saltern_wire::automation::AutomationId;
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
-use saltern_wire::master::{self, MasterList, MasterRecord};
+use saltern_wire::master::MasterList;
 use std::time::Duration;
 
 /// The maximum number of expired audit entries that one periodic `Tick` command deletes. That takes
@@ -55,12 +57,11 @@ pub(super) fn record_proposal(
 
     let outcome = match (&proposal.command, applied) {
         (Command::Audit(AuditCommand::Note { outcome: Some(outcome), .. }), Ok(_)) => {
-            truncate_audit_text(outcome)
+            AuditOutcome::Note(outcome.clone())
         }
-        (_, Ok(_)) => DONE.into(),
-        (_, Err(refused)) => truncate_audit_text(&refused.to_string()),
+        (_, applied) => AuditOutcome::of(applied),
     };
-    append(tx, actor, truncate_audit_text(&action), truncate_audit_text(&target), outcome)
+    record_action(tx, actor, &action, &target, &outcome)
 }
 
 /// Returns the actor of a proposal that names none: the calling minion for a peer's job, the
@@ -72,9 +73,9 @@ fn implied_actor(index: &Index, proposal: &Proposal) -> Actor {
     if let Command::Job(JobCommand::Open { job }) = &proposal.command
         && let Some(caller) = job.decode_unverified().ok().and_then(|job| job.peer)
     {
-        return Actor { name: format!("minion {caller}"), role: Role::Operator, token: None };
+        return Actor { name: names::minion(&caller), role: Role::Operator, token: None };
     }
-    Actor { name: format!("master {}", proposal.by), role: Role::Admin, token: None }
+    Actor { name: names::master(proposal.by), role: Role::Admin, token: None }
 }
 
 /// Appends an audit entry for something that the reactor rule or schedule `rule` did.
@@ -84,26 +85,52 @@ pub(super) fn record_rule_action(
     tx: &mut Transaction<'_>,
     rule: &AutomationId,
     action: &str,
-    target: &str,
-    outcome: &str,
+    target: &AuditTarget,
+    outcome: &AuditOutcome,
 ) -> Result<(), StoreError> {
     let row = tx.index.automations.rows.get(rule);
     let noun = row.map_or("rule", |row| row.automation.definition.noun());
-    let actor = Actor { name: format!("{noun} {rule}"), role: Role::Operator, token: None };
+    let actor = Actor { name: names::automation(noun, rule), role: Role::Operator, token: None };
     record_action(tx, &actor, action, target, outcome)
 }
 
-/// Appends an audit entry for something that a step did on behalf of `actor`.
+/// Appends an audit entry for something that was done on behalf of `actor`. The entry is linked to
+/// the previous one by that entry's hash.
 ///
 /// Fails only on a storage error.
 pub(super) fn record_action(
     tx: &mut Transaction<'_>,
     actor: &Actor,
     action: &str,
-    target: &str,
-    outcome: &str,
+    target: &AuditTarget,
+    outcome: &AuditOutcome,
 ) -> Result<(), StoreError> {
-    append(tx, actor, action.into(), truncate_audit_text(target), truncate_audit_text(outcome))
+    let mut head = tx.index.audit;
+
+    // For a token, record the role stored in the tables, or `Viewer` if the token is gone. Without
+    // a token, a master vouches for the role that the proposal states.
+    let role = actor.token.map_or(actor.role, |id| {
+        tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role)
+    });
+    let entry = AuditRecord {
+        number: head.last + 1,
+        revision: saltern_wire::LogIndex(tx.log_index),
+        time: tx.time,
+        actor: truncate_audit_text(&actor.name),
+        role,
+        token: actor.token,
+        action: truncate_audit_text(action),
+        target: target.code(),
+        outcome: outcome.code(),
+        via: tx.proposer,
+        previous: head.hash,
+    };
+
+    audit::put(&mut tx.overlay, &entry);
+    head.last = entry.number;
+    head.hash = entry.hash();
+    set_head(tx, head);
+    Ok(())
 }
 
 /// Returns whether `command` is routine: masters propose it on their own, and it neither grants a
@@ -156,42 +183,6 @@ pub(super) fn apply(_: &AuditCommand) -> Result<Reply, ApplyError> {
     Ok(Reply::Done)
 }
 
-/// Appends an entry to the audit log, linked to the previous entry by that entry's hash.
-fn append(
-    tx: &mut Transaction<'_>,
-    actor: &Actor,
-    action: String,
-    target: String,
-    outcome: String,
-) -> Result<(), StoreError> {
-    let mut head = tx.index.audit;
-
-    // For a token, record the role stored in the tables, or `Viewer` if the token is gone. Without
-    // a token, a master vouches for the role that the proposal states.
-    let role = actor.token.map_or(actor.role, |id| {
-        tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role)
-    });
-    let entry = AuditEntry {
-        number: head.last + 1,
-        revision: saltern_wire::LogIndex(tx.log_index),
-        time: tx.time,
-        actor: truncate_audit_text(&actor.name),
-        role,
-        token: actor.token,
-        action,
-        target,
-        outcome,
-        via: tx.proposer,
-        previous: head.hash,
-    };
-
-    audit::put(&mut tx.overlay, &entry);
-    head.last = entry.number;
-    head.hash = entry.hash();
-    set_head(tx, head);
-    Ok(())
-}
-
 /// Deletes the oldest audit entries that have outlived `audit_keep_seconds`, up to
 /// [`DELETIONS_PER_TICK_MAX`] of them. The periodic `Tick` command calls this.
 ///
@@ -232,29 +223,35 @@ fn set_head(tx: &mut Transaction<'_>, head: saltern_wire::audit::AuditHead) {
 
 /// Returns the action and the target of `command` for the audit log. For example, pausing a job
 /// gives `job.pause` and the jid.
-pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
+pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget) {
     let (action, target) = match command {
-        Command::Tick => ("tick", String::new()),
-        Command::Key(KeyCommand::Submit { minion, .. }) => ("key.submit", minion.to_string()),
-        Command::Key(KeyCommand::Cloned { minion, .. }) => ("key.cloned", minion.to_string()),
+        Command::Tick => ("tick", AuditTarget::None),
+        Command::Key(KeyCommand::Submit { minion, .. }) => {
+            ("key.submit", AuditTarget::name(minion))
+        }
+        Command::Key(KeyCommand::Cloned { minion, .. }) => {
+            ("key.cloned", AuditTarget::name(minion))
+        }
         Command::Key(KeyCommand::Enrolment(command)) => super::enrolment::describe(command),
         Command::Key(KeyCommand::Accept { keys, .. }) => ("key.accept", describe_keys(keys)),
         Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", describe_keys(keys)),
         Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", describe_keys(keys)),
-        Command::Minion(_) => ("minion.report", String::new()),
+        Command::Minion(_) => ("minion.report", AuditTarget::None),
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
             ("job.start", describe_job(job))
         }
-        Command::Job(JobCommand::Pause { jid, paused: true, .. }) => ("job.pause", jid.to_string()),
-        Command::Job(JobCommand::Pause { jid, paused: false, .. }) => {
-            ("job.resume", jid.to_string())
+        Command::Job(JobCommand::Pause { jid, paused: true, .. }) => {
+            ("job.pause", AuditTarget::name(jid))
         }
-        Command::Job(JobCommand::End { jid, .. }) => ("job.kill", jid.to_string()),
+        Command::Job(JobCommand::Pause { jid, paused: false, .. }) => {
+            ("job.resume", AuditTarget::name(jid))
+        }
+        Command::Job(JobCommand::End { jid, .. }) => ("job.kill", AuditTarget::name(jid)),
         Command::Job(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
-        ) => ("job.record", String::new()),
+        ) => ("job.record", AuditTarget::None),
         Command::Event(crate::command::EventCommand::Send { tag, .. }) => {
-            ("event.send", tag.clone())
+            ("event.send", AuditTarget::name(tag))
         }
         Command::Webhook(command) => super::webhook::describe(command),
         Command::Automation(command) => super::automation::describe(command),
@@ -262,147 +259,120 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Saved(change) => super::saved_command::describe(change),
         Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),
-        Command::Mine(_) => ("mine.report", String::new()),
+        Command::Mine(_) => ("mine.report", AuditTarget::None),
         Command::Master(MasterCommand::Bootstrap { cluster, .. }) => {
-            ("cluster.found", cluster.to_string())
+            ("cluster.found", AuditTarget::name(cluster))
         }
         Command::Master(MasterCommand::Token { uses, ttl_ms, .. }) => {
-            ("cluster.join-token", format!("{uses} uses, {} s", ttl_ms / 1000))
+            ("cluster.join-token", AuditTarget::JoinToken { uses: *uses, ttl_ms: *ttl_ms })
         }
-        Command::Master(MasterCommand::Join { name, .. }) => ("cluster.join", name.clone()),
+        Command::Master(MasterCommand::Join { name, .. }) => {
+            ("cluster.join", AuditTarget::name(name))
+        }
         // `Plan` proposes the next master list, and `MasterList` installs it once it is signed.
         Command::Master(MasterCommand::Plan { master_list }) => {
             ("cluster.members", describe_members(master_list))
         }
         Command::Master(MasterCommand::MasterList { master_list }) => (
             "cluster.directory",
-            master_list.decode_unverified().map_or_else(
-                |_| "a master list that cannot be read".into(),
-                |next| describe_members(&next),
-            ),
+            master_list
+                .decode_unverified()
+                .map_or(AuditTarget::UnreadableMasterList, |next| describe_members(&next)),
         ),
-        Command::Master(MasterCommand::Rejoin { name, .. }) => ("cluster.rejoin", name.clone()),
+        Command::Master(MasterCommand::Rejoin { name, .. }) => {
+            ("cluster.rejoin", AuditTarget::name(name))
+        }
         Command::Master(MasterCommand::ForceNewCluster { cluster, .. }) => {
-            ("cluster.refound", cluster.to_string())
+            ("cluster.refound", AuditTarget::name(cluster))
         }
         Command::Settings(SettingsCommand::Set { name, value }) => {
-            ("config.set", format!("{name} = {value}"))
+            ("config.set", AuditTarget::Name(format!("{name} = {value}")))
         }
-        Command::Level { level } => ("level.raise", level.to_string()),
+        Command::Level { level } => ("level.raise", AuditTarget::name(level)),
         // `Want`, `Draw` and `Rotate` request, announce and activate a new version (epoch) of the
         // secret that all masters share.
         Command::Secret(SecretCommand::Want { epoch }) => {
-            ("secret.rotate", format!("replaces version {epoch} of the cluster encryption key"))
+            ("secret.rotate", AuditTarget::KeyReplaced { epoch: *epoch })
         }
         Command::Secret(SecretCommand::Draw(drawn)) => {
-            ("secret.draw", format!("version {}, signed by master {}", drawn.epoch, drawn.drawer))
+            ("secret.draw", AuditTarget::KeyDrawn { epoch: drawn.epoch, master: drawn.drawer })
         }
 
         // The CA's private key is split among the masters. `Accuse` reports a wrong part of it.
         // `Share` starts a redistribution, and `Shared` completes one.
         Command::Secret(SecretCommand::Accuse(accusation)) => (
             "ca.wrong-part",
-            format!(
-                "distributed by master {}, reported by master {}",
-                accusation.dealer, accusation.witness
-            ),
+            AuditTarget::WrongShare { dealer: accusation.dealer, witness: accusation.witness },
         ),
-        Command::Secret(SecretCommand::Rotate { epoch, .. }) => ("secret.put", epoch.to_string()),
+        Command::Secret(SecretCommand::Rotate { epoch, .. }) => {
+            ("secret.put", AuditTarget::name(epoch))
+        }
         Command::Secret(SecretCommand::Share { holders, .. }) => {
             let holders: Vec<String> = holders.iter().map(ToString::to_string).collect();
-            ("ca.share", format!("among the masters {}", holders.join(", ")))
+            ("ca.share", AuditTarget::CaHolders { masters: holders.join(", ") })
         }
         Command::Secret(SecretCommand::Shared { holders }) => {
-            ("ca.shared", format!("round {}", holders.number))
+            ("ca.shared", AuditTarget::CaRound { round: holders.number })
         }
         Command::Access(AccessCommand::Create { id, name, grant, .. }) => (
             "token.create",
-            format!("{name} ({id}), {}{}", grant.role, describe_grant_limits(grant)),
+            AuditTarget::Token { name: name.clone(), id: *id, grant: GrantSummary::of(grant) },
         ),
         // Only the id is known if the token is gone. The audit entry for its creation has the name.
         Command::Access(AccessCommand::Revoke { id }) => match index.access.get(id) {
-            Some(row) => ("token.revoke", format!("{} ({id})", row.name)),
-            None => ("token.revoke", id.to_string()),
+            Some(row) => ("token.revoke", AuditTarget::Name(format!("{} ({id})", row.name))),
+            None => ("token.revoke", AuditTarget::name(id)),
         },
-        Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", String::new()),
+        Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", AuditTarget::None),
         Command::Access(AccessCommand::SetRules { rules }) => {
-            let lifetime = saltern_wire::duration::write_millis(rules.token_expire_ms);
-            ("access.push", format!("rules: {}, token_expire: {lifetime}", rules.rules.len()))
+            let target = AuditTarget::AccessRules {
+                count: rules.rules.len(),
+                token_expire_ms: rules.token_expire_ms,
+            };
+            ("access.push", target)
         }
         Command::Access(AccessCommand::LogIn { owner, login }) => {
-            let mut target = login.map_or("Unix socket".into(), |key| format!("login {}", key.id));
-            if let Some(row) = index.access.get(&owner.token_id()) {
-                target =
-                    format!("{target}, {}{}", row.grant.role, describe_grant_limits(&row.grant));
-            }
-            ("login.start", target)
+            let grant = index.access.get(&owner.token_id()).map(|row| GrantSummary::of(&row.grant));
+            ("login.start", AuditTarget::Login { id: login.map(|key| key.id), grant })
         }
-        Command::Access(AccessCommand::LogOut { id }) => ("login.end", format!("login {id}")),
+        Command::Access(AccessCommand::LogOut { id }) => {
+            ("login.end", AuditTarget::Login { id: Some(*id), grant: None })
+        }
         Command::Files(command) => super::files::describe(index, command),
         // A note supplies its own action and target.
         Command::Audit(AuditCommand::Note { action, target, .. }) => {
-            return (action.clone(), target.clone());
+            return (action.clone(), AuditTarget::name(target));
         }
     };
 
     (action.to_owned(), target)
 }
 
-/// Describes what a viewer's token may read, or what an operator's token may run and push, as a
-/// suffix for an audit entry. Returns an empty string for a token that only its role limits.
-fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
-    if grant.role == Role::Viewer && !grant.targets.is_empty() {
-        return format!(": read {}", grant.targets.join(", "));
-    }
-    if grant.role != Role::Operator {
-        return String::new();
-    }
-
-    let mut parts = Vec::new();
-    for set in grant.job_permissions() {
-        let functions = set.allowed_functions().join(", ");
-        let action = if functions.is_empty() { "read".into() } else { format!("{functions} on") };
-        parts.push(format!("{action} {}", set.targets.join(", ")));
-    }
-    if !grant.push.is_empty() {
-        parts.push(format!("push to {}", grant.push.join(", ")));
-    }
-    parts.extend(grant.public_master_permissions());
-    format!(": {}", parts.join("; "))
-}
-
 /// Describes minion keys for the audit log, naming at most [`KEYS_NAMED_MAX`] of them.
-pub(super) fn describe_keys(keys: &[(MinionId, Fingerprint)]) -> String {
-    let name =
-        |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());
-    let named: Vec<String> = keys.iter().take(KEYS_NAMED_MAX).map(name).collect();
-    match keys.len() {
-        0 => "no key".into(),
-        many if many > KEYS_NAMED_MAX => format!("{} and others, {many} keys", named.join(", ")),
-        _ => named.join(", "),
-    }
+pub(super) fn describe_keys(keys: &[(MinionId, Fingerprint)]) -> AuditTarget {
+    let named = keys.iter().take(KEYS_NAMED_MAX).cloned().collect();
+    AuditTarget::Keys { named, count: keys.len() }
 }
 
 /// Describes a job for the audit log, without its arguments.
-pub(super) fn describe_job(job: &Signed<Job>) -> String {
+pub(super) fn describe_job(job: &Signed<Job>) -> AuditTarget {
     match job.decode_unverified() {
-        Ok(job) => format!(
-            "{} on {} {:?} ({} minions), {}",
-            job.function,
-            job.target.kind.as_str(),
-            job.target.expression,
-            job.targets.len(),
-            job.jid
-        ),
-        Err(_) => "a job that cannot be read".into(),
+        Ok(job) => AuditTarget::Job {
+            function: job.function,
+            kind: job.target.kind,
+            expression: job.target.expression,
+            minions: job.targets.len(),
+            jid: job.jid,
+        },
+        Err(_) => AuditTarget::UnreadableJob,
     }
 }
 
-fn describe_members(master_list: &MasterList) -> String {
-    let name = |record: &MasterRecord| match record.role {
-        master::Role::Voter => record.name.clone(),
-        master::Role::Learner => format!("{} (learner)", record.name),
-    };
-    let names: Vec<String> = master_list.masters.iter().map(name).collect();
-    format!("master list {}.{}: {}", master_list.generation, master_list.version, names.join(", "))
+fn describe_members(master_list: &MasterList) -> AuditTarget {
+    let masters = master_list.masters.iter().map(|record| (record.name.clone(), record.role));
+    AuditTarget::MasterList {
+        generation: master_list.generation,
+        version: master_list.version,
+        masters: masters.collect(),
+    }
 }

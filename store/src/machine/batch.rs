@@ -39,7 +39,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, EndReason, JobStatus, WAIT_MS_MAX};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::time::human_millis;
+use saltern_wire::refusal::JobRefusal;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
@@ -83,26 +83,15 @@ pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before
 /// accepting the job is out of range.
 pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
-        return Err(CommandError::Invalid(format!(
-            "invalid batch size {}; specify at least 1 minion, or a percentage above 0% and up to \
-             100%",
-            policy.size
-        )));
+        return Err(JobRefusal::InvalidBatchSize { size: policy.size.to_string() }.into());
     }
 
     if policy.wait_ms > WAIT_MS_MAX {
-        let wait = human_millis(policy.wait_ms);
-        return Err(CommandError::Invalid(format!(
-            "the batch wait of {wait} exceeds the limit of 1 day; specify a shorter --batch-wait"
-        )));
+        return Err(JobRefusal::BatchWaitTooLong { wait_ms: policy.wait_ms }.into());
     }
 
     if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > BATCH_DURATION_MS_MAX {
-        let timeout = human_millis(policy.slot_timeout_ms);
-        return Err(CommandError::Invalid(format!(
-            "invalid time limit of {timeout} for a minion to claim its slot in the batch; specify \
-             a --ttl between 1 ms and 7 days"
-        )));
+        return Err(JobRefusal::InvalidSlotTimeout { timeout_ms: policy.slot_timeout_ms }.into());
     }
 
     Ok(())
@@ -368,20 +357,12 @@ pub(super) fn set_paused(
 ) -> Result<Reply, ApplyError> {
     let open_job = require_open_job(tx, jid)?;
     if open_job.batch.is_none() {
-        return Err(CommandError::Conflict(format!(
-            "cannot pause or resume job {jid}: it was not started with --batch; to stop it, run \
-             `saltern job kill {jid}`"
-        ))
-        .into());
+        return Err(JobRefusal::NotBatched { jid }.into());
     }
 
     // The job is still open, but has been stopped, for example by a kill.
     if open_job.status.end_reason.is_some() {
-        return Err(CommandError::Conflict(format!(
-            "cannot pause or resume job {jid}: it was stopped, and is not sent to any more \
-             minions"
-        ))
-        .into());
+        return Err(JobRefusal::Stopped { jid }.into());
     }
 
     // Store a changed status, and let a resumed batch fill its free slots.
@@ -440,20 +421,15 @@ fn require_open_job<'a>(
 ) -> Result<&'a OpenJob, ApplyError> {
     if !tx.index.open.contains_key(&jid) {
         return Err(match job::involvement_of(tx, jid, Ordinal(0))? {
-            Involvement::NoJob => CommandError::NotFound(format!(
-                "job {jid} not found: it never existed, or its record has been purged; see \
-                 `saltern job list`"
-            )),
+            Involvement::NoJob => CommandError::Job(JobRefusal::NotFound { jid }),
             Involvement::Untargeted | Involvement::Outstanding | Involvement::Settled => {
-                CommandError::Conflict(format!("job {jid} has already finished on every minion"))
+                CommandError::Job(JobRefusal::Finished { jid })
             }
         }
         .into());
     }
 
-    tx.index.open.get(&jid).ok_or_else(|| {
-        CommandError::NotFound(format!("job {jid} not found; see `saltern job list`")).into()
-    })
+    tx.index.open.get(&jid).ok_or_else(|| JobRefusal::NotOpen { jid }.into())
 }
 
 /// Marks a minion as expired because it did not accept a batched job in time.

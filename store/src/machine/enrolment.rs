@@ -6,19 +6,20 @@
 //! from another key nor undo a rejection.
 
 use super::access::TTL_MS_MAX;
-use super::{ApplyError, Transaction, key};
-use crate::command::CommandError;
+use super::{ApplyError, Transaction, key, names};
 use crate::error::StoreError;
 use crate::table::enrolment as table;
 use crate::table::timeline::{self, TimerKind};
 use saltern_wire::MinionId;
 use saltern_wire::access::TokenId;
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::enrolment::{
     Enrolment, EnrolmentCommand, EnrolmentProof, EnrolmentRequest, SECRETS_PER_REQUEST_MAX,
     secret_id_of,
 };
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::refusal::{EnrolmentQuantity, KeyRefusal};
 use std::time::Duration;
 
 /// The maximum number of enrolment secrets, which get a minion's key accepted automatically. The
@@ -38,8 +39,7 @@ pub(super) fn apply(
         EnrolmentCommand::Allow(request) => add_enrolments(tx, request).map(|()| None),
         EnrolmentCommand::Redeem(minion, proof) => redeem(tx, minion, proof),
         EnrolmentCommand::Revoke(id) => {
-            let not_found = || format!("enrolment {id} not found; see `saltern enrolment list`");
-            delete_enrolment(tx, *id)?.ok_or_else(|| CommandError::NotFound(not_found()))?;
+            delete_enrolment(tx, *id)?.ok_or(KeyRefusal::EnrolmentNotFound { id: *id })?;
             Ok(None)
         }
     }
@@ -47,27 +47,27 @@ pub(super) fn apply(
 
 /// Returns the action and the target of `command` for the audit log. The ids of grain values are
 /// left out, because a reader could use them to check guesses of the values.
-pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, String) {
+pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, AuditTarget) {
     match command {
         EnrolmentCommand::Allow(EnrolmentRequest { keys, grain, minions, .. }) => {
-            let what = match grain {
-                Some(grain) => format!("{} values of the grain {grain}", keys.len()),
-                None => keys
-                    .iter()
-                    .map(|key| format!("token {}", secret_id_of(key)))
-                    .collect::<Vec<_>>()
-                    .join(", "),
+            let minions = minions.clone();
+            let target = match grain.clone() {
+                Some(grain) => AuditTarget::EnrolmentGrain { minions, grain, count: keys.len() },
+                None => AuditTarget::EnrolmentTokens {
+                    minions,
+                    ids: keys.iter().map(secret_id_of).collect(),
+                },
             };
-            ("enrolment.allow", format!("for {minions}: {what}"))
+            ("enrolment.allow", target)
         }
-        EnrolmentCommand::Revoke(id) => ("enrolment.revoke", id.to_string()),
-        EnrolmentCommand::Redeem(minion, _) => ("key.enrol", minion.to_string()),
+        EnrolmentCommand::Revoke(id) => ("enrolment.revoke", AuditTarget::name(id)),
+        EnrolmentCommand::Redeem(minion, _) => ("key.enrol", AuditTarget::name(minion)),
     }
 }
 
 /// Returns the [`KeyRecord::decided_by`] of a key that the enrolment token `id` has admitted.
 pub(super) fn decider(id: TokenId) -> String {
-    format!("enrolment token {id}")
+    names::enrolment_token(id)
 }
 
 /// Stores an enrolment secret and its expiry timer, in the place of any secret with the same id.
@@ -123,29 +123,26 @@ fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Resul
     // Each row is a description, a value and a maximum. The value must be from 1 to the maximum. An
     // absent option counts as 1, so that it passes.
     let bounds = [
-        ("number of secrets", keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
+        (EnrolmentQuantity::Secrets, keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
         (
-            "total number of secrets in all enrolments",
+            EnrolmentQuantity::AllSecrets,
             (table::all(&tx.overlay)?.len() + keys.len()) as u64,
             ENROLMENTS_MAX as u64,
         ),
-        ("length of the minion glob in bytes", minions.len() as u64, MINION_ID_BYTES_MAX as u64),
+        (EnrolmentQuantity::GlobBytes, minions.len() as u64, MINION_ID_BYTES_MAX as u64),
         (
-            "length of the grain name in bytes",
+            EnrolmentQuantity::GrainBytes,
             grain.as_ref().map_or(1, String::len) as u64,
             NAME_BYTES_MAX as u64,
         ),
-        ("number of uses", uses.unwrap_or(1).into(), u32::MAX.into()),
-        ("lifetime in milliseconds", ttl_ms.unwrap_or(1), TTL_MS_MAX),
+        (EnrolmentQuantity::Uses, uses.unwrap_or(1).into(), u32::MAX.into()),
+        (EnrolmentQuantity::LifetimeMs, ttl_ms.unwrap_or(1), TTL_MS_MAX),
     ];
 
-    if let Some((what, count, max)) =
+    if let Some((quantity, count, max)) =
         bounds.into_iter().find(|(_, count, max)| !(1..=*max).contains(count))
     {
-        return Err(CommandError::Invalid(format!(
-            "invalid enrolment: the {what} is {count}, but must be 1 to {max}"
-        ))
-        .into());
+        return Err(KeyRefusal::InvalidEnrolment { quantity, count, max }.into());
     }
 
     let expires = ttl_ms.map(|ttl_ms| tx.time.plus(Duration::from_millis(ttl_ms)));
@@ -174,17 +171,13 @@ fn redeem(
     let Some((enrolment, key)) = candidate
         .filter(|(enrolment, key)| enrolment.admits(minion, &key.public_key, proof, tx.time))
     else {
-        return Err(CommandError::Token(format!(
-            "cannot enrol minion {minion} automatically: it has no pending key, or its enrolment \
-             token or grain is not valid for it; see `saltern enrolment list`"
-        ))
-        .into());
+        return Err(KeyRefusal::NotEnrolled { minion: minion.clone() }.into());
     };
 
     key::check_spellings(tx.index, [minion])?;
 
     let accepted_by = match &enrolment.grain {
-        Some(grain) => format!("autosign_grains {grain}"),
+        Some(grain) => names::autosign_grain(grain),
         None => decider(enrolment.id),
     };
 

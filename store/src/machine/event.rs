@@ -10,7 +10,7 @@
 //! - The events of a row are part of the replicated state. Changing them needs a new feature level.
 
 use super::tick::time_before;
-use super::{ApplyError, Transaction, retention};
+use super::{ApplyError, Transaction, names, retention};
 use crate::command::{CommandError, Effect, EventCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -42,7 +42,7 @@ pub(super) fn apply(
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
     let EventCommand::Send { tag, data } = command;
-    check_custom_tag(tag).map_err(|error| CommandError::Invalid(error.to_string()))?;
+    check_custom_tag(tag).map_err(CommandError::Event)?;
     check(tag, data)?;
 
     let origin = Origin::User(sender_name(tx, actor));
@@ -54,7 +54,7 @@ pub(super) fn apply(
 ///
 /// Fails with `Invalid` if the tag is malformed, or if the data is too large or too deep.
 pub(super) fn check(tag: &str, data: &Value) -> Result<(), CommandError> {
-    check_event(tag, data).map_err(|error| CommandError::Invalid(error.to_string()))
+    check_event(tag, data).map_err(CommandError::Event)
 }
 
 /// Sends an event that is the only one of its log entry, and returns its id.
@@ -70,7 +70,7 @@ pub(super) fn send_alone(
 
 /// Returns the name of `actor`, or that of the proposing master if there is no actor.
 pub(super) fn sender_name(tx: &Transaction<'_>, actor: Option<&Actor>) -> String {
-    actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone())
+    actor.map_or_else(|| names::master(tx.proposer), |actor| actor.name.clone())
 }
 
 /// Stores the events for the effects of the current command, and deletes the oldest rows if the
@@ -257,5 +257,5 @@ fn job_event(jid: JobId, action: &str, data: Value) -> StoredEvent {
 }
 
 fn sent(tag: String, data: Value, origin: Origin) -> Box<SentEvent> {
-    Box::new(SentEvent { tag, data, origin, cause: None, age_ms: 0 })
+    Box::new(SentEvent::new(tag, data, origin, None))
 }

@@ -14,22 +14,22 @@
 //! - Only admins add or remove a minion binary, and only the newest [`BINARIES_KEPT`] are kept
 //!   (ADR 92).
 
-use super::{ApplyError, Transaction};
+use super::{ApplyError, Transaction, names};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
 use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
-use saltern_wire::audit::truncate_audit_text;
-use saltern_wire::binary::{Architecture, BINARIES_KEPT, BinaryError, BinaryId};
+use saltern_wire::audit::{AuditTarget, truncate_audit_text};
+use saltern_wire::binary::{Architecture, BINARIES_KEPT, BinaryId};
 use saltern_wire::environment::{
     Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
     SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind, StaleSource,
 };
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
-use saltern_wire::rollback::{files_command, hold_notice};
+use saltern_wire::refusal::FilesRefusal;
 use saltern_wire::stale::{REASON_CHARS_MAX, Staleness};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,7 +79,7 @@ pub(super) fn apply(
                 version: tx.log_index,
                 time: tx.time,
                 by: actor.map_or_else(
-                    || format!("master {}", tx.proposer),
+                    || names::master(tx.proposer),
                     |actor| truncate_audit_text(&actor.name),
                 ),
                 subject: truncate_audit_text(&advance.subject),
@@ -111,10 +111,10 @@ pub(super) fn apply(
         FilesCommand::Resume { tree, environment } => {
             let row = tx.index.environments.get(&(*tree, environment.clone()));
             let row = row.filter(|row| row.held).cloned().ok_or_else(|| {
-                CommandError::NotFound(format!(
-                    "{tree}/{environment} is not held by a rollback, so there is nothing to \
-                     resume; see `saltern files environments`"
-                ))
+                CommandError::Files(FilesRefusal::NotHeld {
+                    tree: *tree,
+                    environment: environment.clone(),
+                })
             })?;
             store_and_announce(tx, EnvironmentRow { held: false, ..row });
         }
@@ -208,11 +208,12 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
             if !row
                 .is_some_and(|row| row.revisions.iter().any(|revision| revision.commit == *commit))
             {
-                return Err(CommandError::NotFound(format!(
-                    "revision {} of {tree}/{name} is too old to be used; run the command or make \
-                     the plan again with the current revision",
-                    commit.short()
-                )));
+                return Err(FilesRefusal::RevisionTooOld {
+                    commit: *commit,
+                    tree,
+                    environment: name.clone(),
+                }
+                .into());
             }
         }
     }
@@ -220,8 +221,7 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
     for name in revisions.binaries.keys() {
         let row = index.environments.get(&(TreeKind::Binaries, name.clone()));
         if row.is_none_or(|row| row.removed) {
-            let error = name.as_str().parse().map_or_else(|error| error, BinaryError::NotFound);
-            return Err(CommandError::NotFound(error.to_string()));
+            return Err(FilesRefusal::BinaryNotFound { name: name.clone() }.into());
         }
     }
 
@@ -258,51 +258,47 @@ pub(super) fn authorize(
 }
 
 /// Returns the action and the target of `command` for the audit log.
-pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, String) {
+pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, AuditTarget) {
     match command {
         FilesCommand::Advance { advance, .. } if advance.tree == TreeKind::Binaries => {
-            ("binary.upload", advance.environment.to_string())
+            ("binary.upload", AuditTarget::name(&advance.environment))
         }
         FilesCommand::Remove { tree: TreeKind::Binaries, environment, .. } => {
-            ("binary.remove", environment.to_string())
+            ("binary.remove", AuditTarget::name(environment))
         }
         FilesCommand::Advance { advance, .. } if advance.restores.is_some() => {
             ("files.rollback", describe_advance(index, advance))
         }
         FilesCommand::Resume { tree, environment } => {
-            ("files.resume", format!("{tree}/{environment}"))
+            ("files.resume", AuditTarget::Name(format!("{tree}/{environment}")))
         }
         FilesCommand::Advance { advance, .. } => (
             if advance.forced { "files.force-push" } else { "files.push" },
             describe_advance(index, advance),
         ),
         FilesCommand::Remove { tree, environment, .. } => {
-            ("files.remove", format!("{tree}/{environment}"))
+            ("files.remove", AuditTarget::Name(format!("{tree}/{environment}")))
         }
         FilesCommand::SetStale { tree, environment, kind, reasons } => (
             if reasons.is_empty() { "files.current" } else { "files.stale" },
-            format!("{tree}/{environment}: {} sources", kind.as_str()),
+            AuditTarget::Sources { tree: *tree, environment: environment.clone(), kind: *kind },
         ),
-        FilesCommand::Forget { lost } => ("files.forget", format!("{} lost revisions", lost.len())),
+        FilesCommand::Forget { lost } => {
+            ("files.forget", AuditTarget::LostRevisions { count: lost.len() })
+        }
     }
 }
 
 /// Describes a push for the audit log. The text gives the environment's old and new revision, and
 /// the old and new commit of the first of its sources (such as a git remote) that changed.
-fn describe_advance(index: &Index, advance: &Advance) -> String {
+fn describe_advance(index: &Index, advance: &Advance) -> AuditTarget {
     let row = index.environments.get(&(advance.tree, advance.environment.clone()));
     let before = row.and_then(|row| {
         row.revisions.iter().find(|revision| Some(revision.version) == advance.previous)
     });
-    let from = before.map_or_else(|| "none".into(), |before| before.commit.short());
-    let mut text = format!(
-        "{}/{}: revision {from} to {}",
-        advance.tree,
-        advance.environment,
-        advance.commit.short()
-    );
 
     let sources = before.map_or(&[][..], |before| &before.sources);
+    let mut source_commits = None;
     if let Some(Source { kind, name, commit: Some(to), .. }) =
         advance.sources.iter().find(|new| !sources.contains(new))
     {
@@ -310,13 +306,16 @@ fn describe_advance(index: &Index, advance: &Advance) -> String {
             .iter()
             .find(|old| old.kind == *kind && old.name == *name)
             .and_then(|old| old.commit);
-        text += &format!(
-            ", commit {} to {to}",
-            from.map_or_else(|| "none".into(), |from| from.to_string())
-        );
+        source_commits = Some((from, *to));
     }
 
-    text
+    AuditTarget::Advance {
+        tree: advance.tree,
+        environment: advance.environment.clone(),
+        from: before.map(|before| before.commit),
+        to: advance.commit,
+        source_commits,
+    }
 }
 
 /// Returns a copy of an environment's row, or an empty row for an unknown environment.
@@ -345,22 +344,30 @@ fn require_unchanged(
         return Ok(row);
     }
 
-    let happened = match row.current() {
-        Some(current) => {
-            format!("{} changed it to revision {}", current.by, current.commit.short())
-        }
-        None => "it was removed".to_owned(),
+    let environment = name.clone();
+    let refusal = match row.current() {
+        Some(current) => FilesRefusal::ChangedMeanwhile {
+            tree,
+            environment,
+            by: current.by.clone(),
+            commit: current.commit,
+        },
+        None => FilesRefusal::RemovedMeanwhile { tree, environment },
     };
-    Err(CommandError::Conflict(format!(
-        "environment {tree}/{name} was changed at the same time ({happened}), so your change was \
-         not made; review `saltern files log`, then push again"
-    )))
+    Err(refusal.into())
 }
 
 /// Fails with `Invalid` if a rollback holds the environment.
 fn require_not_held(row: &EnvironmentRow) -> Result<(), CommandError> {
     match row.current().filter(|_| row.held) {
-        Some(current) => Err(CommandError::Invalid(hold_notice(row.tree, &row.name, current))),
+        Some(current) => Err(FilesRefusal::Held {
+            tree: row.tree,
+            environment: row.name.clone(),
+            commit: current.commit,
+            by: current.by.clone(),
+            time: current.time,
+        }
+        .into()),
         None => Ok(()),
     }
 }
@@ -378,13 +385,12 @@ fn require_restorable(
         return Ok(());
     }
 
-    Err(CommandError::NotFound(format!(
-        "revision {} of {}/{} can no longer be restored; choose another from `{}`",
-        advance.commit.short(),
-        row.tree,
-        row.name,
-        files_command("log", row.tree, &row.name)
-    )))
+    Err(FilesRefusal::NotRestorable {
+        tree: row.tree,
+        environment: row.name.clone(),
+        commit: advance.commit,
+    }
+    .into())
 }
 
 /// Checks a new revision of an environment against the limits on the number of its sources (such as
@@ -398,20 +404,22 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     };
 
     if !(1..=SOURCES_MAX).contains(&sources.len()) || sources.iter().any(too_long) {
-        return Err(CommandError::Invalid(format!(
-            "invalid sources for environment {tree}/{environment}: it would have {}, but needs 1 \
-             to {SOURCES_MAX}, each with a name of at most {SOURCE_NAME_BYTES_MAX} bytes",
-            sources.len()
-        )));
+        return Err(FilesRefusal::InvalidSources {
+            tree: *tree,
+            environment: environment.clone(),
+            count: sources.len(),
+        }
+        .into());
     }
 
     let present =
         index.environments.values().filter(|row| row.tree == *tree && !row.removed).count();
     if advance.previous.is_none() && present >= ENVIRONMENTS_MAX {
-        return Err(CommandError::Conflict(format!(
-            "cannot add environment {environment}: the {tree} tree has reached the limit of \
-             {ENVIRONMENTS_MAX} environments; remove one with `saltern files remove`"
-        )));
+        return Err(FilesRefusal::TooManyEnvironments {
+            environment: environment.clone(),
+            tree: *tree,
+        }
+        .into());
     }
 
     Ok(())
@@ -431,11 +439,7 @@ fn check_binary(advance: &Advance) -> Result<(), CommandError> {
         return Ok(());
     }
 
-    Err(CommandError::Invalid(
-        "minion binaries cannot be pushed or rolled back like files; use `saltern minion upgrade` \
-         and `saltern minion binaries`"
-            .into(),
-    ))
+    Err(FilesRefusal::BinaryPushed.into())
 }
 
 /// Removes the minion binaries that are not among the newest [`BINARIES_KEPT`]. An open job keeps
@@ -470,22 +474,26 @@ fn check_share(
     let present = || index.environments.values().filter(|row| row.tree == *tree && !row.removed);
     let free = (ENVIRONMENTS_MAX - ENVIRONMENTS_RESERVED).saturating_sub(present().count());
     if free == 0 {
-        return Err(CommandError::Conflict(format!(
-            "cannot add environment {environment}: only an admin is allowed to add the last \
-             {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} environments of the {tree} tree; \
-             remove one with `saltern files remove`"
-        )));
+        return Err(FilesRefusal::ReservedForAdmins {
+            environment: environment.clone(),
+            reserved: ENVIRONMENTS_RESERVED,
+            tree: *tree,
+        }
+        .into());
     }
 
     // Watched directories and git remotes have no token, because an admin has configured them.
     let Some(Actor { name, .. }) = actor else { return Ok(()) };
     let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
     if owned >= free {
-        return Err(CommandError::Conflict(format!(
-            "cannot add environment {environment}: token {name:?} has used up its quota of \
-             environments in the {tree} tree ({owned} added, {free} left for others); remove one \
-             with `saltern files remove`"
-        )));
+        return Err(FilesRefusal::ShareUsed {
+            environment: environment.clone(),
+            name: name.clone(),
+            tree: *tree,
+            owned,
+            free,
+        }
+        .into());
     }
 
     Ok(())
@@ -501,23 +509,13 @@ fn check_holders(
     holders: &[MasterId],
     held_until: LogicalTime,
 ) -> Result<(), ApplyError> {
-    let refuse = |cause: String| {
-        CommandError::Limit(format!(
-            "revision {} was not published, because {cause}; push again",
-            commit.short()
-        ))
-    };
-
     if tx.time > held_until {
-        return Err(refuse("the cluster took too long to commit it".into()).into());
+        return Err(FilesRefusal::CommittedTooLate { commit }.into());
     }
 
     for holder in holders {
         if !master::is_known(&tx.overlay, *holder)? {
-            return Err(refuse(format!(
-                "master {holder}, which stored a copy, has left the cluster"
-            ))
-            .into());
+            return Err(FilesRefusal::HolderLeft { commit, master: *holder }.into());
         }
     }
 

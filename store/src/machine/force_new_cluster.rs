@@ -9,13 +9,13 @@
 //! per generation.
 
 use super::{ApplyError, Transaction, job, master as masters};
-use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::table::master::{self, MasterRow};
 use crate::table::meta::{self, CaRow};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
+use saltern_wire::refusal::MasterRefusal;
 use saltern_wire::{ClusterId, JobId, MasterId, Ordinal};
 
 /// The number of master ids to skip when a single master continues alone, after a restore or the
@@ -44,30 +44,19 @@ pub(super) fn apply(
     let current = masters::current_master_list(tx)?;
     let next = masters::verify_master_list(master_list, &ca.public_key, cluster)?;
     if next.generation <= current.generation {
-        return Err(CommandError::Conflict(format!(
-            "cannot restore or recover the cluster: the new master list has generation {}, which \
-             must be above the current {}; this is a bug",
-            next.generation, current.generation
-        ))
+        return Err(MasterRefusal::GenerationTooLow {
+            generation: next.generation,
+            current: current.generation,
+        }
         .into());
     }
 
     if cluster != ca.cluster && !next.succeeds.contains(&ca.cluster) {
-        return Err(CommandError::Invalid(format!(
-            "cannot restore or recover the cluster: the new master list does not name cluster {} \
-             as its predecessor; this is a bug",
-            ca.cluster
-        ))
-        .into());
+        return Err(MasterRefusal::PredecessorMissing { cluster: ca.cluster }.into());
     }
 
     let [first_master] = next.masters.as_slice() else {
-        return Err(CommandError::Invalid(format!(
-            "cannot restore or recover the cluster: the new master list has {} masters instead of \
-             one; this is a bug",
-            next.masters.len()
-        ))
-        .into());
+        return Err(MasterRefusal::RestoredWithOthers { count: next.masters.len() }.into());
     };
 
     // Cancel the open jobs, pause the automations, and delete the secrets with which masters and

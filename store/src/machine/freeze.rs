@@ -9,7 +9,7 @@
 //! - A token may add a freeze only while it has fewer than are still free, so it cannot keep others
 //!   from freezing.
 
-use super::{ApplyError, Transaction};
+use super::{ApplyError, Transaction, names};
 use crate::command::{CommandError, Effect, FreezeAction, FreezeCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -20,9 +20,9 @@ use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
 use saltern_wire::Ordinal;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
-use saltern_wire::audit::truncate_audit_text;
+use saltern_wire::audit::{AuditTarget, truncate_audit_text};
 use saltern_wire::freeze::{Freeze, FreezeChange, REASON_BYTES_MAX, permission};
-use saltern_wire::time::human_millis;
+use saltern_wire::refusal::MinionRefusal;
 use std::time::Duration;
 
 /// The maximum number of freezes, each of any number of minions. All are held in memory, and every
@@ -43,10 +43,8 @@ pub(super) fn apply(
     command: &FreezeCommand,
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
-    let by = actor.map_or_else(
-        || format!("master {}", tx.proposer),
-        |actor| truncate_audit_text(&actor.name),
-    );
+    let by =
+        actor.map_or_else(|| names::master(tx.proposer), |actor| truncate_audit_text(&actor.name));
     let minions = &command.minions & &tx.index.accepted;
     if minions.is_empty() {
         return Err(CommandError::NoTargets.into());
@@ -118,15 +116,19 @@ pub(super) fn authorize(
 }
 
 /// Returns the action and the target of `command` for the audit log.
-pub(super) fn describe(command: &FreezeCommand) -> (&'static str, String) {
-    let minions = format!("\"{:.80}\" ({} minions)", command.target, command.minions.len());
-    match &command.action {
+pub(super) fn describe(command: &FreezeCommand) -> (&'static str, AuditTarget) {
+    let expression = format!("{:.80}", command.target);
+    let minions = command.minions.len();
+    match command.action.clone() {
         FreezeAction::Freeze { reason, duration_ms } => {
-            let duration = duration_ms.map(|millis| format!(" for {}", human_millis(millis)));
-            ("minion.freeze", format!("{minions}{}: {reason}", duration.unwrap_or_default()))
+            ("minion.freeze", AuditTarget::Freeze { expression, minions, duration_ms, reason })
         }
-        FreezeAction::Unfreeze { force: false } => ("minion.unfreeze", minions),
-        FreezeAction::Unfreeze { force: true } => ("minion.force-unfreeze", minions),
+        FreezeAction::Unfreeze { force: false } => {
+            ("minion.unfreeze", AuditTarget::Unfreeze { expression, minions })
+        }
+        FreezeAction::Unfreeze { force: true } => {
+            ("minion.force-unfreeze", AuditTarget::Unfreeze { expression, minions })
+        }
     }
 }
 
@@ -136,18 +138,12 @@ fn validate(reason: &str, duration_ms: Option<u64>) -> Result<(), CommandError> 
         || reason.len() > REASON_BYTES_MAX
         || reason.chars().any(char::is_control)
     {
-        return Err(CommandError::Invalid(format!(
-            "invalid reason {:?} for the freeze; give one line of 1 to {REASON_BYTES_MAX} bytes",
-            format!("{reason:.40}")
-        )));
+        return Err(MinionRefusal::InvalidFreezeReason { reason: format!("{reason:.40}") }.into());
     }
 
     match duration_ms {
         Some(millis) if !(DURATION_MS_MIN..=DURATION_MS_MAX).contains(&millis) => {
-            Err(CommandError::Invalid(format!(
-                "invalid duration of {millis} ms for the freeze; specify between 1 second and 366 \
-                 days, or no duration"
-            )))
+            Err(MinionRefusal::InvalidFreezeDuration { duration_ms: millis }.into())
         }
         Some(_) | None => Ok(()),
     }
@@ -171,10 +167,7 @@ fn check_capacity(
         return Ok(());
     }
 
-    Err(CommandError::Conflict(format!(
-        "cannot add another freeze: {by} has {owned}, and {free} of {FREEZES_MAX} are left; \
-         freeze many minions with one command, or lift freezes with `saltern unfreeze`"
-    )))
+    Err(MinionRefusal::TooManyFreezes { who: by.to_owned(), owned, free, max: FREEZES_MAX }.into())
 }
 
 /// Removes `minions` from each freeze that `is_selected` accepts, and deletes the freezes that
@@ -208,14 +201,11 @@ fn remove_minions(
 /// Returns the refusal of a command that lifts no freeze from `minions`.
 fn nothing_lifted(index: &Index, minions: &RoaringBitmap) -> CommandError {
     match index.freezes.values().find(|row| !row.minions.is_disjoint(minions)) {
-        Some(FreezeRow { freeze, .. }) => CommandError::Conflict(format!(
-            "nothing was unfrozen, because the freeze belongs to {} ({}); ask them, or pass \
-             --force",
-            freeze.by, freeze.reason
-        )),
-        None => CommandError::NotFound(
-            "none of the targeted minions is frozen; see `saltern freezes`".into(),
-        ),
+        Some(FreezeRow { freeze, .. }) => CommandError::Minion(MinionRefusal::FrozenByOther {
+            who: freeze.by.clone(),
+            reason: freeze.reason.clone(),
+        }),
+        None => CommandError::Minion(MinionRefusal::NotFrozen),
     }
 }
 

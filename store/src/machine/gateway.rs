@@ -3,7 +3,7 @@
 //! **Invariants.** At most one claim wins for a job and a minion. A stock key takes the place of a
 //! native one only if an adoption has parked it.
 
-use super::{ApplyError, Transaction, job, key};
+use super::{ApplyError, Transaction, job, key, names};
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::gateway::{Claim, GatewayCommand, GatewayKey, RECENT_CLAIMS_MAX};
@@ -11,11 +11,12 @@ use crate::index::Index;
 use crate::pillar::{SealedSecret, SealedValue};
 use crate::table::{gateway, meta};
 use saltern_wire::access::Actor;
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::pillar::{SecretReaders, SecretRecord};
+use saltern_wire::refusal::KeyRefusal;
 use saltern_wire::stock::{MinionKind, ParkedKey, StockKey};
-use saltern_wire::text::plural;
 use saltern_wire::{MinionId, Ordinal};
 
 /// Applies a command that concerns the gateway. [`GatewayCommand`] says when each one is refused.
@@ -24,15 +25,14 @@ pub(super) fn apply(
     command: &GatewayCommand,
     actor: Option<&Actor>,
 ) -> Result<Reply, ApplyError> {
-    let by = actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
+    let by = actor.map_or_else(|| names::master(tx.proposer), |actor| actor.name.clone());
     match command {
         GatewayCommand::SetKey { public, private, replace } => {
             set_key(tx, public, private, *replace, by)?;
         }
         GatewayCommand::Rotate => {
             let Some(key) = gateway::key(&tx.overlay)? else {
-                let message = "the gateway has no key; create one with `saltern gateway init`";
-                return Err(CommandError::NotFound(message.into()).into());
+                return Err(KeyRefusal::NoGatewayKey.into());
             };
             let now = tx.time.unix_micros();
             gateway::put_key(
@@ -62,20 +62,27 @@ pub(super) fn apply(
 }
 
 /// Returns the action and the target of `command` for the audit log.
-pub(super) fn describe(command: &GatewayCommand) -> (&'static str, String) {
+pub(super) fn describe(command: &GatewayCommand) -> (&'static str, AuditTarget) {
     match command {
-        GatewayCommand::SetKey { public, .. } => ("gateway.key", public.fingerprint().to_string()),
-        GatewayCommand::Rotate => ("gateway.rotate", String::new()),
-        GatewayCommand::Submit { minion, .. } => ("key.submit", minion.to_string()),
+        GatewayCommand::SetKey { public, .. } => {
+            ("gateway.key", AuditTarget::name(public.fingerprint()))
+        }
+        GatewayCommand::Rotate => ("gateway.rotate", AuditTarget::None),
+        GatewayCommand::Submit { minion, .. } => ("key.submit", AuditTarget::name(minion)),
         GatewayCommand::ImportKeys(keys) => {
             let ids: Vec<&str> = keys.iter().map(|(minion, ..)| minion.as_str()).collect();
-            ("key.import", format!("{}: {}", plural(ids.len() as u64, "key"), ids.join(", ")))
+            (
+                "key.import",
+                AuditTarget::ImportedKeys { count: ids.len() as u64, minions: ids.join(", ") },
+            )
         }
         GatewayCommand::Park { minion, public_key } => {
-            ("minion.adopt", format!("{minion} {}", public_key.fingerprint()))
+            ("minion.adopt", AuditTarget::Name(format!("{minion} {}", public_key.fingerprint())))
         }
-        GatewayCommand::Switch { minion, to, .. } => ("minion.switch", format!("{minion} to {to}")),
-        GatewayCommand::Claim(_) => ("job.record", String::new()),
+        GatewayCommand::Switch { minion, to, .. } => {
+            ("minion.switch", AuditTarget::Switch { minion: minion.clone(), to: *to })
+        }
+        GatewayCommand::Claim(_) => ("job.record", AuditTarget::None),
     }
 }
 
@@ -103,26 +110,21 @@ fn set_key(
 ) -> Result<(), ApplyError> {
     // A removed master may know an earlier state secret.
     if private.epoch != meta::secrets(&tx.overlay)?.epoch {
-        let message = "the gateway's key was not stored, because the cluster encryption key was \
-                       rotated at the same time; run the command again";
-        return Err(CommandError::Conflict(message.into()).into());
+        return Err(KeyRefusal::GatewayKeyOutdated.into());
     }
 
     let (epoch, session_epoch) = match gateway::key(&tx.overlay)? {
         Some(stored) if stored.public == *public => (stored.epoch, stored.session_epoch),
         Some(stored) if !replace => {
-            return Err(CommandError::Conflict(format!(
-                "the gateway already has the key {}, which stock minions may have pinned; see \
-                 `saltern gateway init --help` for how to replace it",
-                stored.public.fingerprint()
-            ))
-            .into());
+            return Err(
+                KeyRefusal::GatewayKeyExists { fingerprint: stored.public.fingerprint() }.into()
+            );
         }
         Some(_) | None => (tx.time.unix_micros(), tx.time.unix_micros()),
     };
 
     let readers = SecretReaders::default();
-    let record = SecretRecord { name: "gateway key".into(), readers, set: tx.time, by };
+    let record = SecretRecord { name: names::GATEWAY_KEY.into(), readers, set: tx.time, by };
     let private = SealedSecret { record, value: private.clone() };
     gateway::put_key(
         &mut tx.overlay,
@@ -176,9 +178,9 @@ fn accepted_key(
     minion: &MinionId,
 ) -> Result<(KeyRecord, Ordinal), CommandError> {
     let record = tx.index.keys.get(minion).filter(|record| record.state == KeyState::Accepted);
-    record.and_then(|record| Some((record.clone(), record.ordinal?))).ok_or_else(|| {
-        CommandError::NotFound(format!("{minion} has no accepted key; accept it first"))
-    })
+    record
+        .and_then(|record| Some((record.clone(), record.ordinal?)))
+        .ok_or_else(|| CommandError::Key(KeyRefusal::NotAccepted { minion: minion.clone() }))
 }
 
 fn park(
@@ -188,8 +190,7 @@ fn park(
 ) -> Result<(), ApplyError> {
     let (mut record, _) = accepted_key(tx, minion)?;
     if record.kind() != MinionKind::Stock {
-        let message = format!("{minion} already runs saltern-minion, so there is nothing to adopt");
-        return Err(CommandError::Conflict(message).into());
+        return Err(KeyRefusal::AlreadyNative { minion: minion.clone() }.into());
     }
 
     // The host reports this key without proving it. Sessions are indexed by key, so a copy of
@@ -198,12 +199,9 @@ fn park(
         other.public_key == public_key || (other.minion != *minion && other.has_parked(&public_key))
     };
     if let Some(other) = tx.index.keys.values().find(has_key) {
-        return Err(CommandError::Conflict(format!(
-            "the new minion on {minion} has the key of {}; remove its data directory, and adopt \
-             the host again",
-            other.minion
-        ))
-        .into());
+        return Err(
+            KeyRefusal::KeyOfOther { minion: minion.clone(), other: other.minion.clone() }.into()
+        );
     }
 
     key::take_denied(tx, minion, &public_key.fingerprint())?;
@@ -223,17 +221,12 @@ fn switch(
         return Ok(());
     }
     let Some(parked) = &mut record.parked else {
-        return Err(CommandError::NotFound(format!(
-            "{minion} has no {to} minion to switch to, because `saltern minion adopt` has not \
-             adopted it"
-        ))
-        .into());
+        return Err(KeyRefusal::NotAdopted { minion: minion.clone(), to }.into());
     };
 
     let running = tx.index.open.iter().find(|(_, open)| open.accepted.contains(ordinal.0));
     if let Some((jid, _)) = running.filter(|_| !force) {
-        let message = format!("{minion} is running job {jid}; wait for that job, or kill it");
-        return Err(CommandError::Conflict(message).into());
+        return Err(KeyRefusal::RunningJob { minion: minion.clone(), jid: *jid }.into());
     }
 
     std::mem::swap(&mut record.public_key, &mut parked.public_key);

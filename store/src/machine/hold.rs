@@ -13,7 +13,9 @@ use crate::index::Index;
 use crate::table::hold::{self, HoldRow};
 use roaring::RoaringBitmap;
 use saltern_wire::audit::truncate_audit_text;
-use saltern_wire::hold::{Hold, HoldView};
+use saltern_wire::freeze::NAMED_MAX;
+use saltern_wire::hold::Hold;
+use saltern_wire::refusal::RolloutRefusal;
 use saltern_wire::{JobId, Ordinal};
 
 /// Checks that no rollout holds any of `minions`.
@@ -25,12 +27,9 @@ pub(super) fn check_free(index: &Index, minions: &RoaringBitmap) -> Result<(), C
     };
 
     let shared = index.sorted_names(&(&row.minions & minions));
-    let view = HoldView { hold: row.hold.clone(), age_ms: 0, minions: shared };
-    Err(CommandError::Conflict(format!(
-        "cannot start the rollout, because {view}; wait for that rollout to succeed or, once it \
-         has stopped, run `saltern rollout dismiss {}`",
-        row.hold.rollout
-    )))
+    let count = shared.len();
+    let named = shared.into_iter().take(NAMED_MAX).collect();
+    Err(RolloutRefusal::MinionsHeld { hold: row.hold.clone(), named, count }.into())
 }
 
 /// Holds `minions` for `rollout`, which the operator `by` has started. The caller has called

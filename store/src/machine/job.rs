@@ -31,6 +31,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::plan::deployment_scope;
+use saltern_wire::refusal::JobRefusal;
 use saltern_wire::state_run::StateCall;
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
@@ -58,19 +59,13 @@ pub(super) fn open(
 
     // Minions wait for a batch slot only if the signed job is marked as batched.
     if decoded_job.batched != batch_policy.is_some() {
-        let message = format!(
-            "the batch flag of job {} contradicts its batch settings; this is a bug",
-            decoded_job.jid
-        );
-        return Err(CommandError::Invalid(message).into());
+        return Err(JobRefusal::ContradictoryBatch { jid: decoded_job.jid }.into());
     }
 
     // Only a deployment (a job that applies states and waits for offline minions) has a scope.
     let scope = deployment_scope(&decoded_job.invocation());
     if scope.is_some() && batch_policy.is_some() {
-        let message = "a deployment cannot run in batches, because offline minions would block \
-                       the slots; use `saltern plan`, then `saltern apply --batch`";
-        return Err(CommandError::Invalid(message.into()).into());
+        return Err(JobRefusal::BatchedDeployment.into());
     }
 
     let jid = decoded_job.jid;
@@ -85,21 +80,9 @@ pub(super) fn open(
 
     // Enforce the limit on open jobs, and this token's share of it.
     let max = tx.index.settings.open_jobs_max;
-    tx.index.open_jobs_by_token.check(token.as_ref(), max).map_err(|full| {
-        CommandError::Limit(match full {
-            FairLimitError::AllTaken => {
-                format!(
-                    "the cluster has reached its limit of open jobs (open_jobs_max is {max}); \
-                     wait for jobs to finish, or find them with `saltern job active` and kill \
-                     some"
-                )
-            }
-            FairLimitError::ShareExhausted(own) => format!(
-                "this token has used up its quota of open jobs ({own} open; the rest of \
-                 open_jobs_max, {max}, is reserved for other users); wait for its jobs to finish, \
-                 or stop some with `saltern job kill`"
-            ),
-        })
+    tx.index.open_jobs_by_token.check(token.as_ref(), max).map_err(|full| match full {
+        FairLimitError::AllTaken => JobRefusal::TooManyOpen { max },
+        FairLimitError::ShareExhausted(open) => JobRefusal::TokenShareUsed { open, max },
     })?;
 
     // Store the job and schedule its expiry.
@@ -169,54 +152,37 @@ pub(super) fn open(
 /// master, reuses a jid, or refers to a revision of files that is no longer usable.
 pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyError> {
     if job.len() > JOB_BYTES_MAX {
-        return Err(CommandError::Limit(format!(
-            "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass smaller \
-             arguments",
-            job.len()
-        ))
-        .into());
+        return Err(JobRefusal::TooLarge { bytes: job.len() }.into());
     }
 
-    let decoded_job = job.decode_unverified().map_err(|error| {
-        CommandError::Invalid(format!("cannot decode the submitted job: {error}; this is a bug"))
-    })?;
+    let decoded_job = job.decode_unverified().map_err(|_| JobRefusal::Undecodable)?;
     if let Some(ca) = &tx.index.ca
         && ca.cluster != decoded_job.cluster
     {
-        return Err(CommandError::Invalid(format!(
-            "job {} was created for cluster {}, but this is cluster {}; submit it again",
-            decoded_job.jid, decoded_job.cluster, ca.cluster
-        ))
+        return Err(JobRefusal::OtherCluster {
+            jid: decoded_job.jid,
+            created_for: decoded_job.cluster,
+            cluster: ca.cluster,
+        }
         .into());
     }
 
     // Reject a job from a removed master, because minions would not trust it.
     let is_bootstrapped = tx.index.ca.is_some();
     if is_bootstrapped && !master::is_known(&tx.overlay, decoded_job.master)? {
-        return Err(CommandError::Limit(format!(
-            "master {}, which received job {}, is not a member of the cluster; submit the job to \
-             another master",
-            decoded_job.master, decoded_job.jid
-        ))
-        .into());
+        return Err(
+            JobRefusal::UnknownMaster { master: decoded_job.master, jid: decoded_job.jid }.into()
+        );
     }
 
     if decoded_job.function.is_empty() || decoded_job.function.len() > FUNCTION_NAME_BYTES_MAX {
-        return Err(CommandError::Invalid(format!(
-            "invalid function name: it has {} bytes, but must have 1 to {FUNCTION_NAME_BYTES_MAX}",
-            decoded_job.function.len()
-        ))
-        .into());
+        return Err(JobRefusal::InvalidFunctionName { bytes: decoded_job.function.len() }.into());
     }
 
     if tx.index.open.contains_key(&decoded_job.jid)
         || job::get(&tx.overlay, decoded_job.jid)?.is_some()
     {
-        return Err(CommandError::Conflict(format!(
-            "a job with id {} already exists; submit the job again to get a new id",
-            decoded_job.jid
-        ))
-        .into());
+        return Err(JobRefusal::Exists { jid: decoded_job.jid }.into());
     }
 
     if let Some(revisions) = &decoded_job.revisions {

@@ -30,6 +30,7 @@ use saltern_wire::automation::MASTER_ID;
 use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
+use saltern_wire::refusal::KeyRefusal;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,8 +97,7 @@ pub(super) fn submit(
     }
 
     if super::automation::cloud::was_just_destroyed(tx, minion)? {
-        let message = format!("the machine {minion} has just been destroyed; try again shortly");
-        return Err(CommandError::Conflict(message).into());
+        return Err(KeyRefusal::MachineDestroyed { minion: minion.clone() }.into());
     }
 
     // On both paths, `take_denied` removes an earlier denied record of this key, if there is one.
@@ -125,10 +125,7 @@ pub(super) fn check_spellings<'a>(
     for minion in minions {
         let lowercase = minion.as_str().to_ascii_lowercase();
         if lowercase == MASTER_ID {
-            return Err(CommandError::Invalid(format!(
-                "cannot accept minion {minion}, because that id receives the pillar of \
-                 orchestrations; give the minion another id, and delete this key"
-            )));
+            return Err(KeyRefusal::ReservedId { minion: minion.clone() }.into());
         }
 
         let other = match index.accepted_spellings.get(&lowercase) {
@@ -137,10 +134,9 @@ pub(super) fn check_spellings<'a>(
         };
 
         if other != minion {
-            return Err(CommandError::Invalid(format!(
-                "cannot accept minion {minion}, because its id differs from {other} only in case; \
-                 rename one of them, or delete its key"
-            )));
+            return Err(
+                KeyRefusal::DiffersInCase { minion: minion.clone(), other: other.clone() }.into()
+            );
         }
     }
     Ok(())
@@ -157,10 +153,7 @@ pub(super) fn check_not_replaced(
         if let Some(present) = index.keys.get(minion)
             && !listed.contains(&(minion, present.fingerprint()))
         {
-            return Err(CommandError::Conflict(format!(
-                "nothing was changed, because minion {minion} has another key by now; check it \
-                 with `saltern key show {minion}`, and repeat the command"
-            )));
+            return Err(KeyRefusal::Replaced { minion: minion.clone() }.into());
         }
     }
     Ok(())
@@ -174,11 +167,7 @@ fn check_replacements(
 ) -> Result<(), ApplyError> {
     for (minion, fingerprint) in keys {
         if would_replace_native(tx, minion, fingerprint)? {
-            return Err(CommandError::Conflict(format!(
-                "cannot accept the key of a stock salt-minion for {minion}, because that id belongs \
-                 to a saltern-minion; delete that minion's key first if the host has changed back"
-            ))
-            .into());
+            return Err(KeyRefusal::ReplacesNative { minion: minion.clone() }.into());
         }
     }
     Ok(())
@@ -203,20 +192,11 @@ fn would_replace_native(
 /// Fails with `Limit` if `pending_keys_max` is reached or the address has used up its share of it.
 pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<(), CommandError> {
     let max = index.settings.pending_keys_max;
-    index.pending.check(source, max).map_err(|full| {
-        CommandError::Limit(match full {
-            FairLimitError::AllTaken => {
-                format!(
-                    "the cluster has reached its limit of pending minion keys (pending_keys_max \
-                     is {max}); accept, reject or delete some with `saltern key`"
-                )
-            }
-            FairLimitError::ShareExhausted(own) => format!(
-                "this address has used up its quota of pending minion keys ({own} pending; the \
-                 rest of pending_keys_max, {max}, is reserved for other addresses); accept, \
-                 reject or delete some with `saltern key`"
-            ),
-        })
+    index.pending.check(source, max).map_err(|full| match full {
+        FairLimitError::AllTaken => KeyRefusal::TooManyPending { max }.into(),
+        FairLimitError::ShareExhausted(pending) => {
+            KeyRefusal::AddressShareUsed { pending, max }.into()
+        }
     })
 }
 
@@ -229,12 +209,10 @@ fn deny(tx: &mut Transaction<'_>, mut record: KeyRecord) -> Result<Option<KeyRec
     }
 
     if existing.len() >= DENIED_KEYS_PER_ID_MAX {
-        return Err(CommandError::Limit(format!(
-            "the limit of {} denied keys is reached for minion {}; delete some with `saltern key \
-             delete`",
-            existing.len(),
-            record.minion
-        ))
+        return Err(KeyRefusal::TooManyDenied {
+            count: existing.len(),
+            minion: record.minion.clone(),
+        }
         .into());
     }
 

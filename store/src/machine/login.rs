@@ -11,7 +11,7 @@
 //! - No login has the id of a token.
 
 use super::automation::{self, workflow};
-use super::{ApplyError, Transaction, access, audit};
+use super::{ApplyError, Transaction, access, audit, names};
 use crate::command::{CommandError, LoginKey, LoginOwner, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -20,7 +20,8 @@ use crate::table::login::StoredLogin;
 use crate::table::meta;
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, Role, TokenId};
-use saltern_wire::audit::DONE;
+use saltern_wire::audit::{AuditOutcome, AuditTarget};
+use saltern_wire::refusal::AccessRefusal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,7 @@ pub(super) fn set_rules(
     rules: &AccessRules,
     by: &str,
 ) -> Result<Reply, ApplyError> {
-    rules.check().map_err(|error| CommandError::Invalid(error.to_string()))?;
+    rules.check().map_err(|_| AccessRefusal::InvalidRules)?;
     meta::put_access_rules(&mut tx.overlay, rules);
     tx.index.access_rules = Arc::new(rules.clone());
 
@@ -110,7 +111,8 @@ pub(super) fn log_out(tx: &mut Transaction<'_>, id: TokenId) -> Result<Reply, Ap
     if let Some(login) = tx.index.logins.get(id) {
         tx.index.logins.delete(&mut tx.overlay, id);
         let actor = actor_of(tx.index, &LoginOwner::Token(login.owner));
-        audit::record_action(tx, &actor, "login.end", &format!("login {id}"), DONE)?;
+        let target = AuditTarget::Login { id: Some(id), grant: None };
+        audit::record_action(tx, &actor, "login.end", &target, &AuditOutcome::Done)?;
     }
     Ok(Reply::Done)
 }
@@ -121,7 +123,7 @@ pub(super) fn actor_of(index: &Index, owner: &LoginOwner) -> Actor {
     let row = index.access.get(&id);
     let name = match owner {
         LoginOwner::User(identity) => identity.name(),
-        LoginOwner::Token(_) => row.map_or_else(|| format!("token {id}"), |row| row.name.clone()),
+        LoginOwner::Token(_) => row.map_or_else(|| names::token(id), |row| row.name.clone()),
     };
     Actor { name, role: row.map_or(Role::Viewer, |row| row.grant.role), token: Some(id) }
 }
@@ -150,19 +152,13 @@ fn find_room(index: &Index, owner: TokenId, id: TokenId) -> Result<Option<TokenI
     }
     match own.first() {
         Some(oldest) => Ok(Some(*oldest)),
-        None => Err(CommandError::Limit(format!(
-            "the cluster has reached the limit of {LOGINS_MAX} logins; ask an admin to lower \
-             token_expire, and to sign users out with `saltern token revoke`"
-        ))),
+        None => Err(AccessRefusal::TooManyLogins { max: LOGINS_MAX }.into()),
     }
 }
 
 /// Returns the refusal of a new token, user or login whose id is in use.
 pub(super) fn id_taken(id: TokenId) -> CommandError {
-    CommandError::Conflict(format!(
-        "the id {id} already belongs to another token or login; try again, or ask an admin to \
-         revoke that token"
-    ))
+    CommandError::Access(AccessRefusal::IdTaken { token: id })
 }
 
 /// Returns when the token `id` expires.
@@ -175,10 +171,7 @@ fn expiry_of_ordinary_token(
 ) -> Result<LogicalTime, CommandError> {
     match tx.index.access.get(&id) {
         Some(row) if row.identity.is_none() && tx.time < row.expires => Ok(row.expires),
-        Some(_) | None => Err(CommandError::Denied(format!(
-            "cannot sign in with token {id}: it has ended, or stands for a user; use a token from \
-             `saltern token create`"
-        ))),
+        Some(_) | None => Err(AccessRefusal::CannotSignIn { token: id }.into()),
     }
 }
 
@@ -192,7 +185,7 @@ fn refresh_user(
     identity: &Identity,
     expires: LogicalTime,
 ) -> Result<LogicalTime, ApplyError> {
-    identity.check().map_err(|error| CommandError::Invalid(error.to_string()))?;
+    identity.check().map_err(AccessRefusal::InvalidIdentity)?;
     let id = identity.token_id();
     let name = identity.name();
 
@@ -206,19 +199,12 @@ fn refresh_user(
         if existing.is_some() {
             access::revoke(tx, &[id], workflow::CLUSTER_USER)?;
         }
-        return Err(CommandError::Denied(format!(
-            "no access rule matches {name}; ask an admin to add one with `saltern access push`"
-        ))
-        .into());
+        return Err(AccessRefusal::NoRuleMatches { name }.into());
     };
 
     let users = tx.index.access.values().filter(|row| row.identity.is_some());
     if existing.is_none() && users.count() >= USERS_MAX {
-        return Err(CommandError::Limit(format!(
-            "the cluster has reached the limit of {USERS_MAX} signed-in users; ask an admin to \
-             remove some with `saltern token revoke`"
-        ))
-        .into());
+        return Err(AccessRefusal::TooManyUsers { max: USERS_MAX }.into());
     }
 
     // Earlier logins may have a longer lifetime than the current rules give.
@@ -228,7 +214,7 @@ fn refresh_user(
         name,
         grant,
         created: existing.map_or(tx.time, |row| row.created),
-        created_by: "sign-in".into(),
+        created_by: names::SIGN_IN.into(),
         expires,
         identity: Some(tx.index.access_rules.relevant(identity)),
     };

@@ -16,7 +16,7 @@ use crate::table::timeline::{self, TimerKind};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::limits::{MASTERS_MAX, NAME_BYTES_MAX};
 use saltern_wire::master::{MasterList, MasterState};
-use saltern_wire::time::human_millis;
+use saltern_wire::refusal::MasterRefusal;
 use saltern_wire::{ClusterId, MasterId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,30 +111,19 @@ fn bootstrap(
     master_list: &Signed<MasterList>,
 ) -> Result<(), ApplyError> {
     if let Some(existing) = &tx.index.ca {
-        return Err(CommandError::Conflict(format!(
-            "this cluster is already initialised, with id {}; to add a master, use \
-             `saltern-master join`",
-            existing.cluster
-        ))
-        .into());
+        return Err(MasterRefusal::AlreadyInitialised { cluster: existing.cluster }.into());
     }
 
     let listed = verify_master_list(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
-        return Err(CommandError::Invalid(format!(
-            "cannot initialise the cluster: the first master list has {} masters instead of one; \
-             this is a bug",
-            listed.masters.len()
-        ))
-        .into());
+        return Err(MasterRefusal::FoundedWithOthers { count: listed.masters.len() }.into());
     };
 
     if first_master.id != FIRST_MASTER {
-        return Err(CommandError::Invalid(format!(
-            "cannot initialise the cluster: the first master has id {} instead of {FIRST_MASTER}; \
-             this is a bug",
-            first_master.id
-        ))
+        return Err(MasterRefusal::WrongFirstId {
+            master: first_master.id,
+            expected: FIRST_MASTER,
+        }
         .into());
     }
 
@@ -164,12 +153,7 @@ pub(super) fn verify_master_list(
     ca: &PublicKey,
     cluster: ClusterId,
 ) -> Result<MasterList, CommandError> {
-    let listed = master_list
-        .verify(ca)
-        .map_err(|error| {
-            CommandError::Invalid(format!("cannot verify the new master list: {error}"))
-        })?
-        .into_inner();
+    let listed = master_list.verify(ca).map_err(|_| MasterRefusal::ListNotVerified)?.into_inner();
     validate_master_list(&listed, cluster)?;
     Ok(listed)
 }
@@ -178,33 +162,25 @@ pub(super) fn verify_master_list(
 /// duplicate ids or names.
 fn validate_master_list(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
     if listed.cluster != cluster {
-        return Err(CommandError::Invalid(format!(
-            "the new master list belongs to cluster {}, but this is cluster {cluster}",
-            listed.cluster
-        )));
+        return Err(MasterRefusal::ListOfOtherCluster { listed: listed.cluster, cluster }.into());
     }
 
     let max = MASTERS_MAX;
     if listed.masters.is_empty() || listed.masters.len() > max {
-        return Err(CommandError::Limit(format!(
-            "the cluster would have {} masters, but must have 1 to {max}",
-            listed.masters.len()
-        )));
+        return Err(MasterRefusal::InvalidCount { count: listed.masters.len(), max }.into());
     }
 
     let ids: BTreeSet<_> = listed.masters.iter().map(|master| master.id).collect();
     let names: BTreeSet<_> = listed.masters.iter().map(|master| master.name.as_str()).collect();
     if ids.len() < listed.masters.len() || names.len() < listed.masters.len() {
-        return Err(CommandError::Invalid(
-            "invalid master list: two masters have the same id or name".into(),
-        ));
+        return Err(MasterRefusal::Duplicate.into());
     }
 
     Ok(())
 }
 
 pub(super) fn not_bootstrapped() -> CommandError {
-    CommandError::NotFound("the cluster is not initialised yet; run `saltern-master init`".into())
+    CommandError::Master(MasterRefusal::NotInitialised)
 }
 
 /// Stores a new join token by the hash of its secret, and schedules its expiry.
@@ -218,29 +194,17 @@ fn create_join_token(
     uses: u32,
 ) -> Result<Reply, ApplyError> {
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
-        return Err(CommandError::Invalid(format!(
-            "invalid join token request (uses: {uses}, lifetime: {}); specify at least one use, \
-             and a lifetime between 1 ms and {}",
-            human_millis(ttl_ms),
-            human_millis(TOKEN_TTL_MS_MAX)
-        ))
-        .into());
+        return Err(
+            MasterRefusal::InvalidJoinToken { uses, ttl_ms, max_ms: TOKEN_TTL_MS_MAX }.into()
+        );
     }
 
     if master::token(&tx.overlay, secret_hash)?.is_some() {
-        return Err(CommandError::Conflict(
-            "this join token already exists; create another with `saltern cluster join-token`"
-                .into(),
-        )
-        .into());
+        return Err(MasterRefusal::JoinTokenExists.into());
     }
 
     if master::count_tokens(&tx.overlay, TOKENS_MAX)? >= TOKENS_MAX {
-        return Err(CommandError::Limit(format!(
-            "the cluster has reached the limit of {TOKENS_MAX} unused join tokens; use one of \
-             them, or wait until some expire"
-        ))
-        .into());
+        return Err(MasterRefusal::TooManyJoinTokens { max: TOKENS_MAX }.into());
     }
 
     let expires = tx.time.plus(Duration::from_millis(ttl_ms));
@@ -272,13 +236,10 @@ fn join(
     }
 
     // Check that the token exists and has not expired.
-    let refuse = |cause: &str| {
-        CommandError::Token(format!("{cause}; create a new one with `saltern cluster join-token`"))
-    };
-    let token = master::token(&tx.overlay, secret_hash)?
-        .ok_or_else(|| refuse("the join token is unknown or used up"))?;
+
+    let token = master::token(&tx.overlay, secret_hash)?.ok_or(MasterRefusal::JoinTokenUnknown)?;
     if token.expires <= tx.time {
-        return Err(refuse(&format!("the join token expired at {}", token.expires)).into());
+        return Err(MasterRefusal::JoinTokenExpired { expired: token.expires }.into());
     }
 
     // A master that was just removed can still derive every join token from the secret that all
@@ -286,10 +247,7 @@ fn join(
     // accepted in the meantime.
     let secrets = meta::secrets(&tx.overlay)?;
     if secrets.wanted > secrets.epoch {
-        return Err(refuse(
-            "the cluster encryption key is being rotated, which invalidates every join token",
-        )
-        .into());
+        return Err(MasterRefusal::JoinDuringRotation.into());
     }
 
     // Abandoned joins with the same name or key are deleted. Any other clash is a conflict.
@@ -303,12 +261,7 @@ fn join(
         if listed_ids.contains(id)
             || (!is_same_master(row) && tx.time.since(row.joined) < NAME_RESERVATION)
         {
-            return Err(CommandError::Conflict(format!(
-                "the name {name:?} or this master's key is already used by master {id}; choose \
-                 another name or, if that master is gone or never finished joining, remove it \
-                 with `saltern cluster remove`"
-            ))
-            .into());
+            return Err(MasterRefusal::NameTaken { name: name.to_owned(), master: *id }.into());
         }
         stale.push(*id);
     }
@@ -335,12 +288,7 @@ fn join(
 /// Fails with `Conflict` if that master is already serving.
 fn reply_to_repeated_join(tx: &Transaction<'_>, master: MasterId) -> Result<Reply, ApplyError> {
     if is_serving(tx.index.master_list.as_ref(), master) {
-        return Err(CommandError::Conflict(format!(
-            "master {master} has already joined the cluster and cannot join again; if its data \
-             directory is lost, remove it with `saltern cluster remove`, then join with an empty \
-             data directory"
-        ))
-        .into());
+        return Err(MasterRefusal::AlreadyJoined { master }.into());
     }
     Ok(Reply::Joined { master })
 }
@@ -380,11 +328,7 @@ fn rejoin(
 
     let listed_ids = listed_master_ids(tx)?;
     if !listed_ids.contains(&old_id) {
-        let cause = format!(
-            "cannot rejoin: master {old_id} is not a member of the cluster; use `saltern-master \
-             join` with a token from `saltern cluster join-token`"
-        );
-        return Err(CommandError::NotFound(cause).into());
+        return Err(MasterRefusal::RejoinOfStranger { master: old_id }.into());
     }
 
     // Delete earlier attempts and abandoned joins with the same name or key. Any other clash is a
@@ -395,12 +339,9 @@ fn rejoin(
         let clashes = row.public_key == public_key || (row.name == name && *id != old_id);
         let is_reserved = listed_ids.contains(id) || tx.time.since(row.joined) < NAME_RESERVATION;
         if clashes && is_reserved && !is_earlier_attempt {
-            return Err(CommandError::Conflict(format!(
-                "the name {name:?} or this master's key is already used by master {id}; if that \
-                 master is gone or never finished joining, remove it with `saltern cluster \
-                 remove`"
-            ))
-            .into());
+            return Err(
+                MasterRefusal::RejoinNameTaken { name: name.to_owned(), master: *id }.into()
+            );
         }
 
         if clashes || is_earlier_attempt {
@@ -425,9 +366,7 @@ fn rejoin(
 
 fn check_name(name: &str) -> Result<(), CommandError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(CommandError::Invalid(format!(
-            "invalid master name {name:?}; use a name of 1 to {NAME_BYTES_MAX} bytes"
-        )));
+        return Err(MasterRefusal::InvalidName { name: name.to_owned() }.into());
     }
     Ok(())
 }
@@ -478,12 +417,7 @@ fn plan_master_list(tx: &mut Transaction<'_>, next: &MasterList) -> Result<Reply
 
     match meta::plan(&tx.overlay)? {
         Some(planned) if planned.version > current.version && planned != *next => {
-            let cause = format!(
-                "another change to the master list (version {}) is waiting to be signed; try \
-                 again",
-                planned.version
-            );
-            Err(CommandError::Conflict(cause).into())
+            Err(MasterRefusal::ChangeWaiting { version: planned.version }.into())
         }
         Some(_) | None => {
             meta::put_plan(&mut tx.overlay, Some(next));
@@ -500,25 +434,22 @@ fn require_successor(
     rows: &[(MasterId, MasterRow)],
 ) -> Result<(), CommandError> {
     if (next.generation, next.version) != (current.generation, current.version + 1) {
-        return Err(CommandError::Conflict(format!(
-            "the master list was changed at the same time: the proposed list is version {}.{}, \
-             but the next must be {}.{}; try again",
-            next.generation,
-            next.version,
-            current.generation,
-            current.version + 1
-        )));
+        return Err(MasterRefusal::ListChanged {
+            generation: next.generation,
+            version: next.version,
+            next_generation: current.generation,
+            next_version: current.version + 1,
+        }
+        .into());
     }
 
     // An id can be assigned and then withdrawn, if its master was removed after its join was
     // answered.
     let is_known = |id: MasterId| rows.iter().any(|(known, _)| *known == id);
     if let Some(unknown) = next.masters.iter().find(|master| !is_known(master.id)) {
-        return Err(CommandError::Invalid(format!(
-            "invalid master list: id {} of master {:?} was never assigned, or was withdrawn; join \
-             that master again",
-            unknown.id, unknown.name
-        )));
+        return Err(
+            MasterRefusal::UnassignedId { master: unknown.id, name: unknown.name.clone() }.into()
+        );
     }
 
     Ok(())
@@ -541,33 +472,21 @@ fn require_same_identities(
         if !rows.iter().any(|(known, row)| {
             *known == id && row.public_key == record.public_key && row.name == record.name
         }) {
-            let cause = format!(
-                "master {id} joined with a different key or name; remove it with `saltern cluster \
-                 remove`, then join it again"
-            );
-            return Err(CommandError::Invalid(cause));
+            return Err(MasterRefusal::OtherIdentity { master: id }.into());
         }
 
         // A new address must not use the host names that masters reserve for each other.
         let endpoints_changed = current_record
             .is_none_or(|current_record| current_record.endpoints != record.endpoints);
         if endpoints_changed && let Some(host) = record.endpoints.reserved_host() {
-            let cause = format!(
-                "invalid master address {host}: names ending in .saltern are reserved for \
-                 internal use; set `advertise` to another name"
-            );
-            return Err(CommandError::Invalid(cause));
+            return Err(MasterRefusal::ReservedAddress { host: host.to_string() }.into());
         }
 
         // A serving master may neither change its address nor go back to joining.
         let is_serving_now = current_record
             .is_some_and(|current_record| current_record.state != MasterState::Joining);
         if is_serving_now && (endpoints_changed || record.state == MasterState::Joining) {
-            let cause = format!(
-                "master {id} is an active member, so it cannot change its address or join again; \
-                 remove it with `saltern cluster remove` first"
-            );
-            return Err(CommandError::Invalid(cause));
+            return Err(MasterRefusal::ActiveMemberChanged { master: id }.into());
         }
     }
 
@@ -575,12 +494,7 @@ fn require_same_identities(
     let invents_retired_master =
         next.retired.iter().any(|retired| current.signer(retired.id) != Some(&retired.public_key));
     if invents_retired_master || next.succeeds != current.succeeds {
-        let cause = format!(
-            "the proposed master list (version {}) names former masters or clusters that the \
-             current list does not know; try again",
-            next.version
-        );
-        return Err(CommandError::Invalid(cause));
+        return Err(MasterRefusal::UnknownPredecessors { version: next.version }.into());
     }
 
     Ok(())

@@ -9,6 +9,7 @@ use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
 use crate::table::mine;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
+use saltern_wire::refusal::MinionRefusal;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeSet;
 
@@ -64,11 +65,7 @@ fn report(
     for report in reports {
         let name = report.function.as_str();
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
-            return Err(CommandError::Invalid(format!(
-                "invalid mine function name {name:?}; use 1 to {FUNCTION_NAME_BYTES_MAX} bytes \
-                 without NUL characters"
-            ))
-            .into());
+            return Err(MinionRefusal::InvalidMineFunction { name: name.to_owned() }.into());
         }
 
         let stored_stamp = mine::stamp(&tx.overlay, *ordinal, name)?;
@@ -92,10 +89,11 @@ fn report(
         // The row is a little larger than the value alone, so allow some bytes above the limit.
         let len = row.len();
         if len > MINE_VALUE_BYTES_MAX + 256 {
-            return Err(CommandError::Limit(format!(
-                "mine value {name:?} of minion {minion} has {len} bytes, which exceeds the limit \
-                 of {MINE_VALUE_BYTES_MAX}; make the function return less data"
-            ))
+            return Err(MinionRefusal::MineValueTooLarge {
+                name: name.to_owned(),
+                minion,
+                bytes: len,
+            }
             .into());
         }
 
@@ -105,11 +103,7 @@ fn report(
     if !new_functions.is_empty()
         && mine::count(&tx.overlay, *ordinal, FUNCTIONS_MAX)? + new_functions.len() > FUNCTIONS_MAX
     {
-        return Err(CommandError::Limit(format!(
-            "minion {minion} would exceed the limit of {FUNCTIONS_MAX} mine functions; remove \
-             some from its mine_functions"
-        ))
-        .into());
+        return Err(MinionRefusal::TooManyMineFunctions { minion, max: FUNCTIONS_MAX }.into());
     }
 
     let mut functions = Vec::with_capacity(updates.len());
@@ -144,10 +138,5 @@ fn require_accepted_minion(
     ordinal: Ordinal,
 ) -> Result<MinionId, CommandError> {
     let name = tx.minion_id(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
-    name.ok_or_else(|| {
-        CommandError::NotFound(format!(
-            "cannot store mine data: the minion with internal number {ordinal} no longer has an \
-             accepted key"
-        ))
-    })
+    name.ok_or(CommandError::Minion(MinionRefusal::MineOfUnaccepted { ordinal }))
 }

@@ -9,11 +9,12 @@
 //! incarnation returns after all, because there were really two machines, its result still counts.
 
 use super::{ApplyError, Transaction, job};
-use crate::command::{CommandError, Effect, MinionCommand, Reply};
+use crate::command::{Effect, MinionCommand, Reply};
 use crate::table::facts::{self, FactsRow};
 use crate::table::template_answers;
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
+use saltern_wire::refusal::{KeyRefusal, MinionRefusal};
 use saltern_wire::template_answers::TemplateAnswers;
 use saltern_wire::{Map, MinionId, Ordinal};
 
@@ -62,12 +63,9 @@ fn store_answers(
     answers: &TemplateAnswers,
 ) -> Result<Reply, ApplyError> {
     if !tx.index.accepted.contains(ordinal.0) {
-        return Err(CommandError::NotFound(format!(
-            "the minion with internal number {ordinal} no longer has an accepted key"
-        ))
-        .into());
+        return Err(MinionRefusal::NoLongerAccepted { ordinal }.into());
     }
-    answers.check().map_err(|error| CommandError::Limit(error.to_string()))?;
+    answers.check().map_err(|_| MinionRefusal::AnswersTooLarge { ordinal })?;
 
     template_answers::put(&mut tx.overlay, ordinal, answers);
     Ok(Reply::Done)
@@ -90,10 +88,7 @@ fn store_facts(
     let Some((ordinal, accepted_at)) =
         key_record.and_then(|key_record| Some((key_record.ordinal?, key_record.decided?)))
     else {
-        return Err(CommandError::NotFound(format!(
-            "{minion} has no accepted key; accept it first"
-        ))
-        .into());
+        return Err(KeyRefusal::NotAccepted { minion: minion.clone() }.into());
     };
 
     // Determine since when this incarnation has been enrolled. The first one counts from the key's
@@ -127,11 +122,7 @@ fn store_facts(
 
     // The row is a little larger than the grains alone, so allow some bytes above the limit.
     if len > FACTS_BYTES_MAX + 1024 {
-        return Err(CommandError::Limit(format!(
-            "the grains of minion {minion} have {len} bytes, which exceeds the limit of \
-             {FACTS_BYTES_MAX}; remove large custom grains"
-        ))
-        .into());
+        return Err(MinionRefusal::GrainsTooLarge { minion: minion.clone(), bytes: len }.into());
     }
 
     // Record how the grains changed, unless they are the first of this incarnation.

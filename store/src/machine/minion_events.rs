@@ -88,6 +88,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
                 origin: Origin::Minion(minion.clone()),
                 cause,
                 age_ms: (*age_ms).min(AGE_MS_MAX),
+                message: None,
             })));
         }
 

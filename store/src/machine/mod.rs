@@ -46,6 +46,7 @@ mod master;
 mod mine;
 mod minion;
 mod minion_events;
+mod names;
 mod orphan;
 pub(crate) mod peer;
 mod pillar;
@@ -123,9 +124,9 @@ enum ApplyError {
     Store(StoreError),
 }
 
-impl From<CommandError> for ApplyError {
-    fn from(refused: CommandError) -> Self {
-        Self::Refused(refused)
+impl<T: Into<CommandError>> From<T> for ApplyError {
+    fn from(refused: T) -> Self {
+        Self::Refused(refused.into())
     }
 }
 

@@ -5,7 +5,6 @@
 //! position in the log.
 
 use super::{ApplyError, Transaction};
-use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::overlay::Read;
@@ -16,6 +15,7 @@ use saltern_wire::job::Job;
 use saltern_wire::key::KeyState;
 use saltern_wire::peer::OPEN_JOBS_MAX;
 use saltern_wire::pillar::set_labels;
+use saltern_wire::refusal::JobRefusal;
 use saltern_wire::target::Budget;
 use saltern_wire::{Map, MinionId, Ordinal};
 
@@ -28,25 +28,22 @@ pub(super) fn authorize(
     caller: &MinionId,
     job: &Job,
 ) -> Result<(), ApplyError> {
-    let denied = |denied: PeerDenied| CommandError::Denied(denied.to_string());
-
     // A minion whose key is no longer accepted has no permissions.
     let is_accepted = tx.index.keys.get(caller).is_some_and(|key| key.state == KeyState::Accepted);
-    let peers = if is_accepted { permissions(tx.index).map_err(denied)? } else { Peers::default() };
+    let peers = if is_accepted { permissions(tx.index)? } else { Peers::default() };
 
     let mut budget = Budget::full();
-    let callees = peers.callees(caller, &job.invocation(), &job.nested, &mut budget);
-    let callees = callees.map_err(denied)?;
+    let callees = peers.callees(caller, &job.invocation(), &job.nested, &mut budget)?;
     if !callees.is_everyone() {
         for ordinal in job.targets.iter().map(Ordinal) {
             let is_allowed = is_callee(&tx.overlay, tx.index, &callees, ordinal, &mut budget)?;
-            if !is_allowed.map_err(denied)? {
-                return Err(denied(PeerDenied::Target(caller.clone())).into());
+            if !is_allowed? {
+                return Err(PeerDenied::Target(caller.clone()).into());
             }
         }
     }
 
-    Ok(check_slot(tx.index, caller).map_err(CommandError::Limit)?)
+    Ok(check_slot(tx.index, caller)?)
 }
 
 /// Returns the current permissions of peers. They are empty if none are defined.
@@ -86,21 +83,15 @@ pub(crate) fn is_callee(
 /// `open_jobs_max`, and never take a slot from the last quarter, which is left to operators.
 ///
 /// Fails with a message for the caller.
-pub(crate) fn check_slot(index: &Index, caller: &MinionId) -> Result<(), String> {
+pub(crate) fn check_slot(index: &Index, caller: &MinionId) -> Result<(), JobRefusal> {
     if index.open_jobs_by_peer.held_by(caller) >= OPEN_JOBS_MAX {
-        return Err(format!(
-            "minion {caller} already has {OPEN_JOBS_MAX} open jobs on its peers; wait for them, or \
-             find them with `saltern job active` and kill some"
-        ));
+        return Err(JobRefusal::TooManyOfPeer { minion: caller.clone() });
     }
 
     let max = index.settings.open_jobs_max;
     let is_nearly_full = index.open.len() as u64 >= u64::from(max - max / 4);
     if is_nearly_full || index.open_jobs_by_peer.check(Some(caller), max.div_ceil(4)).is_err() {
-        return Err(format!(
-            "peer calls have used up their share of open jobs (open_jobs_max is {max}); wait for \
-             jobs to finish, or raise the setting"
-        ));
+        return Err(JobRefusal::PeerShareUsed { max });
     }
     Ok(())
 }

@@ -3,15 +3,19 @@
 //! A minion's labels are deleted with its key. Secrets stay until an admin deletes them, and their
 //! number is limited.
 
-use super::{ApplyError, Transaction};
+use super::{ApplyError, Transaction, names};
 use crate::command::{CommandError, Effect, Reply};
 use crate::pillar::{PillarCommand, SealedSecret, SealedValue};
 use crate::table::{meta, pillar};
 use saltern_wire::MinionId;
 use saltern_wire::access::Actor;
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::SECRETS_MAX;
-use saltern_wire::pillar::{LabelChange, SecretReaders, SecretRecord, check_labels, check_word};
+use saltern_wire::pillar::{
+    LabelChange, SecretReaders, SecretRecord, WordKind, check_labels, check_word,
+};
+use saltern_wire::refusal::{MinionRefusal, SecretRefusal};
 
 /// Applies a command that changes a minion's labels, or sets or deletes a pillar secret.
 ///
@@ -30,7 +34,7 @@ pub(super) fn apply(
                 None => require_secret(tx, name)?,
             };
             if let Some(readers) = readers {
-                readers.check().map_err(invalid)?;
+                readers.check().map_err(SecretRefusal::InvalidReaders)?;
                 secret.record.readers = readers.clone();
             }
             pillar::put_secret(&mut tx.overlay, name, Some(&secret), tx.time);
@@ -45,21 +49,22 @@ pub(super) fn apply(
 }
 
 /// Returns the action and the target of `command` for the audit log.
-pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
+pub(super) fn describe(command: &PillarCommand) -> (&'static str, AuditTarget) {
     match command {
         PillarCommand::Label { minion, change } => {
             let set = change.set.iter().map(|(name, value)| format!(" {name}={value}"));
             let changes: String =
                 set.chain(change.remove.iter().map(|name| format!(" {name}-"))).collect();
-            ("minion.label", format!("{minion}{changes}"))
+            ("minion.label", AuditTarget::Name(format!("{minion}{changes}")))
         }
         PillarCommand::SetSecret { name, value, readers } => (
             if value.is_some() { "secret.set" } else { "secret.give" },
-            readers
-                .as_ref()
-                .map_or_else(|| name.clone(), |readers| format!("{name} for {readers}")),
+            match readers.clone() {
+                Some(readers) => AuditTarget::Secret { name: name.clone(), readers },
+                None => AuditTarget::name(name),
+            },
         ),
-        PillarCommand::DeleteSecret { name } => ("secret.delete", name.clone()),
+        PillarCommand::DeleteSecret { name } => ("secret.delete", AuditTarget::name(name)),
     }
 }
 
@@ -72,16 +77,13 @@ fn change_labels(
 ) -> Result<(), ApplyError> {
     let key = tx.index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
     let Some(ordinal) = key.and_then(|key| key.ordinal) else {
-        return Err(CommandError::NotFound(format!(
-            "minion {minion} has no accepted key; accept it with `saltern key accept {minion}`"
-        ))
-        .into());
+        return Err(MinionRefusal::LabelsOfUnaccepted { minion: minion.clone() }.into());
     };
 
     let mut labels = pillar::labels(&tx.overlay, ordinal)?;
     labels.retain(|name, _| !change.remove.contains(name));
     labels.extend(change.set.clone());
-    check_labels(&labels).map_err(invalid)?;
+    check_labels(&labels).map_err(MinionRefusal::InvalidLabels)?;
     pillar::put_labels(&mut tx.overlay, ordinal, labels);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
     Ok(())
@@ -89,9 +91,8 @@ fn change_labels(
 
 /// Returns the pillar secret `name`. Fails if the name is invalid or there is no such secret.
 fn require_secret(tx: &Transaction<'_>, name: &str) -> Result<SealedSecret, ApplyError> {
-    check_word("secret name", name).map_err(invalid)?;
-    let missing =
-        || CommandError::NotFound(format!("secret {name} not found; see `saltern secret list`"));
+    check_word(WordKind::SecretName, name).map_err(SecretRefusal::InvalidName)?;
+    let missing = || CommandError::Secret(SecretRefusal::NotFound { name: name.to_owned() });
     Ok(pillar::secret(&tx.overlay, name)?.ok_or_else(missing)?)
 }
 
@@ -106,36 +107,24 @@ fn with_value(
     value: &SealedValue,
     actor: Option<&Actor>,
 ) -> Result<SealedSecret, ApplyError> {
-    check_word("secret name", name).map_err(invalid)?;
+    check_word(WordKind::SecretName, name).map_err(SecretRefusal::InvalidName)?;
 
     // Reject a value encrypted under an earlier state secret, which a removed master may know.
     if value.epoch != meta::secrets(&tx.overlay)?.epoch {
-        return Err(CommandError::Conflict(format!(
-            "secret {name} was not stored, because the cluster encryption key was rotated at the \
-             same time; set the secret again"
-        ))
-        .into());
+        return Err(SecretRefusal::Outdated { name: name.to_owned() }.into());
     }
 
     let readers = match pillar::secret(&tx.overlay, name)? {
         Some(before) => before.record.readers,
         None if pillar::secrets(&tx.overlay)?.len() < SECRETS_MAX => SecretReaders::default(),
         None => {
-            return Err(CommandError::Limit(format!(
-                "the cluster has reached the limit of {SECRETS_MAX} secrets; delete unused ones \
-                 with `saltern secret delete`"
-            ))
-            .into());
+            return Err(SecretRefusal::TooMany.into());
         }
     };
 
-    let by = actor.map_or_else(|| format!("master {}", tx.proposer), |actor| actor.name.clone());
+    let by = actor.map_or_else(|| names::master(tx.proposer), |actor| actor.name.clone());
     Ok(SealedSecret {
         record: SecretRecord { name: name.into(), readers, set: tx.time, by },
         value: value.clone(),
     })
-}
-
-fn invalid(cause: impl ToString) -> CommandError {
-    CommandError::Invalid(cause.to_string())
 }

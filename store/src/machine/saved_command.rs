@@ -6,6 +6,8 @@ use super::{ApplyError, Transaction, event};
 use crate::command::{CommandError, Reply, SavedCommandChange};
 use crate::table::saved_command;
 use saltern_wire::access::Actor;
+use saltern_wire::audit::AuditTarget;
+use saltern_wire::refusal::JobRefusal;
 use saltern_wire::saved_command::{SAVED_COMMANDS_MAX, SaveCommandRequest, SavedCommand};
 use saltern_wire::value::check_depth;
 
@@ -21,10 +23,7 @@ pub(super) fn apply(
         SavedCommandChange::Save { request } => save(tx, request, actor)?,
         SavedCommandChange::Delete { name } => {
             if saved_command::get(&tx.overlay, name)?.is_none() {
-                return Err(CommandError::NotFound(format!(
-                    "saved command {name:.80} not found; see `saltern command list`"
-                ))
-                .into());
+                return Err(JobRefusal::SavedCommandNotFound { name: format!("{name:.80}") }.into());
             }
             saved_command::delete(&mut tx.overlay, name);
         }
@@ -34,13 +33,20 @@ pub(super) fn apply(
 
 /// Returns the action and the target of `change` for the audit log. As for a job, the arguments
 /// are left out.
-pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, String) {
+pub(super) fn describe(change: &SavedCommandChange) -> (&'static str, AuditTarget) {
     match change {
         SavedCommandChange::Save { request } => {
             let SaveCommandRequest { name, job, .. } = &**request;
-            ("command.save", format!("{name}: {} on {:?}", job.function, job.target.expression))
+            (
+                "command.save",
+                AuditTarget::SavedCommand {
+                    name: name.clone(),
+                    function: job.function.clone(),
+                    expression: job.target.expression.clone(),
+                },
+            )
         }
-        SavedCommandChange::Delete { name } => ("command.delete", name.clone()),
+        SavedCommandChange::Delete { name } => ("command.delete", AuditTarget::name(name)),
     }
 }
 
@@ -51,22 +57,15 @@ fn save(
 ) -> Result<(), ApplyError> {
     let SaveCommandRequest { name, description, job, replace } = request;
     check_depth(job.arguments.iter().chain(job.keywords.values()))
-        .map_err(|error| CommandError::Invalid(error.to_string()))?;
-    request.check().map_err(|error| CommandError::Invalid(error.to_string()))?;
+        .map_err(CommandError::TooDeep)?;
+    request.check().map_err(|_| JobRefusal::InvalidSavedCommand)?;
 
     let exists = saved_command::get(&tx.overlay, name)?.is_some();
     if exists && !replace {
-        return Err(CommandError::Conflict(format!(
-            "a saved command is already called {name}; choose another name, or replace it"
-        ))
-        .into());
+        return Err(JobRefusal::SavedCommandExists { name: name.clone() }.into());
     }
     if !exists && saved_command::all(&tx.overlay)?.len() >= SAVED_COMMANDS_MAX {
-        return Err(CommandError::Conflict(format!(
-            "the cluster has reached the limit of {SAVED_COMMANDS_MAX} saved commands; delete \
-             unused ones with `saltern command delete`"
-        ))
-        .into());
+        return Err(JobRefusal::TooManySavedCommands.into());
     }
 
     let command = SavedCommand {

@@ -9,12 +9,13 @@
 //! therefore never offered, and has no `new` event, as in Salt.
 
 use super::{ApplyError, Transaction, files, job};
-use crate::command::{CommandError, Effect, Reply};
+use crate::command::{Effect, Reply};
 use crate::index::Index;
 use crate::table::scheduled_runs::{self, ReporterRow};
 use saltern_wire::crypto::Signed;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::job::{Job, Progress};
+use saltern_wire::refusal::JobRefusal;
 use saltern_wire::run_report::{RunVerdict, UNNUMBERED};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -93,20 +94,16 @@ pub(super) fn apply(
 
     let job = job::validate_job(tx, signed)?;
     if job.scheduled.is_none() || !job.targets.iter().eq([minion.0]) {
-        let message = "a scheduled run must target only the minion that reports it; this is a bug";
-        return Err(CommandError::Invalid(message.into()).into());
+        return Err(JobRefusal::ScheduledRunForOthers.into());
     }
     if !has_room(tx.index, previous.as_ref(), tx.time) {
-        let message = "too many jobs are open to record a scheduled run; the minion retries later";
-        return Err(CommandError::Limit(message.into()).into());
+        return Err(JobRefusal::NoRoomForScheduledRun.into());
     }
 
     // A state run must get every push that was acknowledged before it was due, even if the master
     // that signed its job was behind. That master has caught up once it learns of this refusal.
     if job.revisions.as_ref().is_some_and(|pinned| !is_current(tx.index, pinned)) {
-        let message =
-            "the files have changed since a scheduled run was reported; the minion retries";
-        return Err(CommandError::Conflict(message.into()).into());
+        return Err(JobRefusal::ScheduledRunOutdated.into());
     }
 
     let jid = job.jid;

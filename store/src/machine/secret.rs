@@ -14,7 +14,7 @@
 //! shares to whom, so that a dealer never hands out anything else.
 
 use super::{ApplyError, Transaction};
-use crate::command::{CommandError, Reply, SecretCommand};
+use crate::command::{Reply, SecretCommand};
 use crate::error::StoreError;
 use crate::secret::DrawnSecret;
 use crate::table::{master, meta};
@@ -24,6 +24,7 @@ use saltern_wire::crypto::threshold::{
     Accusation, Custody, DealerCommitment, Holders, Sharing, public_share,
 };
 use saltern_wire::master::Role;
+use saltern_wire::refusal::{MasterRefusal, SecretRefusal};
 use std::collections::BTreeSet;
 
 /// The maximum size, in bytes, of the check value with which a master verifies its copy of the
@@ -75,29 +76,19 @@ fn commit_to_next_secret(
 ) -> Result<Reply, ApplyError> {
     let epoch = drawn.epoch;
     if epoch != secrets.epoch + 1 || epoch > secrets.wanted {
-        let cause = format!(
-            "cannot rotate the cluster encryption key: the current version is {}, and version \
-             {epoch} was not requested as the next one",
-            secrets.epoch
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::KeyNotRequested { current: secrets.epoch, epoch }.into());
     }
 
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
-        let len = drawn.secret_check.len();
-        let cause = format!(
-            "invalid new cluster encryption key: its check value has {len} bytes instead of 1 to \
-             {CHECK_BYTES_MAX}; this is a bug"
-        );
-        return Err(CommandError::Invalid(cause).into());
+        return Err(SecretRefusal::InvalidKeyCheck {
+            bytes: drawn.secret_check.len(),
+            max: CHECK_BYTES_MAX,
+        }
+        .into());
     }
 
     if !drawn.is_signed_for(&super::master::current_master_list(tx)?) {
-        let cause = format!(
-            "version {epoch} of the cluster encryption key is not signed by a current master; a \
-             new key must be generated"
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::KeyNotSigned { epoch }.into());
     }
 
     meta::put_secrets(&mut tx.overlay, meta::SecretsRow { drawn: Some(drawn.clone()), ..secrets });
@@ -118,11 +109,7 @@ fn rotate(
     let Some(drawn) =
         secrets.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check)
     else {
-        let cause = format!(
-            "version {epoch} of the cluster encryption key is not the key that was announced to \
-             the cluster; a new key must be generated"
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::KeyNotAnnounced { epoch }.into());
     };
 
     let mut ca = tx.index.ca.clone().ok_or_else(super::master::not_bootstrapped)?;
@@ -167,12 +154,7 @@ pub(super) fn set_sole_ca_holder(
 
 /// Returns the record of which masters hold the CA's key. Fails if there is no cluster yet.
 fn ca_custody(tx: &Transaction<'_>) -> Result<Custody, ApplyError> {
-    let missing = || {
-        CommandError::NotFound(
-            "the cluster is not initialised yet; run `saltern-master init`".into(),
-        )
-    };
-    Ok(meta::ca_custody(&tx.overlay)?.ok_or_else(missing)?)
+    Ok(meta::ca_custody(&tx.overlay)?.ok_or(MasterRefusal::NotInitialised)?)
 }
 
 /// Starts splitting the CA's private key among a new set of masters, as `sharing` describes. Some
@@ -194,12 +176,7 @@ fn begin_sharing(
     let dealers_are_holders = distinct_dealers.len() == dealers.len()
         && distinct_dealers.iter().all(|dealer| custody.holders.contains(**dealer));
     if !dealers_are_holders || dealers.len() != usize::from(custody.holders.threshold) {
-        let cause = format!(
-            "cannot redistribute the CA key among the masters: exactly {} of the masters that \
-             currently hold a part of it must take part",
-            custody.holders.threshold
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::WrongDealers { threshold: custody.holders.threshold }.into());
     }
 
     // The new holders must be distinct masters from the master list.
@@ -207,12 +184,7 @@ fn begin_sharing(
     let holders_are_listed = distinct_holders.len() == holders.len()
         && distinct_holders.iter().all(|holder| master_list.master(**holder).is_some());
     if !holders_are_listed || holders.is_empty() {
-        return Err(CommandError::Invalid(
-            "cannot redistribute the CA key among the masters: every recipient must be a member \
-             of the cluster, and be listed only once"
-                .into(),
-        )
-        .into());
+        return Err(SecretRefusal::WrongHolders.into());
     }
 
     // The new threshold must exceed half of the current holders that are still voters. The leader
@@ -224,21 +196,17 @@ fn begin_sharing(
     let voting_holders =
         custody.holders.shares.iter().filter(|(holder, _)| is_voter(*holder)).count();
     if usize::from(*threshold) <= voting_holders / 2 {
-        let cause = format!(
-            "cannot redistribute the CA key: a signing threshold of {threshold} is not a majority \
-             of the {voting_holders} voters that hold a part of it; remove or demote masters \
-             first"
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::ThresholdTooLow {
+            threshold: *threshold,
+            voters: voting_holders,
+        }
+        .into());
     }
 
     if *number != custody.next_number() {
-        let cause = format!(
-            "cannot redistribute the CA key: the request is for round {number}, but the next \
-             round is {}",
-            custody.next_number()
+        return Err(
+            SecretRefusal::WrongRound { round: *number, next: custody.next_number() }.into()
         );
-        return Err(CommandError::Conflict(cause).into());
     }
 
     // Each dealer must have committed to dealing its own share.
@@ -247,11 +215,7 @@ fn begin_sharing(
             .get(position)
             .is_some_and(|commitment| commitment.matches_share(*dealer, &custody.holders, &sharing))
         {
-            let cause = format!(
-                "cannot redistribute the CA key: the proof from master {dealer} is missing or does \
-                 not match that master's part of the key"
-            );
-            return Err(CommandError::Invalid(cause).into());
+            return Err(SecretRefusal::InvalidProof { master: *dealer }.into());
         }
     }
 
@@ -271,12 +235,7 @@ fn record_accusation(
 ) -> Result<Reply, ApplyError> {
     let mut custody = ca_custody(tx)?;
     if !custody.holders.contains(accusation.dealer) {
-        let cause = format!(
-            "ignored a report that master {} distributed an invalid part of the CA key, because \
-             that master holds no part of it",
-            accusation.dealer
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::AccusedHoldsNoShare { master: accusation.dealer }.into());
     }
 
     // Keep only the latest report per current holder, so that the row stays bounded.
@@ -296,12 +255,7 @@ fn record_accusation(
 fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply, ApplyError> {
     let custody = ca_custody(tx)?;
     let Some(sharing) = custody.sharing.filter(|sharing| sharing.number == holders.number) else {
-        let cause = format!(
-            "round {} of redistributing the CA key among the masters has already finished, or was \
-             replaced by a newer round",
-            holders.number
-        );
-        return Err(CommandError::Conflict(cause).into());
+        return Err(SecretRefusal::RoundOver { round: holders.number }.into());
     };
 
     // The holders must be distinct and planned for this sharing. Their shares must combine to the
@@ -324,12 +278,7 @@ fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply
         || !combine_to_ca
         || !match_commitments()
     {
-        return Err(CommandError::Invalid(
-            "cannot finish redistributing the CA key: the reported parts of the key do not match \
-             the planned ones"
-                .into(),
-        )
-        .into());
+        return Err(SecretRefusal::WrongShares.into());
     }
 
     meta::put_ca_custody(

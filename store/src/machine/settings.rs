@@ -2,7 +2,7 @@
 
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply, SettingsCommand};
-use saltern_wire::settings::ChangedSettings;
+use saltern_wire::settings::{ChangedSettings, SettingError};
 use std::sync::Arc;
 
 /// Sets one cluster-wide setting, and notifies the rest of the master if its value changed.
@@ -13,9 +13,11 @@ pub(super) fn apply(
     command: &SettingsCommand,
 ) -> Result<Reply, ApplyError> {
     let SettingsCommand::Set { name, value } = command;
-    let changed = Arc::make_mut(&mut tx.index.settings)
-        .set(name, value)
-        .map_err(|error| CommandError::Invalid(error.to_string()))?;
+    let changed =
+        Arc::make_mut(&mut tx.index.settings).set(name, value).map_err(|error| match error {
+            SettingError::Unknown { name, .. } => CommandError::UnknownSetting { name },
+            SettingError::Value { name, value, .. } => CommandError::InvalidSetting { name, value },
+        })?;
     record_changes(tx, changed);
     Ok(Reply::Done)
 }

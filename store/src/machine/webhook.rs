@@ -10,7 +10,9 @@ use crate::table::{meta, webhook};
 use crate::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
 use saltern_wire::Value;
 use saltern_wire::access::Actor;
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::event::{Cursor, Origin, check_custom_tag};
+use saltern_wire::refusal::WebhookRefusal;
 use saltern_wire::value::check_depth;
 use saltern_wire::webhook::{
     WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap,
@@ -49,11 +51,7 @@ pub(super) fn apply(
         WebhookCommand::Deliver { name, version, delivery, suffix, data } => {
             let row = require(tx, name)?;
             if row.version != *version {
-                return Err(CommandError::Conflict(format!(
-                    "webhook {name} was replaced while the request was on its way; send it again \
-                     with the new secret"
-                ))
-                .into());
+                return Err(WebhookRefusal::Replaced { name: name.clone() }.into());
             }
             deliver(tx, row, *delivery, suffix, data)
         }
@@ -61,14 +59,18 @@ pub(super) fn apply(
 }
 
 /// Returns the action and the target of `command` for the audit log.
-pub(super) fn describe(command: &WebhookCommand) -> (&'static str, String) {
+pub(super) fn describe(command: &WebhookCommand) -> (&'static str, AuditTarget) {
     match command {
         WebhookCommand::Create { name, kind, tag_prefix, replace, .. } => (
             if *replace { "webhook.replace" } else { "webhook.create" },
-            format!("{name} ({kind}), tags {tag_prefix}"),
+            AuditTarget::Webhook {
+                name: name.clone(),
+                kind: kind.to_string(),
+                tag_prefix: tag_prefix.clone(),
+            },
         ),
-        WebhookCommand::Delete { name } => ("webhook.delete", name.clone()),
-        WebhookCommand::Deliver { name, .. } => ("webhook.deliver", name.clone()),
+        WebhookCommand::Delete { name } => ("webhook.delete", AuditTarget::name(name)),
+        WebhookCommand::Deliver { name, .. } => ("webhook.deliver", AuditTarget::name(name)),
     }
 }
 
@@ -80,16 +82,12 @@ fn create(
     replace: bool,
 ) -> Result<Reply, ApplyError> {
     let name = row.webhook.name.clone();
-    check_name(&name).map_err(invalid)?;
-    check_tag_prefix(&row.webhook.tag_prefix).map_err(invalid)?;
+    check_name(&name).map_err(WebhookRefusal::Invalid)?;
+    check_tag_prefix(&row.webhook.tag_prefix).map_err(WebhookRefusal::Invalid)?;
 
     // Reject a secret encrypted under an earlier state secret, which a removed master may know.
     if row.secret.epoch != meta::secrets(&tx.overlay)?.epoch {
-        return Err(CommandError::Conflict(format!(
-            "webhook {name} was not stored, because the cluster encryption key was rotated at the \
-             same time; run the command again"
-        ))
-        .into());
+        return Err(WebhookRefusal::SecretOutdated { name }.into());
     }
 
     // The sender of one webhook must not be able to imitate another.
@@ -97,11 +95,11 @@ fn create(
     let prefix = &row.webhook.tag_prefix;
     let mut others = all.iter().map(|stored| &stored.webhook).filter(|other| other.name != name);
     if let Some(other) = others.find(|other| prefixes_overlap(&other.tag_prefix, prefix)) {
-        return Err(CommandError::Conflict(format!(
-            "the tag prefix {prefix} overlaps {} of webhook {}, so one sender could imitate the \
-             other; choose another prefix with --tag-prefix",
-            other.tag_prefix, other.name
-        ))
+        return Err(WebhookRefusal::PrefixOverlaps {
+            prefix: prefix.clone(),
+            other_prefix: other.tag_prefix.clone(),
+            other: other.name.clone(),
+        }
         .into());
     }
 
@@ -113,18 +111,10 @@ fn create(
             row.webhook.last_delivery = before.webhook.last_delivery;
         }
         Some(_) => {
-            return Err(CommandError::Conflict(format!(
-                "webhook {name} already exists; choose another name, or pass --replace to give it \
-                 a new secret"
-            ))
-            .into());
+            return Err(WebhookRefusal::Exists { name }.into());
         }
         None if all.len() >= WEBHOOKS_MAX => {
-            return Err(CommandError::Limit(format!(
-                "the cluster has reached the limit of {WEBHOOKS_MAX} webhooks; delete unused ones \
-                 with `saltern webhook delete`"
-            ))
-            .into());
+            return Err(WebhookRefusal::TooMany.into());
         }
         None => {}
     }
@@ -143,8 +133,8 @@ fn deliver(
 ) -> Result<Reply, ApplyError> {
     let prefix = &row.webhook.tag_prefix;
     let tag = if suffix.is_empty() { prefix.clone() } else { format!("{prefix}/{suffix}") };
-    check_custom_tag(&tag).map_err(invalid)?;
-    check_depth([data]).map_err(invalid)?;
+    check_custom_tag(&tag).map_err(CommandError::Event)?;
+    check_depth([data]).map_err(CommandError::TooDeep)?;
 
     if let Some(digest) = delivery {
         if let Some(revision) = webhook::delivery(&tx.overlay, &row.webhook.name, digest)? {
@@ -163,12 +153,7 @@ fn deliver(
 
 /// Returns the webhook `name`. Fails if the name is invalid or there is no such webhook.
 fn require(tx: &Transaction<'_>, name: &str) -> Result<StoredWebhook, ApplyError> {
-    check_name(name).map_err(invalid)?;
-    let missing =
-        || CommandError::NotFound(format!("webhook {name} not found; see `saltern webhook list`"));
+    check_name(name).map_err(WebhookRefusal::Invalid)?;
+    let missing = || CommandError::Webhook(WebhookRefusal::NotFound { name: name.to_owned() });
     Ok(webhook::get(&tx.overlay, name)?.ok_or_else(missing)?)
-}
-
-fn invalid(cause: impl ToString) -> CommandError {
-    CommandError::Invalid(cause.to_string())
 }

@@ -5,7 +5,7 @@ use super::meta;
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::audit::{AuditEntry, AuditHead};
+use saltern_wire::audit::{AuditHead, AuditRecord};
 use std::ops::ControlFlow;
 
 /// The length of an audit entry's row key without the shard prefix, in bytes.
@@ -15,7 +15,7 @@ fn key(number: u64) -> Key {
     super::key(&[&number.to_be_bytes()])
 }
 
-pub(crate) fn put(overlay: &mut Overlay, entry: &AuditEntry) {
+pub(crate) fn put(overlay: &mut Overlay, entry: &AuditRecord) {
     overlay.put(Table::Requests, key(entry.number), saltern_wire::encode(entry));
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn delete(overlay: &mut Overlay, number: u64) {
 /// Returns the audit entry with this `number`, or `None` if there is none.
 ///
 /// Fails if the row cannot be read or decoded.
-pub(crate) fn get(read: &impl Read, number: u64) -> Result<Option<AuditEntry>, StoreError> {
+pub(crate) fn get(read: &impl Read, number: u64) -> Result<Option<AuditRecord>, StoreError> {
     super::get(read, Table::Requests, &key(number))
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn visit(
     read: &impl Read,
     (first, last): (u64, u64),
     direction: Direction,
-    visit: &mut dyn FnMut(AuditEntry) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(AuditRecord) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     // Appending a zero byte to the last key makes the range include that key.
     let range = KeyRange::between(key(first), [&*key(last), &[0]].concat());
@@ -49,7 +49,7 @@ pub(crate) fn visit(
             return ControlFlow::Continue(());
         }
 
-        match super::decode::<AuditEntry>(Table::Requests, row) {
+        match super::decode::<AuditRecord>(Table::Requests, row) {
             Ok(entry) => visit(entry),
             Err(error) => {
                 failure = Some(error);

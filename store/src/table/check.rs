@@ -16,7 +16,7 @@ use super::timeline::TimerKind;
 use super::{SHARD, audit, bad_key, decode, key, meta, subject};
 use crate::error::StoreError;
 use crate::kv::Table;
-use saltern_wire::audit::AuditEntry;
+use saltern_wire::audit::AuditRecord;
 use saltern_wire::codec::Encoded;
 
 /// The length of a jid in a row key, in bytes.
@@ -116,7 +116,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Tokens => check_row::<JoinTokenRow>(table, key_subject, DIGEST, row),
         // Audit entries share this table with the stored responses.
         Table::Requests if key_subject.len() == audit::SUBJECT_BYTES => {
-            decode::<AuditEntry>(table, row).map(drop)
+            decode::<AuditRecord>(table, row).map(drop)
         }
 
         // A stored response's row key is its 16-byte request id.

@@ -17,6 +17,7 @@ use saltern_wire::cloud::{Instance, Machine, MachineId, Operation, OrphanKind, P
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::event::Cause;
+use saltern_wire::reason::Reason;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +67,7 @@ impl Encoded for MachineRow {
 pub(crate) struct ListingsRow {
     pub(crate) minion: MinionId,
     /// The reason why the minion did not answer the last request, if it did not.
-    pub(crate) error: Option<String>,
+    pub(crate) error: Option<Reason>,
     pub(crate) providers: BTreeMap<String, ProviderListing>,
 }
 
@@ -102,7 +103,7 @@ pub(crate) struct OpenOperation {
     /// listings may still show them.
     pub(crate) destroyed_meanwhile: BTreeSet<(MachineId, String)>,
     /// The reason why the operation was cancelled, if it was.
-    pub(crate) cancelled: Option<String>,
+    pub(crate) cancelled: Option<Reason>,
 }
 
 impl Encoded for OpenOperation {

@@ -28,7 +28,8 @@ impl Tables {
     /// Returns the action (such as `key.accept`) and the target under which `command` appears in
     /// the audit log.
     pub fn describe(&self, command: &Command) -> (String, String) {
-        describe(&self.live().index, command)
+        let (action, target) = describe(&self.live().index, command);
+        (action, target.to_string())
     }
 
     /// Returns up to `limit` audit entries that match `filter`, with numbers above `after` and
@@ -61,8 +62,9 @@ impl Tables {
             // Scan until the page is full or the scan limit is reached, and note where the next
             // page continues.
             let end = if after.is_some() { last } else { first };
-            audit::visit(&live.kv, (first, last), direction, &mut |entry| {
+            audit::visit(&live.kv, (first, last), direction, &mut |record| {
                 scanned += 1;
+                let entry = AuditEntry::from(record);
                 let number = entry.number;
                 if filter(&entry) {
                     entries.push(entry);

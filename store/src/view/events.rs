@@ -309,7 +309,7 @@ impl<'a> Reader<'a> {
                 let age_micros = sent.age_ms.saturating_mul(1000);
                 let sent_micros = time.unix_micros().saturating_sub(age_micros);
                 event.time = LogicalTime::from_unix_micros(sent_micros);
-                event.data = sent.data.clone();
+                event.data = sent.shown_data();
                 event.origin = sent.origin.clone();
                 event.cause = sent.cause.clone();
             }

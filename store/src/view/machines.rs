@@ -47,7 +47,7 @@ impl Tables {
         for row in orphans::listings(index) {
             for listing in row.providers.values() {
                 let mut status = listing.status.clone();
-                status.error = row.error.clone().or(status.error);
+                status.error = row.error.as_ref().map(ToString::to_string).or(status.error);
                 providers.push(status);
             }
         }
@@ -58,7 +58,7 @@ impl Tables {
             machines: rows.map(|row| row.machine.clone()).collect(),
             providers,
             orphans: found,
-            errors: orphans::listing_errors(index),
+            errors: orphans::listing_errors(index).iter().map(ToString::to_string).collect(),
         }
     }
 

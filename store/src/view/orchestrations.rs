@@ -56,6 +56,7 @@ impl Tables {
     pub fn workflow_grant(&self, workflow: &Workflow) -> Result<Grant, String> {
         let live = self.live();
         workflow::current_grant(&live.index, live.index.time, workflow)
+            .map_err(|denied| denied.to_string())
     }
 
     /// Returns the open jobs that the automation `id` has opened, oldest first.
@@ -163,7 +164,8 @@ impl Tables {
             response.value = table::return_value(&live.kv, &record)?;
             response.retcode = u8::from(status != OrchestrationStatus::Succeeded);
             if matches!(status, OrchestrationStatus::Killed | OrchestrationStatus::Stopped) {
-                let reason = record.summary.reason.unwrap_or_default();
+                let reason =
+                    record.summary.reason.map(|reason| reason.to_string()).unwrap_or_default();
                 response.errors.push(format!("orchestration {jid} {reason}"));
             }
             Ok(Some(response))

@@ -18,7 +18,7 @@ impl Tables {
 
     /// Checks that `caller` may have one more open job. Fails with a message for the caller.
     pub fn check_peer_slot(&self, caller: &MinionId) -> Result<(), String> {
-        peer::check_slot(&self.live().index, caller)
+        peer::check_slot(&self.live().index, caller).map_err(|refused| refused.to_string())
     }
 
     /// Returns the ordinals of the minions on which `caller` makes `call` with `target`. This can

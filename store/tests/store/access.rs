@@ -1,13 +1,14 @@
 //! Tests of authorisation when a command is applied. Only the permissions that the tables hold at
 //! that log position count.
 
+use crate::wording::{refusal_kind, refusal_text};
 use crate::world::{
     TestReplica, TestStorage, accept_job, accept_key, bootstrap_at, digest, job, minion_id,
     set_setting, sign, submit_key,
 };
 use saltern_store::command::{
     AccessCommand, Applied, Command, CommandError, FreezeAction, FreezeCommand, JobCommand,
-    MasterCommand, Reply,
+    MasterCommand, RefusalKind, Reply,
 };
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::feature_level::LEVEL;
@@ -78,12 +79,8 @@ pub fn open_job_as(
 
 /// Asserts that a command was denied with a reason that contains `expected`.
 pub fn assert_denied(applied: Applied, expected: &str) {
-    match applied {
-        Err(CommandError::Denied(reason)) => {
-            assert!(reason.contains(expected), "{expected}: {reason}")
-        }
-        other => panic!("{expected}: {other:?}"),
-    }
+    let reason = refusal_text(applied, RefusalKind::Denied);
+    assert!(reason.contains(expected), "{expected}: {reason}");
 }
 
 /// Checks the permissions of API tokens. `bearer(number, name)` is a token's holder: `ci` is an
@@ -227,7 +224,7 @@ fn a_revoked_or_expired_token_is_denied_at_once() {
             open_job_as(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1]),
             "was revoked",
         );
-        assert!(matches!(replica.run_as(root(), revoke(1)), Err(CommandError::NotFound(_))));
+        assert!(refusal_kind(&replica.run_as(root(), revoke(1))) == Some(RefusalKind::NotFound));
 
         // An expired token is denied even before a tick has deleted it.
         replica.advance_seconds(3_601);
@@ -325,7 +322,7 @@ fn a_sign_out_is_stored_until_the_session_would_have_expired() {
     let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
     replica.run(sign_out([7; 16], end)).unwrap();
     assert!(
-        matches!(replica.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))),
+        refusal_kind(&replica.run(sign_out([8; 16], beyond))) == Some(RefusalKind::Invalid),
         "a sign-out may not be stored for 48 hours"
     );
 
@@ -382,7 +379,7 @@ fn invalid_duplicate_and_excess_tokens_are_refused() {
         assert!(token_count < 2000, "the number of tokens is not limited");
     };
 
-    assert!(matches!(refused, CommandError::Limit(_)), "{refused}");
+    assert!(refused.kind() == RefusalKind::Limit, "{refused}");
     assert_eq!(token_count, 1024);
 }
 
@@ -619,7 +616,7 @@ fn a_token_freezes_only_where_it_may_disable_states_and_overrides_only_where_it_
         (bearer(5, "lead"), unfreeze(true), true),
     ] {
         let applied = replica.run_as(actor, command.clone());
-        let is_denied = matches!(applied, Err(CommandError::Denied(_)));
+        let is_denied = refusal_kind(&applied) == Some(RefusalKind::Denied);
         assert!(
             applied.is_ok() == is_allowed && is_denied != is_allowed,
             "{command:?} {applied:?}"

@@ -5,7 +5,8 @@ use crate::world::{
     outcome, record_return, return_parts, set_setting, sign, submit_key,
 };
 use saltern_store::command::{
-    AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, MasterCommand, Reply,
+    AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, MasterCommand,
+    RefusalKind, Reply,
 };
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
@@ -112,7 +113,8 @@ fn assert_refused(applied: Applied, expected: &str) -> CommandError {
 
 #[track_caller]
 fn assert_failed(outcome: &ActionOutcome, expected: &str) {
-    let is_expected = matches!(outcome, ActionOutcome::Failed(text) if text.contains(expected));
+    let is_expected =
+        matches!(outcome, ActionOutcome::Failed(text) if text.to_string().contains(expected));
     assert!(is_expected, "{outcome:?}");
 }
 
@@ -221,7 +223,7 @@ fn of_two_steps_from_the_same_row_only_one_acts() {
     let mut world = world.restart();
     let refused = assert_refused(world.run(second), "so its step was discarded");
 
-    assert!(matches!(refused, CommandError::Conflict(_)));
+    assert!(refused.kind() == RefusalKind::Conflict);
     assert_eq!((world.job_count(), world.row().cursor), (1, event(100)));
     let memory = world.replica.tables.automation_memory(&shop()).unwrap();
     assert_eq!(Value::from(memory), json!({ "leader": "first" }));
@@ -340,7 +342,7 @@ fn a_gap_is_reported_as_the_last_failure() {
 
     world.step(vec![gap]).unwrap();
 
-    let message = world.row().last_error.unwrap().message;
+    let message = world.row().last_error.unwrap().message.to_string();
     assert!(message.contains("events were deleted before the rule had read them"), "{message}");
 }
 
@@ -355,7 +357,7 @@ fn a_passing_problem_refuses_the_whole_step() {
     for (second, expected) in [(taken, "already exists"), (fresh.clone(), "is already in use")] {
         let applied = world.step(vec![decision(101, vec![fresh.clone(), second])]);
 
-        assert!(matches!(assert_refused(applied, expected), CommandError::Limit(_)));
+        assert!(assert_refused(applied, expected).kind() == RefusalKind::Limit);
         assert_eq!((world.row(), world.job_count()), (before.clone(), 1));
     }
 
@@ -375,7 +377,7 @@ fn an_old_revision_delays_a_job_but_fails_a_plan() {
     };
 
     let refused = assert_refused(react_with("state.apply"), "is too old to be used");
-    assert!(matches!(refused, CommandError::Limit(_)));
+    assert!(refused.kind() == RefusalKind::Limit);
     react_with("state.apply_plan").unwrap();
 
     assert_failed(&world.outcomes(100)[0], "is too old to be used");
@@ -648,7 +650,7 @@ fn a_rule_leaves_runner_calls_to_other_rules_and_to_operators() {
     start(&mut world, "shop", 125).unwrap();
     let before = world.row();
     let refused = assert_refused(start(&mut world, "shop", 1), "rule shop has used up its share");
-    assert!(matches!(refused, CommandError::Limit(_)));
+    assert!(refused.kind() == RefusalKind::Limit);
     assert_eq!(world.row(), before, "the event waits");
 
     // The rule continues when one of its calls has ended.

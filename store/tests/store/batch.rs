@@ -1,6 +1,7 @@
 //! Tests of batched jobs on both engines. A batch never exceeds its size, always finishes whatever
 //! happens to its minions, and behaves the same after the tables are reopened.
 
+use crate::wording::{refusal_kind, refusal_text};
 use crate::world::{
     TestReplica, TestStorage, accept_job, accept_key, bootstrap_at, cluster, delete_key, digest,
     job, outcome, record_return, report_grains, return_parts, sign,
@@ -8,7 +9,7 @@ use crate::world::{
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
 use saltern_store::AppliedEntry;
-use saltern_store::command::{Command, CommandError, Effect, JobCommand};
+use saltern_store::command::{Command, Effect, JobCommand, RefusalKind};
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, BatchSize, EndReason, SlotVerdict};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Progress::{
@@ -302,9 +303,7 @@ fn a_batch_must_be_signed_as_one() {
         JobCommand::Open { job: sign(&batched) },
     ];
     for command in commands {
-        let Err(CommandError::Invalid(message)) = replica.run(Command::Job(command)) else {
-            panic!("the job was not rejected as invalid")
-        };
+        let message = refusal_text(replica.run(Command::Job(command)), RefusalKind::Invalid);
         assert!(message.contains("contradicts its batch settings"), "{message}");
     }
 }
@@ -413,9 +412,7 @@ fn a_job_is_paused_resumed_and_ended() {
             "only the minion that accepted the job continues"
         );
         assert!(replica.apply(kill_job(jid)).effects.is_empty(), "it was ended already");
-        let Err(CommandError::Conflict(_)) = replica.run(pause(jid, true)) else {
-            panic!("there is nothing to pause")
-        };
+        refusal_text(replica.run(pause(jid, true)), RefusalKind::Conflict);
 
         // The job had already reached minion 4, which ran it. Its return replaces the status
         // `Killed`.
@@ -423,9 +420,7 @@ fn a_job_is_paused_resumed_and_ended() {
         replica.run(job_return(jid, 3, true)).unwrap();
         assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 
-        let Err(CommandError::Conflict(reason)) = replica.run(kill_job(jid)) else {
-            panic!("killing a finished job must fail")
-        };
+        let reason = refusal_text(replica.run(kill_job(jid)), RefusalKind::Conflict);
         assert!(reason.contains("has already finished"), "{reason}");
     }
 }
@@ -435,16 +430,14 @@ fn an_unbatched_job_can_be_killed_but_not_paused() {
     let mut replica = replica_with_minions(&TestStorage::memory());
     let jid = replica.open_job(5, &[1, 2, 3]);
     replica.run(accept_job(jid, 1)).unwrap();
-    let Err(CommandError::Conflict(reason)) = replica.run(pause(jid, true)) else {
-        panic!("pausing an unbatched job must fail")
-    };
+    let reason = refusal_text(replica.run(pause(jid, true)), RefusalKind::Conflict);
 
     assert!(reason.contains("job kill"), "{reason}");
     replica.run(kill_job(jid)).unwrap();
     assert_eq!(minion_progress(&replica, jid), [Accepted, Killed, Killed]);
 
     let unknown = JobId::mint(LogicalTime::from_unix_micros(1), 1);
-    assert!(matches!(replica.run(kill_job(unknown)), Err(CommandError::NotFound(_))));
+    assert!(refusal_kind(&replica.run(kill_job(unknown))) == Some(RefusalKind::NotFound));
 }
 
 #[test]
@@ -463,7 +456,7 @@ fn a_batch_policy_out_of_range_is_refused() {
         BatchPolicy { wait_ms: u64::MAX, ..policy("1") },
     ] {
         let (_, command) = open_batch(replica.now, 2, wrong);
-        assert!(matches!(replica.run(command), Err(CommandError::Invalid(_))), "{wrong:?}");
+        assert!(refusal_kind(&replica.run(command)) == Some(RefusalKind::Invalid), "{wrong:?}");
     }
 }
 

@@ -1,10 +1,11 @@
 //! Tests the rules for stock minions: claims, imported keys, and the switch of an adopted host.
 
+use crate::wording::refusal_kind;
 use crate::world::{
     TestReplica, TestStorage, bootstrap, minion_id, outcome, public_key, record_return,
     report_grains, return_parts, submit_key,
 };
-use saltern_store::command::{Command, CommandError, JobCommand, KeyCommand, Reply};
+use saltern_store::command::{Command, JobCommand, KeyCommand, RefusalKind, Reply};
 use saltern_store::gateway::{Claim, GatewayCommand, RECENT_CLAIMS_MAX};
 use saltern_store::pillar::SealedValue;
 use saltern_wire::job::Progress;
@@ -117,7 +118,7 @@ fn neither_an_import_nor_an_operator_puts_a_stock_key_in_the_place_of_a_native_o
     replica.run(submit("db")).unwrap();
     let keys = vec![(minion_id("db"), StockKey("db".into()).fingerprint())];
     let accepted = replica.run(Command::Key(KeyCommand::Accept { keys, by: "admin".into() }));
-    assert!(matches!(accepted, Err(CommandError::Conflict(_))), "{accepted:?}");
+    assert!(refusal_kind(&accepted) == Some(RefusalKind::Conflict), "{accepted:?}");
     assert_eq!(replica.tables.key(&minion_id("db")).unwrap().kind(), MinionKind::Native);
 }
 
@@ -125,7 +126,7 @@ fn neither_an_import_nor_an_operator_puts_a_stock_key_in_the_place_of_a_native_o
 fn a_revocation_renews_only_the_key_for_publications() {
     let mut replica = cluster();
     replica.run(set_key("first", false)).unwrap();
-    assert!(matches!(replica.run(set_key("second", false)), Err(CommandError::Conflict(_))));
+    assert!(refusal_kind(&replica.run(set_key("second", false))) == Some(RefusalKind::Conflict));
     let before = replica.tables.gateway_key().unwrap().unwrap();
     assert!(replica.tables.all_sealed_secrets().unwrap().contains(&before.private));
 

@@ -3,8 +3,8 @@
 use crate::access::{assert_denied, create_token, open_job_as};
 use crate::world::{TestReplica, TestStorage, bootstrap_at, cluster, digest, job, sign};
 use saltern_store::command::{
-    AccessCommand, AutomationCommand, Command, CommandError, JobCommand, LoginKey, LoginOwner,
-    MasterCommand, Reply,
+    AccessCommand, AutomationCommand, Command, JobCommand, LoginKey, LoginOwner, MasterCommand,
+    RefusalKind, Reply,
 };
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, Provider, Role, TokenId};
 use saltern_wire::automation::reaction::ActionOutcome;
@@ -239,7 +239,9 @@ fn users_are_limited_apart_from_tokens() {
     }
 
     let refused = replica.run(log_in("guest", &["web"], 5000));
-    assert!(matches!(refused, Err(CommandError::Limit(why)) if why.contains("signed-in users")));
+    assert!(refused.is_err_and(
+        |why| why.kind() == RefusalKind::Limit && why.to_string().contains("signed-in users")
+    ));
     replica.run(log_in("operator1", &["web"], 5001)).unwrap();
     replica.run(create_token(9, "ci", Grant::viewer(), 60_000)).unwrap();
 }

@@ -69,7 +69,8 @@ fn statuses(operation: &Operation) -> Vec<TaskStatus> {
 #[track_caller]
 fn assert_task_failed(operation: &Operation, position: usize, expected: &str) {
     let task = &operation.tasks[position];
-    let has_comment = task.comment.as_ref().is_some_and(|comment| comment.contains(expected));
+    let has_comment =
+        task.comment.as_ref().is_some_and(|comment| comment.to_string().contains(expected));
     assert!(task.status == Failed && has_comment, "{task:?}");
 }
 
@@ -411,7 +412,7 @@ fn a_failed_listing_is_not_an_empty_one() {
     world.replica.advance_seconds(600);
     world.listing_error = Some("wrong key".into());
 
-    assert_eq!(world.query().errors, ["cannot list provider lab on hv: wrong key"]);
+    assert_eq!(json!(world.query().errors), json!(["cannot list provider lab on hv: wrong key"]));
     assert_eq!(world.orphans(), []);
 }
 
@@ -678,7 +679,7 @@ fn an_operation_ends_if_the_leader_cannot_build_its_job() {
     let actions = vec![(ActionSource::default(), Action::Fail("too large".into()))];
     let decision = Decision { cause, skipped: None, actions, occurrences: None };
     world.propose(Step { decisions: vec![decision], ..empty_step(jid) });
-    assert_eq!(world.drive(jid).errors, ["too large"]);
+    assert_eq!(world.drive(jid).errors, ["too large".into()]);
 }
 
 #[test]

@@ -48,4 +48,5 @@ mod secrets;
 mod snapshots;
 mod states;
 mod template_answers;
+mod wording;
 mod world;

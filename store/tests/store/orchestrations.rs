@@ -173,7 +173,7 @@ fn a_step_whose_revision_is_lost_fails_instead_of_waiting_for_ever() {
     replica.run(step_command(jid, version, first_change(&ping))).unwrap();
 
     let refusals = replica.tables.orchestration_step(jid, 0).unwrap().unwrap().refusals;
-    assert!(refusals[0].1.contains("is too old to be used"), "{refusals:?}");
+    assert!(refusals[0].1.to_string().contains("is too old to be used"), "{refusals:?}");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_recovery_stops_every_orchestration_at_its_step() {
     replica.run(Command::Master(recovery)).unwrap();
 
     let summary = replica.tables.orchestration_summary(jid).unwrap().unwrap();
-    let reason = summary.reason.unwrap();
+    let reason = summary.reason.unwrap().to_string();
     let expected = "stopped at step \"ping\" (deploy.sls:1): the cluster was restored or recovered";
     assert_eq!(summary.status, OrchestrationStatus::Stopped);
     assert!(reason.starts_with(expected), "{reason}");

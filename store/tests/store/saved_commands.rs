@@ -1,7 +1,8 @@
 //! Tests of the saved commands in the replicated state.
 
+use crate::wording::refusal_kind;
 use crate::world::{TestReplica, TestStorage, bootstrap_at};
-use saltern_store::command::{Command, CommandError, SavedCommandChange};
+use saltern_store::command::{Command, RefusalKind, SavedCommandChange};
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::feature_level::LEVEL;
@@ -54,7 +55,7 @@ fn only_an_admin_changes_saved_commands() {
 
     for command in [save("load", "reboot", true), save("new", "reboot", false), delete("load")] {
         let applied = replica.run_as(actor(Role::Operator), command);
-        assert!(matches!(applied, Err(CommandError::Denied(_))), "{applied:?}");
+        assert!(refusal_kind(&applied) == Some(RefusalKind::Denied), "{applied:?}");
     }
 }
 

@@ -1,11 +1,12 @@
 //! Tests of rotating the state secret (the key that the masters share), of sharing the CA's key,
 //! and of what a removed master can still do.
 
+use crate::wording::refusal_kind;
 use crate::world::{
     TestReplica, TestStorage, bootstrap_at, identity, job, master_list, public_key, sign,
 };
 use saltern_store::command::{
-    Applied, Command, CommandError, JobCommand, MasterCommand, Reply, SecretCommand,
+    Applied, Command, JobCommand, MasterCommand, RefusalKind, Reply, SecretCommand,
 };
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::secret::DrawnSecret;
@@ -166,7 +167,7 @@ fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
 
         draw(&mut replica, 1).unwrap();
         assert!(
-            matches!(replica.run(rotate(2)), Err(CommandError::Conflict(_))),
+            refusal_kind(&replica.run(rotate(2))) == Some(RefusalKind::Conflict),
             "an epoch cannot be skipped"
         );
         assert_eq!(replica.run(rotate(1)), Ok(Reply::Done));
@@ -181,7 +182,7 @@ fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
             "rotation revokes the token, whose secret the removed master could derive"
         );
         assert!(
-            matches!(replica.run(rotate(1)), Err(CommandError::Conflict(_))),
+            refusal_kind(&replica.run(rotate(1))) == Some(RefusalKind::Conflict),
             "a second rotation to the same epoch is refused"
         );
     }
@@ -311,10 +312,10 @@ fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
 
     // These two shares lie on a constant polynomial. They combine to the key, but they are not the
     // shares that were dealt.
-    assert!(matches!(
-        replica.run(complete_sharing(&[whole_key(), whole_key()])),
-        Err(CommandError::Invalid(_))
-    ));
+    assert!(
+        refusal_kind(&replica.run(complete_sharing(&[whole_key(), whole_key()])))
+            == Some(RefusalKind::Invalid)
+    );
 }
 
 #[test]
@@ -397,14 +398,16 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
     let readers = SecretReaders { minions: vec!["db-*".into()], ..SecretReaders::default() };
     for storage in TestStorage::both() {
         let mut replica = two_masters(&storage);
-        assert!(matches!(replica.run(set(None, Some(&readers))), Err(CommandError::NotFound(_))));
+        assert!(
+            refusal_kind(&replica.run(set(None, Some(&readers)))) == Some(RefusalKind::NotFound)
+        );
         replica.run(set(Some(0), Some(&readers))).unwrap();
 
         // After a rotation, a value that is encrypted under epoch 0 is refused.
         replica.run(request_rotation(0)).unwrap();
         draw(&mut replica, 1).unwrap();
         replica.run(rotate(1)).unwrap();
-        assert!(matches!(replica.run(set(Some(0), None)), Err(CommandError::Conflict(_))));
+        assert!(refusal_kind(&replica.run(set(Some(0), None))) == Some(RefusalKind::Conflict));
 
         replica.run(set(Some(1), None)).unwrap();
         let stored = replica.tables.sealed_secret("db").unwrap().unwrap();
@@ -412,6 +415,6 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
 
         let delete = || Command::Pillar(PillarCommand::DeleteSecret { name: "db".into() });
         assert_eq!(replica.run(delete()), Ok(Reply::Done));
-        assert!(matches!(replica.run(delete()), Err(CommandError::NotFound(_))));
+        assert!(refusal_kind(&replica.run(delete())) == Some(RefusalKind::NotFound));
     }
 }

@@ -1,12 +1,15 @@
 //! Tests of the tables as a whole: the order of entries, durability, reopening, logical time and
 //! limits.
 
+use crate::wording::refusal_kind;
 use crate::world::{
     START_MICROS, TestReplica, TestStorage, accept_job, accept_key, delete_key, digest,
     fingerprint, job, minion_id, outcome, public_key, record_return, report_grains, report_mine,
     return_parts, set_setting, sign, submit_key,
 };
-use saltern_store::command::{Command, CommandError, Effect, JobCommand, KeyCommand, Reply};
+use saltern_store::command::{
+    Command, CommandError, Effect, JobCommand, KeyCommand, RefusalKind, Reply,
+};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{Payload, StoreError, StoreHealth, Tables};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
@@ -243,7 +246,7 @@ fn a_repeated_request_gets_its_first_reply_for_a_day() {
     replica.run(Command::Tick).unwrap();
     assert_eq!(replica.tables.stored_reply(request).unwrap(), None);
     assert!(
-        matches!(send_request(&mut replica).applied, Err(CommandError::Conflict(_))),
+        refusal_kind(&send_request(&mut replica).applied) == Some(RefusalKind::Conflict),
         "the job itself is still known"
     );
 }
@@ -665,7 +668,7 @@ fn commands_beyond_a_limit_are_refused() {
     replica.run(submit_key("b")).unwrap();
     let refused = replica.run(submit_key("c")).unwrap_err();
     assert!(
-        matches!(&refused, CommandError::Limit(text) if text.contains("pending_keys_max")),
+        refused.kind() == RefusalKind::Limit && refused.to_string().contains("pending_keys_max"),
         "{refused}"
     );
 
@@ -684,7 +687,7 @@ fn commands_beyond_a_limit_are_refused() {
 
     let fifth =
         KeyCommand::Submit { minion: minion_id("a"), public_key: public_key("a", 5), source: None };
-    assert!(matches!(replica.run(Command::Key(fifth)), Err(CommandError::Limit(_))));
+    assert!(refusal_kind(&replica.run(Command::Key(fifth))) == Some(RefusalKind::Limit));
     assert_eq!(replica.tables.key(&minion_id("a")).unwrap().fingerprint(), fingerprint("a"));
 
     // A second open job is refused.
@@ -693,7 +696,7 @@ fn commands_beyond_a_limit_are_refused() {
     let second = job(replica.now, 0, &[1], 1000);
     let refused = replica.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
     assert!(
-        matches!(&refused, CommandError::Limit(text) if text.contains("open_jobs_max")),
+        refused.kind() == RefusalKind::Limit && refused.to_string().contains("open_jobs_max"),
         "{refused}"
     );
 

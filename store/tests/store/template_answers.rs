@@ -1,7 +1,8 @@
 //! Tests of how the state machine keeps the answers that hosts gave to their templates.
 
+use crate::wording::refusal_kind;
 use crate::world::{TestReplica, TestStorage, bootstrap, delete_key, minion_id, report_grains};
-use saltern_store::command::{Command, CommandError, MinionCommand};
+use saltern_store::command::{Command, MinionCommand, RefusalKind};
 use saltern_store::kv::{Direction, KeyRange, Table};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::TEMPLATE_ANSWERS_BYTES_MAX;
@@ -42,7 +43,7 @@ fn a_report_within_the_limit_replaces_the_answers_of_its_minion_without_an_event
     assert!(replica.apply(report(web, "4")).effects.is_empty());
     let refusal = replica.run(report(web, &"x".repeat(TEMPLATE_ANSWERS_BYTES_MAX)));
 
-    assert!(matches!(refusal, Err(CommandError::Limit(_))), "{refusal:?}");
+    assert!(refusal_kind(&refusal) == Some(RefusalKind::Limit), "{refusal:?}");
     assert_eq!(answer_of(&replica, "web"), Some("4".into()));
     assert_eq!(answer_of(&replica, "db"), None);
 }
@@ -68,7 +69,7 @@ fn a_deleted_key_leaves_no_answers_in_the_tables() {
 
     replica.run(delete_key("web")).unwrap();
 
-    assert!(matches!(replica.run(report(web, "4")), Err(CommandError::NotFound(_))));
+    assert!(refusal_kind(&replica.run(report(web, "4"))) == Some(RefusalKind::NotFound));
     replica.tables.flush().unwrap();
     drop(replica);
     let kv = storage.engine.open_state(&storage.dir("state").join("state-1")).unwrap();

@@ -100,6 +100,8 @@ fn audit_page(text: &str) -> AuditPage {
         action: text.to_owned(),
         target: text.to_owned(),
         outcome: format!("{text}."),
+        target_code: String::new(),
+        outcome_code: String::new(),
         via: MasterId(1),
         previous: AuditHash::default(),
     };

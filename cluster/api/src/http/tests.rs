@@ -16,10 +16,12 @@ use saltern_consensus::handle::{ProposeError, Quorum, RaftStatus};
 use saltern_consensus::space::DiskSpace;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::CommandError;
+use saltern_wire::access::Denied;
 use saltern_wire::api::{ApiErrorBody, ApiErrorCode, DEADLINE_HEADER, SubmitJobRequest};
 use saltern_wire::io::Clock;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::master::MasterState;
+use saltern_wire::refusal::{JobRefusal, MasterRefusal, MinionRefusal};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -245,13 +247,17 @@ fn consensus_and_command_errors_map_to_api_codes_and_exit_codes() {
         (ProposeError::Unknown.into(), ApiErrorCode::Unknown, 75),
         (ProposeError::Busy.into(), ApiErrorCode::Busy, 75),
         (ProposeError::Stopped.into(), ApiErrorCode::NoQuorum, 75),
-        (CommandError::Invalid("x".into()).into(), ApiErrorCode::Invalid, 64),
-        (CommandError::NotFound("x".into()).into(), ApiErrorCode::NotFound, 1),
+        (CommandError::from(JobRefusal::BatchedDeployment).into(), ApiErrorCode::Invalid, 64),
+        (CommandError::from(MinionRefusal::NotFrozen).into(), ApiErrorCode::NotFound, 1),
         (CommandError::NoTargets.into(), ApiErrorCode::NoMatch, 2),
-        (CommandError::Conflict("x".into()).into(), ApiErrorCode::Conflict, 1),
-        (CommandError::Limit("x".into()).into(), ApiErrorCode::Busy, 75),
-        (CommandError::Token("x".into()).into(), ApiErrorCode::Denied, 77),
-        (CommandError::Denied("x".into()).into(), ApiErrorCode::Forbidden, 77),
+        (CommandError::from(JobRefusal::ScheduledRunOutdated).into(), ApiErrorCode::Conflict, 1),
+        (CommandError::from(JobRefusal::NoRoomForScheduledRun).into(), ApiErrorCode::Busy, 75),
+        (CommandError::from(MasterRefusal::JoinTokenUnknown).into(), ApiErrorCode::Denied, 77),
+        (
+            CommandError::from(Denied::NoTargets { who: "ci".into() }).into(),
+            ApiErrorCode::Forbidden,
+            77,
+        ),
     ] {
         assert_eq!((refusal.0.code, refusal.0.code.exit_code()), (code, exit), "{refusal:?}");
         let status = refusal.clone().into_response().status();

@@ -313,7 +313,7 @@ fn view(
             returner.options.values_mut().for_each(|value| *value = MASK.into());
         }
         if let Some(error) = &mut automation.last_error {
-            HIDDEN_FAILURE.clone_into(&mut error.message);
+            error.message = HIDDEN_FAILURE.into();
         }
     }
     if let DefinitionKind::Runner(started) = &mut automation.definition.kind {
@@ -441,7 +441,7 @@ fn hide_results(record: &mut ReactionRecord, operator: &Operator) {
     for action in &mut record.actions {
         match &mut action.outcome {
             ActionOutcome::Returned { value, .. } => *value = Value::Null,
-            ActionOutcome::Failed(message) => HIDDEN_FAILURE.clone_into(message),
+            ActionOutcome::Failed(message) => *message = HIDDEN_FAILURE.into(),
             ActionOutcome::Opened(_) | ActionOutcome::Started(_) | ActionOutcome::Sent => {}
         }
     }

@@ -14,7 +14,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::Environment;
 use saltern_wire::pillar::{
     LabelChange, Labels, PillarReport, PillarView, SecretName, SecretReaders, SecretRecord,
-    SetSecret, check_labels, check_secret, check_word,
+    SetSecret, WordKind, check_labels, check_secret, check_word,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -96,7 +96,7 @@ pub async fn set_secret(
     request_id: ClientRequestId,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
 ) -> ApiResult<SecretRecord> {
-    check_word("secret name", &name).map_err(invalid)?;
+    check_word(WordKind::SecretName, &name).map_err(invalid)?;
     readers.iter().try_for_each(SecretReaders::check).map_err(invalid)?;
 
     // Leave the value out when binding the request id, because a digest in the log would let a
@@ -154,7 +154,7 @@ pub async fn delete_secret(
     request_id: ClientRequestId,
     JsonBody(secret): JsonBody<SecretName>,
 ) -> ApiResult<SecretName> {
-    check_word("secret name", &secret.name).map_err(invalid)?;
+    check_word(WordKind::SecretName, &secret.name).map_err(invalid)?;
     let request_id = request_id.bind(&api, &operator, "secret.delete", &secret.name)?;
     let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
     api.propose(&operator, Command::Pillar(command), request_id).await?.applied?;

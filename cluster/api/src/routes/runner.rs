@@ -51,7 +51,7 @@ pub async fn call(
         allowed.map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))?;
         let response = match api.automations.show_orchestration(&call, &grant).await? {
             Ok(declarations) => RunnerResponse::from(declarations),
-            Err(errors) => RunnerResponse::from_outcome(ActionOutcome::Failed(errors)),
+            Err(errors) => RunnerResponse::from_outcome(ActionOutcome::Failed(errors.into())),
         };
         return Ok(api.answer(response));
     }

@@ -19,6 +19,7 @@ use saltern_wire::automation::step::Action;
 use saltern_wire::event::{Cursor, Event, Origin};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
+use saltern_wire::reason::Message;
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId, Value, cast};
 use std::time::Duration;
 
@@ -104,7 +105,7 @@ impl CallInRound<'_> {
     pub(super) fn poll(
         &self,
         wait: &mut Wait,
-        refusals: &[(JobId, String)],
+        refusals: &[(JobId, Message)],
     ) -> Result<Poll, Blocked> {
         let tables = self.round.context.tables();
         let now = self.round.now;
@@ -112,7 +113,7 @@ impl CallInRound<'_> {
             Wait::Job { jid, deadline } => {
                 let is_closed = tables.count_closed(std::iter::once(&*jid)) == 1;
                 if let Some((_, reason)) = refusals.first() {
-                    Poll::Ended(Finished::Refused(reason.clone()))
+                    Poll::Ended(Finished::Refused(reason.to_string()))
                 } else if is_closed || deadline.is_some_and(|deadline| deadline <= now) {
                     Poll::Ended(Finished::Job(JobResults::read(tables, *jid)?))
                 } else {
@@ -245,7 +246,7 @@ impl CallInRound<'_> {
 fn poll_runners(
     tables: &Tables,
     calls: &[(JobId, String)],
-    refusals: &[(JobId, String)],
+    refusals: &[(JobId, Message)],
 ) -> Result<Poll, Blocked> {
     let mut outcomes = Vec::new();
     for (jid, _) in calls {
@@ -270,7 +271,7 @@ fn poll_runners(
         let result = match (child, outcome) {
             (Some(child), _) => Ok(child.value),
             (None, Some(ActionOutcome::Returned { value, .. })) => Ok(value),
-            (None, Some(ActionOutcome::Failed(message))) => Err(message),
+            (None, Some(ActionOutcome::Failed(message))) => Err(message.to_string()),
             (None, _) => Err(RESULT_GONE.to_owned()),
         };
         results.push((jid, result));

@@ -181,7 +181,8 @@ fn shop(tag: &str, mut rule: Value) -> Value {
 
 #[track_caller]
 fn assert_failed(outcome: &ActionOutcome, expected: &str) {
-    let is_expected = matches!(outcome, ActionOutcome::Failed(text) if text.contains(expected));
+    let is_expected =
+        matches!(outcome, ActionOutcome::Failed(text) if text.to_string().contains(expected));
     assert!(is_expected, "{outcome:?}");
 }
 

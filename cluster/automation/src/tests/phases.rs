@@ -109,7 +109,7 @@ async fn a_broken_condition_is_false_and_is_reported() {
     report(&world, &["a", "b"], 9, 120).await;
 
     assert_eq!(phase(&world, &driver).await, "calm");
-    let message = world.row("grow").last_error.unwrap().message;
+    let message = world.row("grow").last_error.unwrap().message.to_string();
     assert!(message.contains("cannot evaluate `when: load.oops`, so it counts as false"));
 }
 

@@ -80,7 +80,7 @@ fn config() -> saltern_wire::Value {
 }
 
 fn last_error(world: &World) -> String {
-    world.row("db").last_error.map(|error| error.message).unwrap_or_default()
+    world.row("db").last_error.map(|error| error.message.to_string()).unwrap_or_default()
 }
 
 async fn totals(world: &World, driver: &Driver) -> ReturnerStatus {

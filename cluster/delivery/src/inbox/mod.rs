@@ -38,7 +38,7 @@ use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
 use saltern_store::command::{
-    Command, CommandError, MineAffirmation, MineCommand, MinionEvents, Reply,
+    Command, MineAffirmation, MineCommand, MinionEvents, RefusalKind, Reply,
 };
 use saltern_wire::io::Clock;
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
@@ -662,16 +662,8 @@ pub fn to_call_result(
     match committed.applied {
         Ok(reply) => Ok((reply, committed.revision)),
         // A minion's proposal refers only to its own key, so the key must be what is missing.
-        Err(CommandError::NotFound(_)) => Err(CallError::NotAccepted),
-        Err(
-            refused @ (CommandError::Invalid(_)
-            | CommandError::NoTargets
-            | CommandError::Conflict(_)
-            | CommandError::Limit(_)
-            | CommandError::Token(_)
-            | CommandError::RequestIdReused
-            | CommandError::Denied(_)),
-        ) => Err(CallError::Invalid(refused.to_string())),
+        Err(refused) if refused.kind() == RefusalKind::NotFound => Err(CallError::NotAccepted),
+        Err(refused) => Err(CallError::Invalid(refused.to_string())),
     }
 }
 

@@ -31,7 +31,7 @@ use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
 use saltern_store::Tables;
-use saltern_store::command::{Command, CommandError, JobCommand, Reply};
+use saltern_store::command::{Command, CommandError, JobCommand, RefusalKind, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_wire::automation::returner;
@@ -505,20 +505,8 @@ impl Jobs {
             }
 
             // Another job has this jid. The caller tries again with a new one.
-            Err(CommandError::Conflict(_)) => return Ok(None),
-            Err(refused @ CommandError::RequestIdReused) => refused.into(),
-            Err(refused @ CommandError::Limit(_)) => {
-                ApiError::new(ApiErrorCode::Busy, refused.to_string())
-            }
-            Err(refused @ CommandError::Denied(_)) => {
-                ApiError::new(ApiErrorCode::Forbidden, refused.to_string())
-            }
-            Err(refused @ CommandError::NotFound(_)) => {
-                ApiError::new(ApiErrorCode::NotFound, refused.to_string())
-            }
-            Err(refused @ (CommandError::Invalid(_) | CommandError::Token(_))) => {
-                ApiError::new(ApiErrorCode::Invalid, refused.to_string())
-            }
+            Err(refused) if refused.kind() == RefusalKind::Conflict => return Ok(None),
+            Err(refused) => refused.into(),
             // The stored reply for this request id belongs to a different kind of command.
             Ok(
                 Reply::Done

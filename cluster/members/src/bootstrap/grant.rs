@@ -23,7 +23,7 @@ use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::signer::{CaError, Signable, certificate_of};
 use saltern_consensus::pki::{CertificateSubject, Credentials};
 use saltern_consensus::replica::Replica;
-use saltern_store::command::{Command, CommandError, MasterCommand, Reply};
+use saltern_store::command::{Command, MasterCommand, RefusalKind, Reply};
 use saltern_store::view::JoinedMaster;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{
@@ -441,7 +441,8 @@ async fn add_to_master_list(
             Ok(()) => {}
             // Another request changed the list first. This master has applied that change, so
             // retry.
-            Err(MasterListChangeError::Refused(CommandError::Conflict(_))) => {}
+            Err(MasterListChangeError::Refused(refused))
+                if refused.kind() == RefusalKind::Conflict => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -17,7 +17,7 @@ use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::{Files, Survey};
-use saltern_store::command::CommandError;
+use saltern_store::command::RefusalKind;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{
     MemberChange, MemberRequest, MemberResponse, TransferRequest, TransferResponse,
@@ -375,7 +375,9 @@ impl MemberAdmin<'_> {
                                         a majority of the masters is reachable");
                 Ok(())
             }
-            Err(MasterListChangeError::Refused(CommandError::Conflict(reason))) => {
+            Err(MasterListChangeError::Refused(reason))
+                if reason.kind() == RefusalKind::Conflict =>
+            {
                 let message = format!(
                     "another change to the masters was made at the same time, so yours was not \
                      applied ({reason}); check `saltern cluster status` and try again"

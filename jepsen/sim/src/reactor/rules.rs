@@ -152,7 +152,7 @@ fn excuse(tables: &Tables, outcome: &ActionOutcome) -> Result<Option<&'static st
             Some(result @ ActionOutcome::Failed(_)) => excuse(tables, &result),
             Some(_) | None => Ok(None),
         },
-        ActionOutcome::Failed(message) => Ok(call_excuse(message)),
+        ActionOutcome::Failed(message) => Ok(call_excuse(&message.to_string())),
         ActionOutcome::Returned { .. } | ActionOutcome::Sent => Ok(None),
     }
 }

@@ -249,13 +249,13 @@ fn read_report(tables: &Tables, jid: JobId) -> Result<Option<Report>, StoreError
     let mut report = Report {
         is_complete_listing: operation.request == MachineRequest::Query
             && operation.errors.is_empty(),
-        failures: operation.errors,
+        failures: operation.errors.iter().map(ToString::to_string).collect(),
         records: read_records(tables, operation.started)?,
         ..Report::default()
     };
     for task in operation.tasks {
         if !matches!(task.status, TaskStatus::Changed | TaskStatus::Unchanged) {
-            report.failures.extend(task.comment);
+            report.failures.extend(task.comment.as_ref().map(ToString::to_string));
         } else if matches!(operation.request, MachineRequest::Apply(_)) {
             report.created.insert(task.id);
         } else if matches!(operation.request, MachineRequest::Destroy(_)) {

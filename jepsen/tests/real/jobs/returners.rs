@@ -355,7 +355,7 @@ impl Scenario {
     async fn expect_error(&self, returner: &str, expected: &str) -> anyhow::Result<()> {
         eventually(async || {
             let error = self.view(returner)?.automation.last_error.context("there is no error")?;
-            ensure!(error.message.contains(expected), "{returner}: {}", error.message);
+            ensure!(error.message.to_string().contains(expected), "{returner}: {}", error.message);
             Ok(())
         })
         .await

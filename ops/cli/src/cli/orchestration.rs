@@ -321,7 +321,8 @@ impl Followed for OrchestrationView {
 
         // If the files have errors, the reason only repeats the first one.
         let mut notes = status_notes(summary);
-        let reasons = if self.errors.is_empty() { summary.reason.as_slice() } else { &self.errors };
+        let reason = summary.reason.as_ref().map(ToString::to_string);
+        let reasons = if self.errors.is_empty() { reason.as_slice() } else { &self.errors };
         for reason in reasons {
             notes.extend(format!("Reason: {reason}").lines().map(str::to_owned));
         }

@@ -5,6 +5,7 @@
 //! would allow `uptime; id`. An argument without a pattern is rejected, or else `env=` or `shell=`
 //! could turn an allowed command into a different one.
 
+use super::PatternList;
 use super::{AccessError, PATTERNS_MAX, excerpt};
 use crate::Value;
 use crate::catalog;
@@ -63,19 +64,19 @@ impl CallPattern {
         if !(1..=FUNCTION_NAME_BYTES_MAX).contains(&self.function.len()) {
             return Err(AccessError::Pattern(
                 excerpt(&self.function),
-                "functions",
+                PatternList::Functions,
                 FUNCTION_NAME_BYTES_MAX,
             ));
         }
 
         let count = self.args.len() + self.kwargs.len();
         if count > PATTERNS_MAX {
-            return Err(AccessError::TooManyPatterns(count, "arguments"));
+            return Err(AccessError::TooManyPatterns(count, PatternList::Arguments));
         }
 
         for pattern in self.args.iter().chain(self.kwargs.values()) {
             let compiled = compile_anchored(pattern, budget)
-                .map_err(|over| AccessError::Cost("arguments", over))?;
+                .map_err(|over| AccessError::Cost(PatternList::Arguments, over))?;
             if compiled.is_none() {
                 return Err(AccessError::Regex(excerpt(pattern)));
             }

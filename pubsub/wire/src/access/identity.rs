@@ -1,6 +1,7 @@
 //! The identity of a user who signs in: the name and the groups that a provider has confirmed. An
 //! identity allows nothing by itself. The access rules give it a grant.
 
+use super::NameKind;
 use super::{AccessError, TokenId, excerpt};
 use crate::limits::USER_NAME_BYTES_MAX;
 use schemars::JsonSchema;
@@ -88,7 +89,7 @@ impl Identity {
         if is_valid_name(&self.user, USER_NAME_BYTES_MAX) {
             Ok(())
         } else {
-            Err(AccessError::IdentityName("user", excerpt(&self.user), USER_NAME_BYTES_MAX))
+            Err(AccessError::IdentityName(NameKind::User, excerpt(&self.user), USER_NAME_BYTES_MAX))
         }
     }
 }

@@ -2,6 +2,8 @@
 //! URLs, starting runners, and creating and destroying machines. Function patterns imply none of
 //! them, because they cover only jobs.
 
+use super::MasterAction;
+use super::PatternList;
 use super::format_patterns;
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, ReadScope, Role, check_globs, excerpt};
 use crate::MinionId;
@@ -19,7 +21,7 @@ impl Grant {
     /// Fails unless the role is admin, or a pattern in `events` matches.
     pub fn may_send_event(&self, caller: &str, tag: &str) -> Result<(), Denied> {
         let is_listed = any_glob_matches(&self.events, tag);
-        self.require_listed(caller, is_listed, ("send the event", tag), ("events", &self.events))
+        self.require_listed(caller, is_listed, MasterAction::SendEvent, tag, &self.events)
     }
 
     /// Checks that this grant allows accepting, rejecting and deleting the keys of `minion`.
@@ -28,7 +30,7 @@ impl Grant {
     pub fn may_change_key(&self, caller: &str, minion: &MinionId) -> Result<(), Denied> {
         let id = minion.as_str();
         let is_listed = any_glob_matches(&self.keys, id);
-        self.require_listed(caller, is_listed, ("change the key of", id), ("keys", &self.keys))
+        self.require_listed(caller, is_listed, MasterAction::ChangeKey, id, &self.keys)
     }
 
     /// Checks that this grant allows a master to send an HTTP request to `url`.
@@ -39,10 +41,9 @@ impl Grant {
 
         // The path and the user information of a URL often contain a password.
         // Viewers can read this message in the history of a rule.
-        let allowed: Vec<String> =
-            self.urls.iter().map(|prefix| format!("some of {}", site_of(prefix))).collect();
+        let allowed: Vec<String> = self.urls.iter().map(|prefix| site_of(prefix)).collect();
         let site = site_of(url);
-        self.require_listed(caller, is_listed, ("request this URL of", &site), ("urls", &allowed))
+        self.require_listed(caller, is_listed, MasterAction::RequestUrl, &site, &allowed)
     }
 
     /// Checks that this grant allows starting the runner `function`, such as `fileserver.update`.
@@ -50,8 +51,7 @@ impl Grant {
     /// Fails unless the role is admin, or a pattern in `runners` matches.
     pub fn may_start_runner(&self, caller: &str, function: &str) -> Result<(), Denied> {
         let is_listed = any_glob_matches(&self.runners, function);
-        let action = ("start the runner", function);
-        self.require_listed(caller, is_listed, action, ("runners", &self.runners))
+        self.require_listed(caller, is_listed, MasterAction::StartRunner, function, &self.runners)
     }
 
     /// Checks that this grant allows planning, creating, adopting and starting the machine `name`.
@@ -59,8 +59,8 @@ impl Grant {
     /// Fails unless the role is admin, or a pattern in `create_machines` matches.
     pub fn may_create_machine(&self, caller: &str, name: &MinionId) -> Result<(), Denied> {
         let is_listed = any_glob_matches(&self.create_machines, name.as_str());
-        let action = ("create or start the machine", name.as_str());
-        self.require_listed(caller, is_listed, action, ("create_machines", &self.create_machines))
+        let action = MasterAction::CreateMachine;
+        self.require_listed(caller, is_listed, action, name.as_str(), &self.create_machines)
     }
 
     /// Checks that this grant allows destroying, pruning, forgetting and stopping the machine
@@ -69,8 +69,8 @@ impl Grant {
     /// Fails unless the role is admin, or a pattern in `destroy_machines` matches.
     pub fn may_destroy_machine(&self, caller: &str, name: &MinionId) -> Result<(), Denied> {
         let is_listed = any_glob_matches(&self.destroy_machines, name.as_str());
-        let action = ("destroy or stop the machine", name.as_str());
-        self.require_listed(caller, is_listed, action, ("destroy_machines", &self.destroy_machines))
+        let action = MasterAction::DestroyMachine;
+        self.require_listed(caller, is_listed, action, name.as_str(), &self.destroy_machines)
     }
 
     /// Returns the names of the machines that the holder of this grant may see: those of the
@@ -105,13 +105,13 @@ impl Grant {
             }
         }
 
-        check_globs("events", &self.events, PATTERN_BYTES_MAX)?;
-        check_globs("keys", &self.keys, MINION_ID_BYTES_MAX)?;
-        check_globs("runners", &self.runners, FUNCTION_NAME_BYTES_MAX)?;
-        check_globs("create_machines", &self.create_machines, MINION_ID_BYTES_MAX)?;
-        check_globs("destroy_machines", &self.destroy_machines, MINION_ID_BYTES_MAX)?;
+        check_globs(PatternList::Events, &self.events, PATTERN_BYTES_MAX)?;
+        check_globs(PatternList::Keys, &self.keys, MINION_ID_BYTES_MAX)?;
+        check_globs(PatternList::Runners, &self.runners, FUNCTION_NAME_BYTES_MAX)?;
+        check_globs(PatternList::CreateMachines, &self.create_machines, MINION_ID_BYTES_MAX)?;
+        check_globs(PatternList::DestroyMachines, &self.destroy_machines, MINION_ID_BYTES_MAX)?;
         if self.urls.len() > PATTERNS_MAX {
-            return Err(AccessError::TooManyPatterns(self.urls.len(), "urls"));
+            return Err(AccessError::TooManyPatterns(self.urls.len(), PatternList::Urls));
         }
         match self.urls.iter().find(|prefix| !is_url_prefix(prefix)) {
             Some(invalid) => Err(AccessError::UrlPrefix(excerpt(invalid))),
@@ -119,14 +119,14 @@ impl Grant {
         }
     }
 
-    fn master_patterns(&self) -> [(&'static str, &[String]); 6] {
+    fn master_patterns(&self) -> [(PatternList, &[String]); 6] {
         [
-            ("events", &self.events),
-            ("keys", &self.keys),
-            ("urls", &self.urls),
-            ("runners", &self.runners),
-            ("create_machines", &self.create_machines),
-            ("destroy_machines", &self.destroy_machines),
+            (PatternList::Events, &self.events),
+            (PatternList::Keys, &self.keys),
+            (PatternList::Urls, &self.urls),
+            (PatternList::Runners, &self.runners),
+            (PatternList::CreateMachines, &self.create_machines),
+            (PatternList::DestroyMachines, &self.destroy_machines),
         ]
     }
 
@@ -135,8 +135,9 @@ impl Grant {
         &self,
         caller: &str,
         is_listed: bool,
-        (verb, object): (&str, &str),
-        (kind, patterns): (&'static str, &[String]),
+        action: MasterAction,
+        object: &str,
+        patterns: &[String],
     ) -> Result<(), Denied> {
         self.require(caller, Role::Operator)?;
         if self.role == Role::Admin || is_listed {
@@ -145,8 +146,8 @@ impl Grant {
 
         Err(Denied::Unlisted {
             who: caller.into(),
-            action: format!("{verb} {}", excerpt(object)),
-            kind,
+            action,
+            object: excerpt(object),
             allowed: format_patterns(patterns),
         })
     }

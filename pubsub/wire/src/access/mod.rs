@@ -19,6 +19,7 @@
 //! then stored as a token without a key, so that all checks treat users and tokens alike.
 
 mod call;
+mod codes;
 mod identity;
 mod masters;
 pub mod proof;
@@ -28,6 +29,7 @@ mod union;
 
 pub(crate) use call::compile_anchored;
 pub use call::{CallPattern, CallPatternError};
+pub use codes::{MasterAction, NameKind, PatternList};
 pub use identity::{Identity, Provider, user_token_id};
 pub(crate) use masters::masked_url;
 pub use masters::site_of;
@@ -55,9 +57,6 @@ pub const PATTERNS_MAX: usize = 64;
 /// target globs, in an API caller's permissions. It is needed because read requests match the
 /// target globs against every minion without a work limit of their own.
 const GLOB_STEPS_MAX: u64 = 32_000;
-
-/// The name of a grant's minion patterns in error messages.
-const TARGETS: &str = "targets";
 
 /// The prefix of every API token, which lets secret scanners recognize leaked tokens.
 pub const TOKEN_PREFIX: &str = "slt_";
@@ -108,7 +107,7 @@ impl FromStr for Role {
 }
 
 /// The reason why a role, token, token name, identity or grant is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AccessError {
     /// The string is not the name of a role.
     #[error("invalid role {0:?}; use viewer, operator or admin")]
@@ -136,20 +135,20 @@ pub enum AccessError {
         "an operator token needs at least one pattern for {0}, or it could not run anything; use \
          '*' to allow all"
     )]
-    MissingPatterns(&'static str),
+    MissingPatterns(PatternList),
     /// The grant has patterns of the named kind, but its role does not use them.
     #[error(
         "a token with the role {0} cannot have patterns for {1}; remove them, or use the role \
          operator"
     )]
-    PatternsNotAllowed(Role, &'static str),
+    PatternsNotAllowed(Role, PatternList),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
     #[error("{0} patterns for {1} exceed the limit of {PATTERNS_MAX}; use fewer, broader patterns")]
-    TooManyPatterns(usize, &'static str),
+    TooManyPatterns(usize, PatternList),
     /// A pattern is empty, too long, or contains whitespace or control characters. The fields are
     /// the pattern, its kind and the maximum length in bytes.
     #[error("invalid pattern {0:?} for {1}; use 1 to {2} bytes without spaces")]
-    Pattern(String, &'static str, usize),
+    Pattern(String, PatternList, usize),
     /// An argument pattern is not a valid regular expression, or is too large to compile.
     #[error(
         "the regular expression {0:?} is invalid or too large; check its brackets, and do not use \
@@ -158,7 +157,7 @@ pub enum AccessError {
     Regex(String),
     /// The patterns of the named kind are together too expensive to compile or match.
     #[error("the patterns for {0} are too complex: they need {1}; use fewer or simpler patterns")]
-    Cost(&'static str, OverBudget),
+    Cost(PatternList, OverBudget),
     /// A push pattern is malformed.
     #[error(
         "invalid push permission {0:?}; use files/GLOB or pillar/GLOB, where GLOB matches \
@@ -180,7 +179,7 @@ pub enum AccessError {
         "invalid {0} name {1:?}; use 1 to {2} bytes without control characters, and without \
          spaces at either end"
     )]
-    IdentityName(&'static str, String, usize),
+    IdentityName(NameKind, String, usize),
     /// An access rule has a glob in place of the name of a group.
     #[error("the group {0:?} is a glob; list each group by its name, or use a glob in `users`")]
     GroupGlob(String),
@@ -241,7 +240,7 @@ pub struct Grant {
 
 /// The reason why a caller's grant does not allow a request. Each message also suggests a fix,
 /// which suits both an API token and a user whose grant comes from access rules.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Denied {
     /// The caller's role is insufficient.
     #[error(
@@ -258,8 +257,9 @@ pub enum Denied {
     },
     /// The function matches none of the caller's function patterns.
     #[error(
-        "{who} is not allowed to run {function} (allowed functions: {allowed}); ask an admin to \
-         allow this function"
+        "{who} is not allowed to run {function} (allowed functions: {}); ask an admin to allow \
+         this function",
+        or_none(allowed)
     )]
     Function {
         /// The name of the caller.
@@ -284,14 +284,16 @@ pub enum Denied {
     },
     /// A targeted minion matches none of the caller's target patterns.
     #[error(
-        "{who} is not allowed to access {minion} (allowed targets: {allowed}); narrow the target, \
-         or ask an admin for wider targets"
+        "{who} is not allowed to access {} (allowed targets: {}); narrow the target, or ask an \
+         admin for wider targets",
+        minion.as_ref().map_or("a minion whose id is unknown", MinionId::as_str),
+        or_none(allowed)
     )]
     Target {
         /// The name of the caller.
         who: String,
-        /// The minion that the caller may not target.
-        minion: String,
+        /// The minion that the caller may not target, or `None` if its id is unknown.
+        minion: Option<MinionId>,
         /// The caller's target patterns.
         allowed: String,
     },
@@ -308,14 +310,16 @@ pub enum Denied {
     },
     /// None of the caller's push patterns allows the push.
     #[error(
-        "{who} is not allowed to {verb} to this environment (push permissions: {has}); ask an \
-         admin for the push permission {needs}"
+        "{who} is not allowed to {} to this environment (push permissions: {}); ask an admin for \
+         the push permission {needs}",
+        if *forced { "force-push" } else { "push" },
+        or_none(has)
     )]
     Push {
         /// The name of the caller.
         who: String,
-        /// The attempted action: "push" or "force a push".
-        verb: &'static str,
+        /// Whether the push was forced.
+        forced: bool,
         /// The push pattern that would allow the action.
         needs: String,
         /// The caller's push patterns.
@@ -323,17 +327,19 @@ pub enum Denied {
     },
     /// None of the caller's patterns allows an action on the masters.
     #[error(
-        "{who} is not allowed to {action} (allowed {kind}: {allowed}); ask an admin to add it to \
-         those permissions"
+        "{who} is not allowed to {action} {object} (allowed {}: {}); ask an admin to add it to \
+         those permissions",
+        action.patterns(),
+        action.describe_allowed(allowed)
     )]
     Unlisted {
         /// The name of the caller.
         who: String,
-        /// The attempted action, such as "send the event deploy/web".
-        action: String,
-        /// The kind of pattern that would allow the action, such as `events`.
-        kind: &'static str,
-        /// The caller's patterns of that kind.
+        /// The attempted action.
+        action: MasterAction,
+        /// The object of the action, such as the tag of the event.
+        object: String,
+        /// The caller's patterns for that action. For URLs, these are only their sites.
         allowed: String,
     },
     /// An operator submitted a job that targets no minion.
@@ -345,6 +351,14 @@ pub enum Denied {
         /// The name of the caller.
         who: String,
     },
+}
+
+impl Denied {
+    /// Returns the message without its remedy, for a caller that has a better one.
+    pub(crate) fn problem(&self) -> String {
+        let message = self.to_string();
+        message.rsplit_once("; ").map_or(message.as_str(), |(problem, _)| problem).to_owned()
+    }
 }
 
 impl Grant {
@@ -402,18 +416,18 @@ impl Grant {
 
         // Check the argument patterns.
         if !self.calls.is_empty() && self.role != Role::Operator {
-            return Err(AccessError::PatternsNotAllowed(self.role, "arguments"));
+            return Err(AccessError::PatternsNotAllowed(self.role, PatternList::Arguments));
         }
         if self.calls.len() > PATTERNS_MAX {
-            return Err(AccessError::TooManyPatterns(self.calls.len(), "calls"));
+            return Err(AccessError::TooManyPatterns(self.calls.len(), PatternList::Calls));
         }
 
         self.calls.iter().try_for_each(|pattern| pattern.check(budget))?;
 
         // Check the globs of functions and of targets.
         let lists = [
-            ("functions", &self.functions, FUNCTION_NAME_BYTES_MAX),
-            (TARGETS, &self.targets, MINION_ID_BYTES_MAX),
+            (PatternList::Functions, &self.functions, FUNCTION_NAME_BYTES_MAX),
+            (PatternList::Targets, &self.targets, MINION_ID_BYTES_MAX),
         ];
 
         for (kind, patterns, bytes_max) in lists {
@@ -421,13 +435,14 @@ impl Grant {
             // function globs. A viewer may only have target globs, and an admin may have none.
             match self.role {
                 Role::Operator
-                    if patterns.is_empty() && (kind == TARGETS || self.calls.is_empty()) =>
+                    if patterns.is_empty()
+                        && (kind == PatternList::Targets || self.calls.is_empty()) =>
                 {
                     return Err(AccessError::MissingPatterns(kind));
                 }
                 Role::Operator => {}
                 Role::Viewer | Role::Admin if patterns.is_empty() => continue,
-                Role::Viewer if kind == TARGETS => {}
+                Role::Viewer if kind == PatternList::Targets => {}
                 Role::Viewer | Role::Admin => {
                     return Err(AccessError::PatternsNotAllowed(self.role, kind));
                 }
@@ -509,11 +524,9 @@ impl Grant {
             };
 
             if !is_allowed {
-                let minion = minion
-                    .map_or_else(|| "a minion whose id is unknown".into(), MinionId::to_string);
                 return Err(Denied::Target {
                     who: caller.into(),
-                    minion,
+                    minion: minion.cloned(),
                     allowed: format_patterns(&targets),
                 });
             }
@@ -574,7 +587,7 @@ impl Grant {
 ///
 /// Fails if the globs are too many, malformed or too expensive to match.
 fn check_globs(
-    kind: &'static str,
+    kind: PatternList,
     patterns: &[String],
     bytes_max: usize,
 ) -> Result<(), AccessError> {
@@ -596,7 +609,7 @@ fn check_globs(
 /// Limits the worst-case cost of matching a text of `bytes_max` bytes against all of `patterns`,
 /// which are globs of the named `kind`.
 fn check_glob_cost<'a>(
-    kind: &'static str,
+    kind: PatternList,
     patterns: impl Iterator<Item = &'a String>,
     bytes_max: usize,
 ) -> Result<(), AccessError> {
@@ -653,13 +666,18 @@ impl fmt::Display for ReadScope {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(patterns) = &self.0 else { return out.pad("all") };
         let texts: Vec<String> = patterns.iter().map(|(text, _)| text.clone()).collect();
-        out.pad(&format_patterns(&texts))
+        out.pad(or_none(&format_patterns(&texts)))
     }
 }
 
-/// Joins patterns with commas for a message, or returns `none` if there are none.
+/// Joins patterns with commas, for a field of [`Denied`].
 fn format_patterns(patterns: &[String]) -> String {
-    if patterns.is_empty() { "none".into() } else { patterns.join(", ") }
+    patterns.join(", ")
+}
+
+/// Returns the joined `patterns` for a message, or `none` if there are none.
+fn or_none(patterns: &str) -> &str {
+    if patterns.is_empty() { "none" } else { patterns }
 }
 
 /// The public id of an API token or an enrolment secret, written as 16 hexadecimal digits.

@@ -1,6 +1,7 @@
 //! The permission to push files. Function patterns never imply it, because a pushed state tree runs
 //! as root on every minion that applies it.
 
+use super::PatternList;
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, excerpt, format_patterns};
 use crate::files::{Environment, TreeKind};
 use crate::limits::NAME_BYTES_MAX;
@@ -77,10 +78,10 @@ impl Grant {
             return Ok(());
         }
 
-        let (verb, sign) = if force { ("force-push", "+") } else { ("push", "") };
+        let sign = if force { "+" } else { "" };
         Err(Denied::Push {
             who: caller.into(),
-            verb,
+            forced: force,
             needs: format!("{sign}{tree}/{environment}"),
             has: format_patterns(&self.push),
         })
@@ -95,10 +96,10 @@ impl Grant {
     /// many, or if one is malformed.
     pub(super) fn check_push(&self) -> Result<(), AccessError> {
         if !self.push.is_empty() && self.role != Role::Operator {
-            return Err(AccessError::PatternsNotAllowed(self.role, "pushes"));
+            return Err(AccessError::PatternsNotAllowed(self.role, PatternList::Pushes));
         }
         if self.push.len() > PATTERNS_MAX {
-            return Err(AccessError::TooManyPatterns(self.push.len(), "pushes"));
+            return Err(AccessError::TooManyPatterns(self.push.len(), PatternList::Pushes));
         }
 
         match self.push.iter().find(|text| PushPattern::parse(text).is_none()) {

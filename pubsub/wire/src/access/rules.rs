@@ -11,6 +11,8 @@
 //! A user gets the union of all matching rules. Since one user could match every rule, the limits
 //! on the cost of matching apply to all rules together. No sign-in can then fail because of them.
 
+use super::NameKind;
+use super::PatternList;
 use super::identity::is_valid_name;
 use super::{AccessError, CallPattern, Grant, Identity, Provider, Role, check_glob_cost, excerpt};
 use crate::codec::Encoded;
@@ -230,18 +232,26 @@ impl AccessRules {
         let check = |kind, bytes_max, list: fn(&AccessRule) -> &Vec<String>| {
             check_glob_cost(kind, self.rules.iter().flat_map(list), bytes_max)
         };
-        check("users", USER_NAME_BYTES_MAX, |rule| &rule.users)?;
-        check("functions", FUNCTION_NAME_BYTES_MAX, |rule| &rule.grant.functions)?;
-        check("targets", MINION_ID_BYTES_MAX, |rule| &rule.grant.targets)?;
-        check("push", NAME_BYTES_MAX, |rule| &rule.grant.push)?;
-        check("events", EVENT_TAG_BYTES_MAX, |rule| &rule.grant.events)?;
-        check("keys", MINION_ID_BYTES_MAX, |rule| &rule.grant.keys)?;
-        check("runners", FUNCTION_NAME_BYTES_MAX, |rule| &rule.grant.runners)?;
-        check("create_machines", MINION_ID_BYTES_MAX, |rule| &rule.grant.create_machines)?;
-        check("destroy_machines", MINION_ID_BYTES_MAX, |rule| &rule.grant.destroy_machines)?;
+        check(PatternList::Users, USER_NAME_BYTES_MAX, |rule| &rule.users)?;
+        check(PatternList::Functions, FUNCTION_NAME_BYTES_MAX, |rule| &rule.grant.functions)?;
+        check(PatternList::Targets, MINION_ID_BYTES_MAX, |rule| &rule.grant.targets)?;
+        check(PatternList::Push, NAME_BYTES_MAX, |rule| &rule.grant.push)?;
+        check(PatternList::Events, EVENT_TAG_BYTES_MAX, |rule| &rule.grant.events)?;
+        check(PatternList::Keys, MINION_ID_BYTES_MAX, |rule| &rule.grant.keys)?;
+        check(PatternList::Runners, FUNCTION_NAME_BYTES_MAX, |rule| &rule.grant.runners)?;
+        check(PatternList::CreateMachines, MINION_ID_BYTES_MAX, |rule| {
+            &rule.grant.create_machines
+        })?;
+        check(PatternList::DestroyMachines, MINION_ID_BYTES_MAX, |rule| {
+            &rule.grant.destroy_machines
+        })?;
 
         let calls = self.rules.iter().flat_map(|rule| &rule.grant.calls);
-        check_glob_cost("calls", calls.map(|call| &call.function), FUNCTION_NAME_BYTES_MAX)
+        check_glob_cost(
+            PatternList::Calls,
+            calls.map(|call| &call.function),
+            FUNCTION_NAME_BYTES_MAX,
+        )
     }
 }
 
@@ -249,8 +259,8 @@ impl AccessRule {
     /// Validates the names and the grant, and charges `budget` for the argument patterns.
     fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
         let lists = [
-            ("user", &self.users, USER_NAME_BYTES_MAX),
-            ("group", &self.groups, GROUP_NAME_BYTES_MAX),
+            (NameKind::User, &self.users, USER_NAME_BYTES_MAX),
+            (NameKind::Group, &self.groups, GROUP_NAME_BYTES_MAX),
         ];
         for (kind, names, bytes_max) in lists {
             if let Some(invalid) = names.iter().find(|name| !is_valid_name(name, bytes_max)) {

@@ -50,7 +50,7 @@ impl RunnerResponse {
             }
             ActionOutcome::Sent => Value::Bool(true).into(),
             ActionOutcome::Failed(error) => {
-                Self { retcode: 1, errors: vec![error], ..Self::default() }
+                Self { retcode: 1, errors: vec![error.to_string()], ..Self::default() }
             }
         }
     }

@@ -37,6 +37,7 @@ pub use step::Step;
 
 use crate::LogicalTime;
 use crate::event::Cursor;
+use crate::reason::Message;
 use reaction::SkipReason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -122,5 +123,5 @@ pub struct LastError {
     /// The event that the automation was handling.
     pub event: Cursor,
     /// The error message.
-    pub message: String,
+    pub message: Message,
 }

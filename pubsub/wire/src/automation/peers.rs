@@ -87,7 +87,7 @@ pub struct ArgumentPatterns {
 
 /// The reason why a peer call is refused. The caller reads the message, so it names no minion that
 /// the caller has not named itself.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PeerDenied {
     /// No permission of the caller covers the function with these arguments.
     #[error(
@@ -100,7 +100,7 @@ pub enum PeerDenied {
         /// The requested function.
         function: String,
         /// The key that would allow the call: `peer` or `peer_run`.
-        key: &'static str,
+        key: String,
     },
     /// The call implies another call, which no permission of the caller covers.
     #[error(
@@ -169,7 +169,7 @@ impl Peers {
                 let caller = caller.clone();
                 let function = call.function.clone();
                 return Err(match position {
-                    0 => PeerDenied::Function { caller, function, key: "peer" },
+                    0 => PeerDenied::Function { caller, function, key: "peer".into() },
                     _ => PeerDenied::Nested { caller, nested: function },
                 });
             }
@@ -196,7 +196,7 @@ impl Peers {
             }
         }
         let function = function.to_owned();
-        Err(PeerDenied::Function { caller: caller.clone(), function, key: "peer_run" })
+        Err(PeerDenied::Function { caller: caller.clone(), function, key: "peer_run".into() })
     }
 
     /// Validates the patterns and the targets. The state machine calls this, too.

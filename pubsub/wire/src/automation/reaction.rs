@@ -4,6 +4,7 @@ use super::AutomationId;
 use super::runner::RunnerCall;
 use super::schedule::Occurrences;
 use crate::event::Cursor;
+use crate::reason::Message;
 use crate::submission::SubmitJobRequest;
 use crate::{JobId, LogicalTime, Value};
 use schemars::JsonSchema;
@@ -132,5 +133,5 @@ pub enum ActionOutcome {
     /// An event was sent.
     Sent,
     /// The action failed, with this error message.
-    Failed(String),
+    Failed(Message),
 }

@@ -14,6 +14,7 @@ use crate::event::{Cause, WorkflowStep};
 use crate::files::ObjectId;
 pub use crate::id::WorkflowKind;
 use crate::job::Job;
+use crate::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -134,20 +135,18 @@ pub enum Interruption {
     },
     /// The cluster may not or cannot go on, for example because the starter's token was revoked.
     /// The message gives the reason and the remedy.
-    Denied(String),
+    Denied(Reason),
     /// The cluster was restored or recovered.
     Restored,
 }
 
-impl fmt::Display for Interruption {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Interruption {
+    /// Returns the reason that an orchestration records for this interruption.
+    pub fn reason(&self) -> Reason {
         match self {
-            Self::Killed { by } => write!(out, "{by} killed it"),
-            Self::Denied(message) => out.write_str(message),
-            Self::Restored => out.write_str(
-                "the cluster was restored or recovered, and cannot know what has run since; check \
-                 the minions before you start it again",
-            ),
+            Self::Killed { by } => Reason::Killed { by: by.clone() },
+            Self::Denied(reason) => reason.clone(),
+            Self::Restored => Reason::OrchestrationRestored,
         }
     }
 }

@@ -22,6 +22,7 @@ mod salt;
 pub use crate::id::MachineId;
 pub use operation::{MachineRequest, MachineSpec, Operation};
 
+use crate::reason::Message;
 use crate::{ClusterId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ pub struct Machine {
     /// The cluster time at which the machine entered its phase.
     pub since: LogicalTime,
     /// The cause of the failure, if the phase is a failed one.
-    pub error: Option<String>,
+    pub error: Option<Message>,
     /// The instances with the machine's tag, as the provider last reported them. There is normally
     /// one.
     pub instances: Vec<Instance>,

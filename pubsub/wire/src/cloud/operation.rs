@@ -4,6 +4,7 @@
 //! client dies. Operations that name the same machine run one after the other.
 
 use super::{Instance, MachineId, ProviderRef};
+use crate::reason::Message;
 use crate::{JobId, LogicalTime, Map, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -94,7 +95,7 @@ pub enum MachineRequest {
 }
 
 /// The reason why a [`MachineRequest`] is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RequestError {
     /// The request has this number of machines, which is none or too many.
     #[error("the request names {0} machines; name 1 to {REQUEST_MACHINES_MAX} at a time")]
@@ -270,9 +271,9 @@ pub struct Operation {
     /// for each machine of the cluster.
     pub tasks: Vec<MachineTask>,
     /// The failures that belong to no single machine, such as a provider that could not be listed.
-    pub errors: Vec<String>,
+    pub errors: Vec<Message>,
     /// Remarks for the operator, such as keys of a profile that have no effect.
-    pub notes: Vec<String>,
+    pub notes: Vec<Message>,
 }
 
 impl Operation {
@@ -313,7 +314,7 @@ pub struct MachineTask {
     /// The progress or the result of the task.
     pub status: TaskStatus,
     /// The reason why the task has failed or is waiting.
-    pub comment: Option<String>,
+    pub comment: Option<Message>,
     /// The machine's instances. For a destroyed machine, these are the ones that it had.
     pub instances: Vec<Instance>,
 }

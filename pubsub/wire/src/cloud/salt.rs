@@ -7,6 +7,7 @@
 use super::operation::{MachineTask, TaskStatus};
 use super::{MachineRequest, Operation};
 use crate::Value;
+use crate::reason::{CloudReason, Message, Reason};
 use serde_json::json;
 
 impl Operation {
@@ -14,15 +15,15 @@ impl Operation {
     ///
     /// Fails if any part of the operation has failed. The message has one line for each error and
     /// for each failed machine.
-    pub fn runner_result(&self) -> Result<Value, String> {
+    pub fn runner_result(&self) -> Result<Value, Message> {
         if !self.has_failed() {
             return Ok(self.salt_value());
         }
 
         let failed = self.tasks.iter().filter(|task| task.status == TaskStatus::Failed);
-        let mut lines = self.errors.clone();
-        lines.extend(failed.map(|task| format!("{}: {}", task.name, reason(task))));
-        Err(lines.join("\n"))
+        let errors = self.errors.iter().map(Message::reason).collect();
+        let tasks = failed.map(|task| (task.name.clone(), reason(task))).collect();
+        Err(CloudReason::OperationFailed { errors, tasks }.into())
     }
 
     /// Returns the machines of a finished operation in Salt's shape. A machine that has failed or
@@ -49,7 +50,7 @@ impl Operation {
 
     fn details(&self, task: &MachineTask) -> Value {
         if matches!(task.status, TaskStatus::Failed | TaskStatus::Skipped) {
-            return json!({"Error": reason(task)});
+            return json!({"Error": reason(task).to_string()});
         }
 
         let mut details = match task.instances.first() {
@@ -81,6 +82,6 @@ impl Operation {
 }
 
 /// Returns why `task` has failed or was skipped.
-fn reason(task: &MachineTask) -> &str {
-    task.comment.as_deref().unwrap_or("not attempted, because another part of the request failed")
+fn reason(task: &MachineTask) -> Reason {
+    task.comment.as_ref().map_or(Reason::Cloud(CloudReason::NotAttempted), Message::reason)
 }

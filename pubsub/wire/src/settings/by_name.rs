@@ -8,6 +8,13 @@ use serde::de::DeserializeOwned;
 /// The names and the new values of the settings that one command has changed.
 pub type ChangedSettings = Vec<(String, Value)>;
 
+impl SettingError {
+    /// Returns the error for `name`, which is not the name of a setting.
+    pub(crate) fn unknown(name: &str) -> Self {
+        Self::Unknown { name: name.into(), known: NAMES.join(", ") }
+    }
+}
+
 impl Settings {
     /// Returns the value of the setting `name`, or `None` if there is no such setting.
     pub fn get(&self, name: &str) -> Option<Value> {
@@ -21,7 +28,7 @@ impl Settings {
     /// deserialize as the setting's type. Nothing is changed then.
     pub fn set(&mut self, name: &str, value: &Value) -> Result<ChangedSettings, SettingError> {
         let Some(field) = field_mut(self, name) else {
-            return Err(SettingError::Unknown { name: name.into(), known: NAMES.join(", ") });
+            return Err(SettingError::unknown(name));
         };
         let has_changed = field.set(value).map_err(|error| SettingError::Value {
             name: name.into(),

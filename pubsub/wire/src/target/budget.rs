@@ -6,6 +6,7 @@
 //! the machine is.
 
 use crate::limits::{TARGET_MEMORY_BYTES_MAX, TARGET_STEPS_MAX};
+use serde::{Deserialize, Serialize};
 
 /// An allowance of CPU steps and memory for pattern matching. One budget covers all patterns of a
 /// request and all minions that they are matched against.
@@ -18,7 +19,7 @@ pub struct Budget {
 }
 
 /// An error that names the limit of a [`Budget`] that pattern matching would exceed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum OverBudget {
     /// The work needs more than this number of steps.
     #[error("more than {0} steps")]

@@ -1,6 +1,7 @@
 //! Tests of the cost limits on targets and on the patterns in a token's permissions. Hostile
 //! patterns must be rejected within the budget, and large legitimate ones must fit.
 
+use crate::access::PatternList;
 use crate::access::{AccessError, CallPattern, Denied, Grant, Role};
 use crate::function::Invocation;
 use crate::limits::{TARGET_BYTES_MAX, TARGET_MEMORY_BYTES_MAX};
@@ -179,11 +180,11 @@ fn operator_grant(targets: Vec<String>, argument_patterns: &[&str]) -> Grant {
 #[test]
 fn a_grant_with_expensive_patterns_is_refused_when_it_is_made() {
     let slow_globs = operator_grant(vec![format!("*{}b*", "?".repeat(100)); 64], &[]);
-    assert!(matches!(slow_globs.check(), Err(AccessError::Cost("targets", _))));
+    assert!(matches!(slow_globs.check(), Err(AccessError::Cost(PatternList::Targets, _))));
 
     let slow_regex =
         operator_grant(vec!["*".into()], &[&format!("(?i){}", r"\p{Any}".repeat(100))]);
-    assert!(matches!(slow_regex.check(), Err(AccessError::Cost("arguments", _))));
+    assert!(matches!(slow_regex.check(), Err(AccessError::Cost(PatternList::Arguments, _))));
 }
 
 #[test]

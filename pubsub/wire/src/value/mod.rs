@@ -12,12 +12,13 @@ pub use python::{quoted, repr};
 
 use crate::Value;
 use crate::limits::{RETURN_DEPTH_MAX, VALUE_DEPTH_MAX};
+use serde::{Deserialize, Serialize};
 
 /// The text that replaces a secret in output.
 pub const MASK: &str = "(secret)";
 
 /// The error for a value whose lists and mappings nest too deeply. It holds the limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "a value exceeds the limit of {0} levels of nested lists and mappings; flatten it, or pass it \
      as a string"

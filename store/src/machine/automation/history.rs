@@ -3,8 +3,9 @@
 //! The history is retained for as long as events, and is limited in size. It only informs operators
 //! and allows retries. The cursor, not the history, keeps a reaction from being repeated.
 
+use crate::command::CommandError;
 use crate::error::StoreError;
-use crate::machine::Transaction;
+use crate::machine::{Transaction, names};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{automation, cloud};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -99,7 +100,7 @@ pub(in crate::machine) fn expire(
 pub(super) fn shorten(outcome: ActionOutcome) -> ActionOutcome {
     match outcome {
         ActionOutcome::Failed(message) => {
-            ActionOutcome::Failed(message.chars().take(MESSAGE_CHARS_MAX).collect())
+            ActionOutcome::Failed(message.shortened(MESSAGE_CHARS_MAX))
         }
         ActionOutcome::Returned { jid, value } => {
             ActionOutcome::Returned { jid, value: omit_if_larger(value, RECORDED_VALUE_BYTES_MAX) }
@@ -111,7 +112,7 @@ pub(super) fn shorten(outcome: ActionOutcome) -> ActionOutcome {
 /// Returns `value`, or a note in its place if it has more than `bytes_max` bytes as JSON.
 pub(super) fn omit_if_larger(value: Value, bytes_max: usize) -> Value {
     match value.to_string().len() {
-        bytes if bytes > bytes_max => format!("<{bytes} bytes omitted>").into(),
+        bytes if bytes > bytes_max => names::omitted(bytes as u64),
         _ => value,
     }
 }
@@ -134,4 +135,9 @@ pub(super) fn count(
             automation.last_error = Some(LastError { time, event, message: message.clone() });
         }
     }
+}
+
+/// Returns the outcome to record for an action that was performed or refused.
+pub(super) fn outcome_of(performed: Result<ActionOutcome, CommandError>) -> ActionOutcome {
+    shorten(performed.unwrap_or_else(|refused| ActionOutcome::Failed(refused.into())))
 }

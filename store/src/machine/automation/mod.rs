@@ -41,14 +41,17 @@ use super::{ApplyError, Transaction};
 use crate::command::{AutomationCommand, CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
+use crate::machine::names;
 use crate::table::automation::{self, AutomationRow};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::automation::{
     Automation, AutomationId, Counts, Definition, DefinitionKind, Pause, PauseReason,
     check_definitions,
 };
 use saltern_wire::event::Cursor;
+use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
@@ -63,7 +66,7 @@ pub(super) fn apply(
 ) -> Result<Reply, ApplyError> {
     let head_before = tx.index.automations.head;
     let actor = actor.cloned().unwrap_or_else(|| Actor {
-        name: format!("master {}", tx.proposer),
+        name: names::master(tx.proposer),
         role: Role::Admin,
         token: None,
     });
@@ -120,26 +123,36 @@ pub(super) fn authorize(
 }
 
 /// Returns the action and the target of `command` for the audit log.
-pub(super) fn describe(command: &AutomationCommand) -> (&'static str, String) {
+pub(super) fn describe(command: &AutomationCommand) -> (&'static str, AuditTarget) {
     match command {
         AutomationCommand::Push { definitions, .. } => {
             let names: Vec<&str> = definitions.iter().map(|each| each.id.0.as_str()).collect();
-            ("automation.push", format!("{} definitions: {}", names.len(), names.join(", ")))
+            (
+                "automation.push",
+                AuditTarget::Definitions { count: names.len(), names: names.join(", ") },
+            )
         }
-        AutomationCommand::SetPaused { id, paused: true } => ("automation.pause", id.to_string()),
-        AutomationCommand::SetPaused { id, paused: false } => ("automation.resume", id.to_string()),
-        AutomationCommand::Step(step) => ("automation.step", step.id.to_string()),
+        AutomationCommand::SetPaused { id, paused: true } => {
+            ("automation.pause", AuditTarget::name(id))
+        }
+        AutomationCommand::SetPaused { id, paused: false } => {
+            ("automation.resume", AuditTarget::name(id))
+        }
+        AutomationCommand::Step(step) => ("automation.step", AuditTarget::name(&step.id)),
         AutomationCommand::MoveCursors(moves) => {
-            ("automation.step", format!("{} rules", moves.len()))
+            ("automation.step", AuditTarget::Rules { count: moves.len() })
         }
         AutomationCommand::Retry { id, cause, .. } => {
-            ("reactor.retry", format!("{id} for event {}", cause.event))
+            ("reactor.retry", AuditTarget::Retry { rule: id.clone(), event: cause.event })
         }
-        AutomationCommand::RunSchedule(run) => ("schedule.run", run.cause.rule.to_string()),
-        AutomationCommand::ResetSchedule(id) => ("schedule.reset", id.to_string()),
+        AutomationCommand::RunSchedule(run) => ("schedule.run", AuditTarget::name(&run.cause.rule)),
+        AutomationCommand::ResetSchedule(id) => ("schedule.reset", AuditTarget::name(id)),
         AutomationCommand::StartRollout { spec, .. } => {
-            let (plan, minions) = (spec.request.plan, spec.minions.len());
-            ("rollout.start", format!("{} of plan {plan} on {minions} minions", spec.id))
+            let plan = spec.request.plan.to_string();
+            (
+                "rollout.start",
+                AuditTarget::Rollout { id: spec.id, plan, minions: spec.minions.len() },
+            )
         }
         AutomationCommand::ControlRollout { id, control } => {
             rollout::describe_control(*id, *control)
@@ -174,14 +187,10 @@ fn push(
     definitions: &[Definition],
     based_on: Option<u64>,
 ) -> Result<(), ApplyError> {
-    check_definitions(definitions).map_err(|error| CommandError::Invalid(error.to_string()))?;
+    check_definitions(definitions).map_err(|_| AutomationRefusal::InvalidDefinitions)?;
     let current = tx.index.automations.head.definitions_version;
     if let Some(based_on) = based_on.filter(|based_on| *based_on != current) {
-        return Err(CommandError::Conflict(format!(
-            "another push has changed the definitions from version {based_on} to {current}; push \
-             again to see the new difference"
-        ))
-        .into());
+        return Err(AutomationRefusal::DefinitionsChanged { based_on, current }.into());
     }
 
     window::check_push(tx.index, definitions)?;
@@ -271,10 +280,7 @@ fn move_cursors(tx: &mut Transaction<'_>, moves: &[(AutomationId, u64, Cursor)])
 fn defined_row(index: &Index, id: &AutomationId) -> Result<AutomationRow, CommandError> {
     let row = index.automations.rows.get(id).filter(|row| !is_started(row));
     row.cloned().ok_or_else(|| {
-        CommandError::NotFound(format!(
-            "no automation is defined under the name {:?}; see `saltern automation list`",
-            format!("{id:.255}")
-        ))
+        CommandError::Automation(AutomationRefusal::NotFound { name: format!("{id:.255}") })
     })
 }
 

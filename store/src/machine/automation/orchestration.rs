@@ -13,10 +13,11 @@
 
 use super::workflow::{self, CLUSTER_USER};
 use super::{history, runner};
-use crate::command::{CommandError, Effect};
+use crate::command::Effect;
 use crate::error::StoreError;
-use crate::machine::{ApplyError, Transaction, batch, files};
+use crate::machine::{ApplyError, Transaction, batch, files, names};
 use crate::table::orchestration as table;
+use saltern_wire::JobId;
 use saltern_wire::automation::orchestration::{
     DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
     OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
@@ -29,7 +30,8 @@ use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, Workfl
 use saltern_wire::event::{Cursor, Origin, SentEvent, check_event};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::ObjectId;
-use saltern_wire::{JobId, Value};
+use saltern_wire::reason::{Message, Reason};
+use saltern_wire::refusal::AutomationRefusal;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -55,12 +57,7 @@ pub(super) fn start(
         (None, None, None) => return Err(malformed(jid)),
     };
     if depth > DEPTH_MAX {
-        return Err(CommandError::Invalid(format!(
-            "cannot start {}, because orchestrations may be nested only {DEPTH_MAX} deep; check \
-             whether one starts itself",
-            start.name
-        ))
-        .into());
+        return Err(AutomationRefusal::NestedTooDeep { name: start.name.clone() }.into());
     }
     files::require_usable(tx.index, &start.revisions)?;
 
@@ -200,14 +197,17 @@ pub(super) fn step(
     let (status, reason) = match &change.ending {
         None => return Ok(store(tx, &mut record)?),
         Some(Ending::Succeeded) => (OrchestrationStatus::Succeeded, None),
-        Some(Ending::Failed(reason)) => (OrchestrationStatus::Failed, Some(reason.clone())),
+        Some(Ending::Failed(reason)) => {
+            (OrchestrationStatus::Failed, Some(Reason::Text(reason.clone())))
+        }
         Some(Ending::Invalid(errors)) => {
             record.errors.clone_from(errors);
-            (OrchestrationStatus::Failed, errors.first().cloned())
+            (OrchestrationStatus::Failed, errors.first().cloned().map(Reason::Text))
         }
         Some(Ending::Stopped(reason)) => {
             table::put_record(&mut tx.overlay, &record);
-            return Ok(interrupt(tx, workflow, &Interruption::Denied(reason.clone()))?);
+            let interruption = Interruption::Denied(Reason::Text(reason.clone()));
+            return Ok(interrupt(tx, workflow, &interruption)?);
         }
     };
     Ok(end(tx, workflow, record, status, reason)?)
@@ -253,11 +253,13 @@ fn store_result(
         "tag": tag,
         "data": { "ret": result.entry },
     });
+    let mut message = None;
     if check_event(tag, &data).is_err() {
+        message = Some(("/data/ret/comment".to_owned(), Reason::DetailsTooLarge.into()));
         let entry = &result.entry;
         data["data"]["ret"] = json!({
             "result": entry["result"],
-            "comment": "The details are too large for an event.",
+            "comment": null,
             "changes": {},
             "__run_num__": entry["__run_num__"],
         });
@@ -266,7 +268,7 @@ fn store_result(
     let step_name = format!("{:.200}", result.entry["__id__"].as_str().unwrap_or_default());
     let origin = Origin::Automation(workflow.id());
     let cause = Some(workflow.cause(&step_name));
-    let event = SentEvent { tag: tag.clone(), data, origin, cause, age_ms: 0 };
+    let event = SentEvent { tag: tag.clone(), data, origin, cause, age_ms: 0, message };
     tx.effects.push(Effect::Event(Box::new(event)));
 }
 
@@ -370,16 +372,15 @@ pub(super) fn interrupt(
 
     let jid = workflow.jid;
     let record = load(tx, jid)?;
-    let (preposition, position) = match record.running.first() {
-        Some(position) => ("at", *position),
-        None => ("before", record.summary.finished_steps),
+    let running = record.running.first().copied();
+    let position = running.unwrap_or(record.summary.finished_steps);
+    let stored = table::get::<StepRecord>(&tx.overlay, jid, position)?;
+    let reason = Box::new(interruption.reason());
+    let reason = match stored.map(|stored| (stored.step.id, stored.step.source)) {
+        Some((step, place)) if running.is_some() => Reason::StoppedAt { step, place, reason },
+        Some((step, place)) => Reason::StoppedBefore { step, place, reason },
+        None => Reason::StoppedBeforeFirstStep { reason },
     };
-    let place = match table::get::<StepRecord>(&tx.overlay, jid, position)? {
-        Some(stored) => format!("{preposition} {}", stored.step.place()),
-        None => "before its first step".to_owned(),
-    };
-
-    let reason = format!("stopped {place}: {interruption}");
     end(tx, workflow, record, status, Some(reason))
 }
 
@@ -389,7 +390,7 @@ fn end(
     workflow: &Workflow,
     mut record: OrchestrationRecord,
     status: OrchestrationStatus,
-    reason: Option<String>,
+    reason: Option<Reason>,
 ) -> Result<(), StoreError> {
     let jid = workflow.jid;
     for position in std::mem::take(&mut record.running) {
@@ -412,7 +413,7 @@ fn end(
     let summary = &mut record.summary;
     summary.status = status;
     summary.ended = Some(tx.time);
-    summary.reason = reason;
+    summary.reason = reason.clone().map(Message::from);
     summary.paused_by = None;
     summary.blocked = None;
     store(tx, &mut record)?;
@@ -421,13 +422,13 @@ fn end(
 
     // The record has the whole result. An event and the history of a rule get it only if it fits.
     let returned = if record.result_bytes > runner::EVENT_VALUE_BYTES_MAX as u64 {
-        Value::from(format!("<{} bytes omitted>", record.result_bytes))
+        names::omitted(record.result_bytes)
     } else {
         table::return_value(&tx.overlay, &record)?
     };
-    let outcome = match &record.summary.reason {
+    let outcome = match reason.map(Box::new) {
         None => ActionOutcome::Returned { jid, value: returned.clone() },
-        Some(reason) => ActionOutcome::Failed(format!("{workflow} did not succeed: {reason}")),
+        Some(reason) => ActionOutcome::Failed(Reason::OrchestrationFailed { jid, reason }.into()),
     };
 
     let actor = match &workflow.starter {
@@ -435,7 +436,7 @@ fn end(
         Starter::Operator(_) | Starter::Automation(_) => None,
     };
     let started = StartedRunner { jid, call: request.call, actor, cause: record.summary.cause };
-    runner::conclude(tx, &started, returned, outcome)?;
+    runner::conclude(tx, &started, Ok(returned), outcome)?;
     history::store_head(tx)
 }
 
@@ -479,6 +480,5 @@ fn missing(jid: JobId) -> StoreError {
 }
 
 fn malformed(jid: JobId) -> ApplyError {
-    CommandError::Invalid(format!("a command for orchestration {jid} is malformed; this is a bug"))
-        .into()
+    AutomationRefusal::MalformedOrchestration { jid }.into()
 }

@@ -11,6 +11,7 @@ use crate::error::StoreError;
 use crate::machine::{ApplyError, Transaction, access, audit, event, key};
 use crate::table::automation;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::orchestration::{Form, ORCHESTRATE};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
@@ -20,6 +21,8 @@ use saltern_wire::automation::runner::{
 use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{Cause, Origin, SentEvent, check_custom_tag};
+use saltern_wire::reason::{Message, Reason};
+use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use std::collections::BTreeMap;
 
@@ -29,22 +32,6 @@ const HTTP_QUERY: &str = "http.query";
 /// The maximum size of a runner call's arguments in its events, in bytes of JSON. The return value
 /// has the same limit, so that an event with both stays below the maximum size of an event.
 pub(super) const EVENT_VALUE_BYTES_MAX: usize = 30 * 1024;
-
-/// The result of a call that was in progress when the cluster was restored or recovered.
-const UNKNOWN_AFTER_RESTORE: &str = "the result is unknown, because the cluster was restored or \
-                                     recovered during the call; check whether it took effect \
-                                     before you repeat it";
-
-/// The result of a call whose token ended before a master had claimed the call.
-const TOKEN_ENDED: &str =
-    "the runner was not called, because its token expired or was revoked; use a new token";
-
-/// The result of a call whose user lost the permission before a master had claimed the call.
-const PERMISSION_LOST: &str = "the runner was not called, because its user's permissions have \
-                               changed; check them with `saltern token whoami`";
-
-/// The result of a call whose orchestration ended before a master had claimed the call.
-const ORCHESTRATION_ENDED: &str = "the runner was not called, because its orchestration has ended";
 
 /// Checks whether `granted`, the permissions of `caller`, allow `action`.
 pub(super) fn authorize(
@@ -96,7 +83,7 @@ pub(super) fn only_reads(action: &RunnerAction) -> bool {
 
 /// Returns the action and the target of a call for the audit log. The arguments are left out,
 /// because they may contain passwords.
-pub(super) fn describe(action: &RunnerAction) -> (&'static str, String) {
+pub(super) fn describe(action: &RunnerAction) -> (&'static str, AuditTarget) {
     match &action.work {
         RunnerWork::Keys { change, keys } => {
             let name = match change {
@@ -106,14 +93,16 @@ pub(super) fn describe(action: &RunnerAction) -> (&'static str, String) {
             };
             (name, audit::describe_keys(keys))
         }
-        RunnerWork::SendEvent { tag, .. } => ("event.send", tag.clone()),
-        RunnerWork::Start => ("runner.start", format!("{}, {}", action.call.function, action.jid)),
+        RunnerWork::SendEvent { tag, .. } => ("event.send", AuditTarget::name(tag)),
+        RunnerWork::Start => {
+            ("runner.start", AuditTarget::Name(format!("{}, {}", action.call.function, action.jid)))
+        }
         RunnerWork::Orchestrate(start) => {
-            ("orchestration.start", format!("{}, {}", start.name, action.jid))
+            ("orchestration.start", AuditTarget::Name(format!("{}, {}", start.name, action.jid)))
         }
         RunnerWork::Machines(request) => {
             let words = [vec![action.jid.to_string()], request.subjects()].concat();
-            (request.function(), words.join(", "))
+            (request.function(), AuditTarget::Name(words.join(", ")))
         }
     }
 }
@@ -159,7 +148,7 @@ pub(super) fn run(
             key::check_not_replaced(tx.index, keys)?;
         }
         RunnerWork::SendEvent { tag, data } => {
-            check_custom_tag(tag).map_err(|error| CommandError::Invalid(error.to_string()))?;
+            check_custom_tag(tag).map_err(CommandError::Event)?;
             event::check(tag, data)?;
         }
         RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
@@ -197,7 +186,7 @@ pub(super) fn run(
     };
 
     let outcome = ActionOutcome::Returned { jid: started.jid, value: value.clone() };
-    report(tx, &started, value, &outcome)?;
+    report(tx, &started, Ok(value), &outcome)?;
     Ok(outcome)
 }
 
@@ -205,7 +194,7 @@ pub(super) fn run(
 pub(super) fn finish(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    result: Result<Value, String>,
+    result: Result<Value, Message>,
 ) -> Result<(), StoreError> {
     super::delete(tx, &AutomationId::of_runner(started.jid))?;
 
@@ -217,7 +206,7 @@ pub(super) fn finish(
         orchestration::use_current_revisions(tx, caller)?;
     }
 
-    let returned = result.clone().unwrap_or_else(Value::String);
+    let returned = result.clone();
     let outcome = match result {
         Ok(value) => ActionOutcome::Returned { jid: started.jid, value },
         Err(message) => ActionOutcome::Failed(message),
@@ -231,7 +220,7 @@ pub(super) fn finish(
 pub(super) fn conclude(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    returned: Value,
+    returned: Result<Value, Message>,
     outcome: ActionOutcome,
 ) -> Result<(), StoreError> {
     report(tx, started, returned, &outcome)?;
@@ -269,7 +258,7 @@ pub(super) fn conclude(
 
 /// Ends all calls in progress with an unknown result. A former master may have made any of them.
 pub(super) fn end_all_as_unknown(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    fail_calls(tx, UNKNOWN_AFTER_RESTORE, |_, _| true)
+    fail_calls(tx, &Reason::UnknownAfterRestore, |_, _| true)
 }
 
 /// Ends the calls of the token `id` that no master has claimed yet, because the token has expired
@@ -280,7 +269,7 @@ pub(in crate::machine) fn cancel_unclaimed(
     tx: &mut Transaction<'_>,
     id: TokenId,
 ) -> Result<(), StoreError> {
-    fail_calls(tx, TOKEN_ENDED, |automation, started| {
+    fail_calls(tx, &Reason::TokenEnded, |automation, started| {
         is_unclaimed(automation)
             && started.actor.as_ref().is_some_and(|actor| actor.token == Some(id))
     })
@@ -295,7 +284,7 @@ pub(in crate::machine) fn cancel_disallowed(
     grants: &BTreeMap<TokenId, Grant>,
 ) -> Result<(), StoreError> {
     let operations: Vec<JobId> = tx.index.automations.cloud.operations.keys().copied().collect();
-    fail_calls(tx, PERMISSION_LOST, |automation, started| {
+    fail_calls(tx, &Reason::PermissionLost, |automation, started| {
         let Some(grant) = started.actor.as_ref().and_then(|actor| grants.get(&actor.token?)) else {
             return false;
         };
@@ -312,7 +301,7 @@ pub(super) fn cancel_unclaimed_of(
     tx: &mut Transaction<'_>,
     id: &AutomationId,
 ) -> Result<(), StoreError> {
-    fail_calls(tx, ORCHESTRATION_ENDED, |automation, started| {
+    fail_calls(tx, &Reason::OrchestrationEnded, |automation, started| {
         is_unclaimed(automation) && started.cause.as_ref().is_some_and(|cause| cause.rule == *id)
     })
 }
@@ -331,22 +320,21 @@ pub(super) fn is_taken(tx: &Transaction<'_>, jid: JobId) -> Result<bool, StoreEr
 
 /// Returns the refusal of a job or a call whose id is taken.
 pub(super) fn jid_taken(jid: JobId) -> CommandError {
-    CommandError::Limit(format!("the job id {jid} is already in use; try again to get a new id"))
+    CommandError::Automation(AutomationRefusal::JidTaken { jid })
 }
 
 /// Returns the refusal of a call for which `caller` has no slot.
 pub(super) fn too_many_runners(caller: &str) -> CommandError {
-    CommandError::Limit(format!(
-        "{caller} has used up its share of the {} runner calls that may be in progress; wait for \
-         some to finish",
-        shares::RUNNERS_MAX
-    ))
+    CommandError::Automation(AutomationRefusal::RunnerShareUsed {
+        who: caller.to_owned(),
+        max: shares::RUNNERS_MAX,
+    })
 }
 
 /// Ends each call in progress that `is_selected` accepts with the error `message`.
 fn fail_calls(
     tx: &mut Transaction<'_>,
-    message: &str,
+    reason: &Reason,
     is_selected: impl Fn(&Automation, &StartedRunner) -> bool,
 ) -> Result<(), StoreError> {
     let mut selected = Vec::new();
@@ -360,8 +348,8 @@ fn fail_calls(
 
     for started in &selected {
         match tx.index.automations.cloud.operations.get(&started.jid).cloned() {
-            Some(open) => cloud::abandon(tx, open, message)?,
-            None => finish(tx, started, Err(message.to_owned()))?,
+            Some(open) => cloud::abandon(tx, open, reason)?,
+            None => finish(tx, started, Err(reason.clone().into()))?,
         }
     }
     if selected.is_empty() { Ok(()) } else { history::store_head(tx) }
@@ -397,14 +385,25 @@ fn change_keys(
 fn report(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    returned: Value,
+    returned: Result<Value, Message>,
     outcome: &ActionOutcome,
 ) -> Result<(), StoreError> {
+    // The text of a coded reason is put into the data only when the event is read.
+    let (returned, message) = match returned {
+        Ok(value) => (value, None),
+        Err(message) => match message.as_log_text() {
+            Some(text) => (text.into(), None),
+            None => (Value::Null, Some(message.shortened(EVENT_VALUE_BYTES_MAX))),
+        },
+    };
+
     let mut data = event_data(started);
     data.insert("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX));
     data.insert("success".into(), (!matches!(outcome, ActionOutcome::Failed(_))).into());
     data.extend(started.cause.iter().flat_map(Cause::schedule_fields));
-    send(tx, started, tag_of(started, "ret"), data.into());
+    let mut event = event_of(started, tag_of(started, "ret"), data.into());
+    event.message = message.map(|message| ("/return".to_owned(), message));
+    tx.effects.push(Effect::Event(Box::new(event)));
     history::put_result(tx, started.jid, outcome)
 }
 
@@ -428,10 +427,14 @@ fn tag_of(started: &StartedRunner, suffix: &str) -> String {
 
 /// Sends an event on behalf of the operator or rule that made the call.
 fn send(tx: &mut Transaction<'_>, started: &StartedRunner, tag: String, data: Value) {
+    tx.effects.push(Effect::Event(Box::new(event_of(started, tag, data))));
+}
+
+/// Returns an event with the origin and the cause of the call `started`.
+fn event_of(started: &StartedRunner, tag: String, data: Value) -> SentEvent {
     let origin = match &started.cause {
         Some(cause) => Origin::Automation(cause.rule.clone()),
         None => Origin::User(started.user().to_owned()),
     };
-    let event = SentEvent { tag, data, origin, cause: started.cause.clone(), age_ms: 0 };
-    tx.effects.push(Effect::Event(Box::new(event)));
+    SentEvent::new(tag, data, origin, started.cause.clone())
 }

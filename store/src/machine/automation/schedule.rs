@@ -13,6 +13,7 @@ use saltern_wire::automation::schedule::Occurrences;
 use saltern_wire::automation::step::Decision;
 use saltern_wire::automation::{AutomationId, DefinitionKind};
 use saltern_wire::event::{Cause, Cursor};
+use saltern_wire::refusal::AutomationRefusal;
 
 /// Carries out and records a decision about `occurrences` of the schedule in `row`. `position` is
 /// the number of earlier decisions in the same log entry.
@@ -91,9 +92,8 @@ fn schedule_row(tx: &Transaction<'_>, id: &AutomationId) -> Result<AutomationRow
         matches!(row.automation.definition.kind, DefinitionKind::Schedule(_))
     };
     tx.index.automations.rows.get(id).filter(is_schedule).cloned().ok_or_else(|| {
-        CommandError::NotFound(format!(
-            "no schedule is named {:?}; see `saltern schedule list`",
-            format!("{:.255}", id.0)
-        ))
+        CommandError::Automation(AutomationRefusal::ScheduleNotFound {
+            name: format!("{:.255}", id.0),
+        })
     })
 }

@@ -12,11 +12,11 @@ use super::{cloud, history, runner, schedule, shares, window, workflow};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::{ApplyError, Transaction, access, audit, job};
+use crate::machine::{ApplyError, Transaction, access, audit, job, names};
 use crate::table::automation::{self, AutomationRow};
 use crate::table::overlay::Read;
 use saltern_wire::access::Denied;
-use saltern_wire::audit::DONE;
+use saltern_wire::audit::{AuditOutcome, AuditTarget};
 use saltern_wire::automation::reaction::{
     ActionOutcome, ActionRecord, ActionSource, ReactionRecord, SkipReason,
 };
@@ -32,6 +32,8 @@ use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
 use saltern_wire::job::Job;
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::plan::APPLY_PLAN;
+use saltern_wire::reason::{Message, Reason};
+use saltern_wire::refusal::{AutomationRefusal, RefusalKind};
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,7 +76,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
         if let Some(cause) = started.cause.as_ref().filter(|_| !returned.is_empty()) {
             perform_returned(tx, cause, returned)?;
         }
-        return Ok(runner::finish(tx, started, result.clone())?);
+        return Ok(runner::finish(tx, started, result.clone().map_err(Message::from))?);
     }
 
     let reactions: Vec<&Actions> =
@@ -114,10 +116,10 @@ pub(super) fn retry(
     let mut row = super::defined_row(tx.index, id)?;
     let record = automation::record(&tx.overlay, cause.event, id)?;
     let mut record = record.ok_or_else(|| {
-        CommandError::NotFound(format!(
-            "rule {id} has no recorded reaction to event {}; see `saltern reactor history`",
-            cause.event
-        ))
+        CommandError::Automation(AutomationRefusal::ReactionNotFound {
+            automation: id.clone(),
+            event: cause.event,
+        })
     })?;
 
     let is_retried_by = |earlier: &ActionRecord, source: &ActionSource| {
@@ -127,13 +129,10 @@ pub(super) fn retry(
     };
     for (source, _) in actions {
         if !record.actions.iter().any(|earlier| is_retried_by(earlier, source)) {
-            return Err(CommandError::Conflict(format!(
-                "cannot retry {}, because it has not failed for event {}, or another retry has \
-                 run it; see `saltern event why {}`",
-                source.id.as_ref().unwrap_or(&source.file),
-                cause.event,
-                cause.event
-            ))
+            return Err(AutomationRefusal::NotFailed {
+                action: source.id.as_ref().unwrap_or(&source.file).clone(),
+                event: cause.event,
+            }
             .into());
         }
     }
@@ -186,10 +185,10 @@ fn fenced_row(tx: &Transaction<'_>, step: &Step) -> Result<AutomationRow, Comman
             && row.automation.paused.is_none()
     });
     row.cloned().ok_or_else(|| {
-        CommandError::Conflict(format!(
-            "automation {} is no longer active at version {}, so its step was discarded",
-            step.id, step.version
-        ))
+        CommandError::Automation(AutomationRefusal::StepOutdated {
+            automation: step.id.clone(),
+            version: step.version,
+        })
     })
 }
 
@@ -231,11 +230,7 @@ fn check_jobs_and_ids(
 ) -> Result<u64, ApplyError> {
     let action_count: usize = reactions.iter().map(|actions| actions.len()).sum();
     if action_count.max(reactions.len()) > STEP_ACTIONS_MAX {
-        return Err(CommandError::Invalid(format!(
-            "a step of automation {id} has more than {STEP_ACTIONS_MAX} actions or events; this \
-             is a bug"
-        ))
-        .into());
+        return Err(AutomationRefusal::StepTooLarge { automation: id.clone() }.into());
     }
 
     let mut jids = BTreeSet::new();
@@ -251,7 +246,7 @@ fn check_jobs_and_ids(
                         Ok(job) => job.jid,
                         Err(ApplyError::Refused(error)) if is_lasting(&error, job) => continue,
                         Err(ApplyError::Refused(passing)) => {
-                            return Err(CommandError::Limit(passing.to_string()).into());
+                            return Err(CommandError::Postponed(Box::new(passing)).into());
                         }
                         Err(error @ ApplyError::Store(_)) => return Err(error),
                     }
@@ -276,12 +271,10 @@ fn check_jobs_and_ids(
     }
 
     if jobs > shares::free_job_slots(tx.index, id) {
-        return Err(CommandError::Limit(format!(
-            "{} has used up its share of open jobs (open_jobs_max is {}); it continues when jobs \
-             finish, see `saltern job active`",
-            caller(tx.index, id),
-            tx.index.settings.open_jobs_max
-        ))
+        return Err(AutomationRefusal::JobShareUsed {
+            who: caller(tx.index, id),
+            max: tx.index.settings.open_jobs_max,
+        }
         .into());
     }
     Ok(runners)
@@ -290,7 +283,7 @@ fn check_jobs_and_ids(
 /// Names the automation `id` for a message, as in `rule restart` or `schedule nightly`.
 fn caller(index: &Index, id: &AutomationId) -> String {
     let row = index.automations.rows.get(id);
-    row.map_or_else(|| format!("rule {id}"), |row| row.automation.definition.subject())
+    row.map_or_else(|| names::automation("rule", id), |row| row.automation.definition.subject())
 }
 
 /// Returns whether the leader would get the same `error` if it built `job` again. A job gets the
@@ -299,8 +292,8 @@ fn is_lasting(error: &CommandError, job: &Signed<Job>) -> bool {
     let keeps_revisions = |job: Job| {
         job.function == APPLY_PLAN || job.cause.is_some_and(|cause| cause.workflow().is_some())
     };
-    matches!(error, CommandError::Invalid(_))
-        || (matches!(error, CommandError::NotFound(_))
+    error.kind() == RefusalKind::Invalid
+        || (error.kind() == RefusalKind::NotFound
             && job.decode_unverified().is_ok_and(keeps_revisions))
 }
 
@@ -325,11 +318,10 @@ fn memory_len_after(
     }
 
     if len > MEMORY_LEN_MAX {
-        return Err(CommandError::Limit(format!(
-            "automation {} remembers more than {MEMORY_LEN_MAX} values; shorten its once_within, \
-             or push it under a new name",
-            step.id
-        ))
+        return Err(AutomationRefusal::MemoryFull {
+            automation: step.id.clone(),
+            max: MEMORY_LEN_MAX,
+        }
         .into());
     }
     Ok(len)
@@ -349,14 +341,9 @@ fn decide(
             // Reactions have been lost, so `doctor` and the alerts must treat a gap as a failure.
             if reason == SkipReason::Gap {
                 let kind = &row.automation.definition.kind;
-                let message = if matches!(kind, DefinitionKind::Returner(_)) {
-                    "events were deleted before the returner had written them, so the destination \
-                     lacks them; raise keep_events_seconds to outlast such an outage"
-                } else {
-                    "events were deleted before the rule had read them; do by hand what the rule \
-                     would have done"
-                }
-                .to_owned();
+                let is_returner = matches!(kind, DefinitionKind::Returner(_));
+                let message =
+                    Message::from(if is_returner { Reason::ReturnerGap } else { Reason::RuleGap });
                 let error = LastError { time: tx.time, event: Cursor::default(), message };
                 row.automation.last_error = Some(error);
             }
@@ -395,16 +382,15 @@ pub(super) fn perform_all(
     let opens_jobs = !has_too_many_jobs(tx, actions);
     let mut records = Vec::with_capacity(actions.len());
     for (source, action) in actions {
-        let outcome = match perform(tx, &row.automation.definition, cause, action, opens_jobs) {
-            Ok(outcome) => outcome,
-            Err(ApplyError::Refused(refused)) => ActionOutcome::Failed(refused.to_string()),
+        let performed = match perform(tx, &row.automation.definition, cause, action, opens_jobs) {
+            Ok(outcome) => Ok(outcome),
+            Err(ApplyError::Refused(refused)) => Err(refused),
             Err(ApplyError::Store(error)) => return Err(error),
         };
-        let outcome = history::shorten(outcome);
-
         if let Action::Runner(call) = action {
-            audit_call(tx, cause, call, &outcome)?;
+            audit_call(tx, cause, call, AuditOutcome::of(&performed))?;
         }
+        let outcome = history::outcome_of(performed);
 
         // The events in which a rule reports its own phases are not part of its work.
         let is_report = matches!(action, Action::SendEvent { .. })
@@ -431,21 +417,19 @@ pub(super) fn perform(
 
     match action {
         Action::OpenJob { job, batch } if opens_jobs => open_job(tx, definition, job, *batch),
-        Action::OpenJob { .. } => Ok(ActionOutcome::Failed(format!(
-            "the reaction has more than the {} jobs that one rule may have open; raise \
-             open_jobs_max, or target several minions with one job",
-            shares::job_slots_max(tx.index)
-        ))),
+        Action::OpenJob { .. } => {
+            Err(AutomationRefusal::TooManyJobsAtOnce { max: shares::job_slots_max(tx.index) }
+                .into())
+        }
         Action::Runner(call) => runner::run(tx, call, &definition.grant, None, Some(cause.clone())),
         Action::SendEvent { tag, data } => {
             let cause = (has_event(cause) || cause.step.is_some()).then(|| cause.clone());
             let origin = Origin::Automation(definition.id.clone());
-            let event =
-                SentEvent { tag: tag.clone(), data: data.clone(), origin, cause, age_ms: 0 };
+            let event = SentEvent::new(tag.clone(), data.clone(), origin, cause);
             tx.effects.push(Effect::Event(Box::new(event)));
             Ok(ActionOutcome::Sent)
         }
-        Action::Fail(message) => Ok(ActionOutcome::Failed(message.clone())),
+        Action::Fail(message) => Ok(ActionOutcome::Failed(message.clone().into())),
         Action::FinishRunner(_) => Err(malformed(definition)),
     }
 }
@@ -500,19 +484,19 @@ fn audit_call(
     tx: &mut Transaction<'_>,
     cause: &Cause,
     call: &RunnerAction,
-    outcome: &ActionOutcome,
+    outcome: AuditOutcome,
 ) -> Result<(), StoreError> {
     if matches!(call.work, RunnerWork::SendEvent { .. }) {
         return Ok(());
     }
 
     let (action, target) = runner::describe(call);
+    let target = Box::new(target);
     let target = match cause.due_ms {
-        Some(_) => format!("{target}, for {cause}"),
-        None => format!("{target}, for event {}", cause.event),
+        Some(_) => AuditTarget::ForCause { target, cause: Box::new(cause.clone()) },
+        None => AuditTarget::ForEvent { target, event: cause.event },
     };
-    let outcome = if let ActionOutcome::Failed(message) = outcome { message } else { DONE };
-    audit::record_rule_action(tx, &cause.rule, action, &target, outcome)
+    audit::record_rule_action(tx, &cause.rule, action, &target, &outcome)
 }
 
 /// Counts the decisions that acted on events that rules had caused, and pauses the rule if there
@@ -536,8 +520,8 @@ fn pause_if_looping(
 
     row.automation.paused = Some(Pause { since: tx.time, reason: PauseReason::Loop });
     let id = &row.automation.definition.id;
-    let target = format!("{id}, after {} reactions to events that rules had caused", row.chained);
-    audit::record_rule_action(tx, id, "automation.pause", &target, DONE)
+    let target = AuditTarget::Loop { rule: id.clone(), reactions: row.chained };
+    audit::record_rule_action(tx, id, "automation.pause", &target, &AuditOutcome::Done)
 }
 
 /// Returns whether an event triggered the decision. A decision that only time triggered has no
@@ -548,24 +532,19 @@ fn has_event(cause: &Cause) -> bool {
 
 /// Converts a denial, and replaces its remedy, which is written for the holder of a token.
 fn denied(definition: &Definition, denied: Denied) -> CommandError {
-    let message = denied.to_string();
-    let problem = message.rsplit_once("; ").map_or(message.as_str(), |(problem, _)| problem);
     match definition.workflow().map(|open| &open.starter) {
-        Some(Starter::Operator(_)) => return CommandError::Denied(message),
+        Some(Starter::Operator(_)) => CommandError::Denied(denied),
         Some(Starter::Automation(cause)) => {
-            let remedy = format!("change the step, or the `allow` of {}", cause.subject());
-            return CommandError::Denied(format!("{problem}; {remedy}"));
+            AutomationRefusal::StepDenied { denied: Box::new(denied), starter: cause.subject() }
+                .into()
         }
-        None => {}
+        None if matches!(definition.kind, DefinitionKind::Schedule(_)) => {
+            AutomationRefusal::ScheduleDenied { denied: Box::new(denied) }.into()
+        }
+        None => AutomationRefusal::ReactionDenied { denied: Box::new(denied) }.into(),
     }
-    if matches!(definition.kind, DefinitionKind::Schedule(_)) {
-        return CommandError::Denied(format!("{problem}; change the schedule, or its `allow`"));
-    }
-    CommandError::Denied(format!("{problem}; change the reaction file, or the rule's `allow`"))
 }
 
 fn malformed(definition: &Definition) -> ApplyError {
-    let message =
-        format!("automation {} proposed a malformed action; this is a bug", definition.id);
-    CommandError::Invalid(message).into()
+    AutomationRefusal::MalformedAction { automation: definition.id.clone() }.into()
 }

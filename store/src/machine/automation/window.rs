@@ -19,6 +19,7 @@ use crate::table::automation::AutomationRow;
 use saltern_wire::automation::window::WindowState;
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
 use saltern_wire::job::Job;
+use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, LogicalTime};
 
 /// Checks that the window `name` is defined.
@@ -30,11 +31,7 @@ pub(crate) fn require(index: &Index, name: &AutomationId) -> Result<(), CommandE
         return Ok(());
     }
 
-    Err(CommandError::NotFound(format!(
-        "no maintenance window is named {:?}; see `saltern window list`, or define it under the \
-         key `windows` of `saltern automation push`",
-        format!("{name:.255}")
-    )))
+    Err(AutomationRefusal::WindowNotFound { name: format!("{name:.255}") }.into())
 }
 
 /// Returns whether the window `name` is open at the cluster time `now`. An unknown window is
@@ -74,10 +71,8 @@ pub(super) fn check_step(
     if only_records || is_open(tx.index, name, tx.time) {
         return Ok(());
     }
-    Err(CommandError::Conflict(format!(
-        "the window {name} has closed, so the step of {} was discarded",
-        step.id
-    )))
+    Err(AutomationRefusal::WindowClosed { window: name.clone(), automation: step.id.clone() }
+        .into())
 }
 
 /// Takes the new state from `step` if `row` is a window. If the window is open, the automations and
@@ -118,15 +113,15 @@ pub(super) fn check_push(index: &Index, definitions: &[Definition]) -> Result<()
         let name = &deleted.id;
         let started =
             current().find(|each| each.window() == Some(name) && !is_rule_or_schedule(each));
-        let user = match (started, waiting_jobs(index, name).next()) {
-            (Some(started), _) => started.id.to_string(),
-            (None, Some(jid)) => format!("job {jid}"),
+        let window = name.clone();
+        let refusal = match (started, waiting_jobs(index, name).next()) {
+            (Some(started), _) => {
+                AutomationRefusal::WindowInUse { window, automation: started.id.clone() }
+            }
+            (None, Some(jid)) => AutomationRefusal::WindowAwaited { window, jid },
             (None, None) => continue,
         };
-        return Err(CommandError::Conflict(format!(
-            "cannot delete the window {name}, because {user} still uses it; keep the window until \
-             that work has ended, or kill the work first"
-        )));
+        return Err(refusal.into());
     }
     Ok(())
 }

@@ -19,21 +19,21 @@ use crate::machine::{ApplyError, Transaction, access, audit, batch};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, job};
 use saltern_wire::access::{Actor, Grant, TokenId};
-use saltern_wire::audit::DONE;
+use saltern_wire::audit::{AuditOutcome, AuditTarget};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_wire::automation::rollout::RolloutControl;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::workflow::{
-    Interruption, Starter, WORKFLOWS_MAX, Workflow, WorkflowChange, WorkflowKind,
+    Interruption, Starter, Workflow, WorkflowChange, WorkflowKind,
 };
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
 use saltern_wire::function::KILL_FUNCTIONS;
 use saltern_wire::job::Job;
+use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, LogicalTime};
 use std::collections::BTreeMap;
 
-/// The name under which the cluster itself ends the jobs of a workflow.
-pub(crate) const CLUSTER_USER: &str = "the cluster";
+pub(crate) use crate::machine::names::CLUSTER_USER;
 
 /// Creates the row of `workflow`.
 ///
@@ -43,7 +43,7 @@ pub(in crate::machine) fn open(
     tx: &mut Transaction<'_>,
     workflow: Workflow,
 ) -> Result<(), ApplyError> {
-    let grant = current_grant(tx.index, tx.time, &workflow).map_err(CommandError::Denied)?;
+    let grant = current_grant(tx.index, tx.time, &workflow)?;
     if has_record(tx, workflow.jid)? {
         return Err(runner::jid_taken(workflow.jid).into());
     }
@@ -60,10 +60,7 @@ pub(in crate::machine) fn open(
 
 /// Returns the refusal of a workflow for which the starter called `name` has no slot.
 pub(super) fn too_many(name: &str) -> CommandError {
-    CommandError::Limit(format!(
-        "{name} has used up its share of the {WORKFLOWS_MAX} orchestrations and rollouts that may \
-         be open; wait for some to end, or see `saltern orchestration list --active`"
-    ))
+    CommandError::Automation(AutomationRefusal::WorkflowShareUsed { who: name.to_owned() })
 }
 
 /// Returns all open workflows.
@@ -130,7 +127,7 @@ pub(super) fn step(
     step: &Step,
 ) -> Result<(), ApplyError> {
     if let Err(reason) = current_grant(tx.index, tx.time, workflow) {
-        return Ok(interrupt(tx, workflow, &Interruption::Denied(reason))?);
+        return Ok(interrupt(tx, workflow, &Interruption::Denied(reason.into()))?);
     }
 
     match step.workflow.as_deref() {
@@ -176,12 +173,9 @@ pub(in crate::machine) fn kill(
 }
 
 fn require_open(index: &Index, jid: JobId) -> Result<Workflow, CommandError> {
-    find(index, jid).cloned().ok_or_else(|| {
-        CommandError::Conflict(format!(
-            "the orchestration or rollout {jid} has already ended, so it cannot be paused, resumed \
-             or killed"
-        ))
-    })
+    find(index, jid)
+        .cloned()
+        .ok_or(CommandError::Automation(AutomationRefusal::WorkflowEnded { jid }))
 }
 
 /// Ends `workflow` before it has done its work. Does nothing if it is already closed.
@@ -201,7 +195,7 @@ pub(in crate::machine) fn interrupt(
 
 /// Stops the workflows whose token has ended, or whose rule or schedule has been deleted.
 pub(in crate::machine) fn interrupt_denied(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    let denied: Vec<(Workflow, String)> = all(tx.index)
+    let denied: Vec<(Workflow, CommandError)> = all(tx.index)
         .filter_map(|workflow| {
             let reason = current_grant(tx.index, tx.time, workflow).err()?;
             Some((workflow.clone(), reason))
@@ -209,7 +203,7 @@ pub(in crate::machine) fn interrupt_denied(tx: &mut Transaction<'_>) -> Result<(
         .collect();
 
     for (workflow, reason) in denied {
-        interrupt(tx, &workflow, &Interruption::Denied(reason))?;
+        interrupt(tx, &workflow, &Interruption::Denied(reason.into()))?;
     }
     Ok(())
 }
@@ -236,12 +230,10 @@ pub(in crate::machine) fn interrupt_disallowed(
                 }),
         };
         if !is_allowed {
-            let reason = format!(
-                "{} has lost the permissions under which it ran; ask an admin to check the access \
-                 rules",
-                actor.name
-            );
-            interrupt(tx, workflow, &Interruption::Denied(reason))?;
+            let reason = CommandError::Automation(AutomationRefusal::PermissionsLost {
+                who: actor.name.clone(),
+            });
+            interrupt(tx, workflow, &Interruption::Denied(reason.into()))?;
         }
     }
     Ok(())
@@ -258,17 +250,12 @@ pub(crate) fn current_grant(
     index: &Index,
     time: LogicalTime,
     workflow: &Workflow,
-) -> Result<Grant, String> {
+) -> Result<Grant, CommandError> {
     match &workflow.starter {
-        Starter::Operator(actor) => {
-            access::current_grant(index, time, actor).map_err(|error| error.to_string())
-        }
+        Starter::Operator(actor) => access::current_grant(index, time, actor),
         Starter::Automation(cause) => match index.automations.rows.get(&cause.rule) {
             Some(row) => Ok(row.automation.definition.grant.clone()),
-            None => Err(format!(
-                "{}, under whose permissions it ran, has been deleted; start it again by hand",
-                cause.subject()
-            )),
+            None => Err(AutomationRefusal::StarterDeleted { starter: cause.subject() }.into()),
         },
     }
 }
@@ -286,11 +273,12 @@ pub(crate) fn may_control(
         return Ok(());
     }
 
-    Err(CommandError::Denied(format!(
-        "{} is not allowed to pause, resume or kill {workflow}; use the token that started it, or \
-         one that may run every function on every minion",
-        actor.name
-    )))
+    Err(AutomationRefusal::ControlDenied {
+        who: actor.name.clone(),
+        kind: workflow.kind,
+        jid: workflow.jid,
+    }
+    .into())
 }
 
 /// Checks everything that could keep `actions` from running now, but not later. Call this before
@@ -318,19 +306,20 @@ pub(in crate::machine) fn perform(
 ) -> Result<ActionOutcome, StoreError> {
     let grant = match current_grant(tx.index, tx.time, workflow) {
         Ok(grant) => grant,
-        Err(reason) => return Ok(ActionOutcome::Failed(reason)),
+        Err(reason) => return Ok(ActionOutcome::Failed(reason.into())),
     };
     let kind = DefinitionKind::Workflow(Box::new(workflow.clone()));
     let definition = Definition { id: workflow.id(), kind, grant };
 
-    let outcome = match step::perform(tx, &definition, &workflow.cause(step_name), action, true) {
-        Ok(outcome) => outcome,
-        Err(ApplyError::Refused(refused)) => ActionOutcome::Failed(refused.to_string()),
+    let cause = workflow.cause(step_name);
+    let performed = match step::perform(tx, &definition, &cause, action, true) {
+        Ok(outcome) => Ok(outcome),
+        Err(ApplyError::Refused(refused)) => Err(refused),
         Err(ApplyError::Store(error)) => return Err(error),
     };
-    let outcome = history::shorten(outcome);
-    audit_action(tx, workflow, action, &outcome)?;
-    Ok(outcome)
+
+    audit_action(tx, workflow, action, &AuditOutcome::of(&performed))?;
+    Ok(history::outcome_of(performed))
 }
 
 /// Writes the audit entry that `action` would have got if the starter had asked for it directly.
@@ -338,7 +327,7 @@ fn audit_action(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,
     action: &Action,
-    outcome: &ActionOutcome,
+    outcome: &AuditOutcome,
 ) -> Result<(), StoreError> {
     let (name, target) = match (action, &workflow.starter) {
         (Action::Runner(call), _) => runner::describe(call),
@@ -351,8 +340,11 @@ fn audit_action(
         }
     };
 
-    let target = format!("{target}, for {workflow}");
-    let outcome = if let ActionOutcome::Failed(message) = outcome { message } else { DONE };
+    let target = AuditTarget::ForWorkflow {
+        target: Box::new(target),
+        kind: workflow.kind,
+        jid: workflow.jid,
+    };
     match &workflow.starter {
         Starter::Operator(actor) => audit::record_action(tx, actor, name, &target, outcome),
         Starter::Automation(cause) => {
@@ -432,11 +424,10 @@ pub(crate) fn refuse_kill_on_minions(index: &Index, job: &Job) -> Result<(), Com
 
     let named = job.invocation().killed_job().and_then(|text| text.parse::<JobId>().ok());
     match named.and_then(|jid| find(index, jid)) {
-        Some(workflow) => Err(CommandError::Invalid(format!(
-            "{workflow} runs on the masters, so no minion can kill it; run `saltern {} kill {}`",
-            workflow.kind.noun(),
-            workflow.jid
-        ))),
+        Some(workflow) => {
+            Err(AutomationRefusal::KilledOnMinions { kind: workflow.kind, jid: workflow.jid }
+                .into())
+        }
         None => Ok(()),
     }
 }

@@ -63,7 +63,7 @@ fn overview(text: &str) -> Overview {
             provider: provider.clone(),
             profiles,
             listed: None,
-            error,
+            error: error.map(|error| error.to_string()),
         }],
         orphans: vec![Orphan { kind: OrphanKind::Unrecorded, name, id, provider, instances }],
         errors: vec![text.into()],

@@ -64,7 +64,7 @@ fn check_ran(shell: &Shell, name: &str, expected: &str) -> anyhow::Result<()> {
 
 /// Fails unless the reason for which `view` has ended contains each of the `parts`.
 fn check_reason(view: &OrchestrationView, parts: &[&str]) -> anyhow::Result<()> {
-    let reason = view.summary.reason.as_deref().unwrap_or_default();
+    let reason = view.summary.reason.as_ref().map(ToString::to_string).unwrap_or_default();
     ensure!(parts.iter().all(|part| reason.contains(part)), "{parts:?}: {view:#?}");
     Ok(())
 }

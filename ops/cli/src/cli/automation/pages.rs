@@ -203,7 +203,7 @@ impl Printable for AutomationPage {
         }
         if let Some(error) = &automation.last_error {
             fact("last failure", failure_text(&automation.definition.kind, error));
-            for part in error.message.lines() {
+            for part in error.message.to_string().lines() {
                 fact("", part.to_owned());
             }
         }

@@ -361,7 +361,7 @@ async fn list(island: Option<String>, cached: bool, session: &mut Session) -> Re
 
     for machine in &list.machines {
         if let Some(error) = &machine.error {
-            session.screen.warn(&format!("{}: {}", machine.name, one_line(error)))?;
+            session.screen.warn(&format!("{}: {}", machine.name, one_line(&error.to_string())))?;
         }
     }
     for orphan in &list.orphans {

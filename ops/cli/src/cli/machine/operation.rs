@@ -62,7 +62,7 @@ pub async fn query(session: &mut Session) -> Result<MachineList, CliError> {
     let operation = inspect(MachineRequest::Query, session).await?;
     let mut list = current_list(session).await?;
     if !operation.errors.is_empty() {
-        list.errors = operation.errors;
+        list.errors = operation.errors.iter().map(ToString::to_string).collect();
     }
     Ok(list)
 }
@@ -127,5 +127,6 @@ fn task_row(request: &MachineRequest, task: &MachineTask) -> Row {
         TaskStatus::Skipped => Mark::Skipped,
     };
     let word = if mark == Mark::Pending { "" } else { result_word(request, task.status) };
-    Row::new(mark, task.name.as_str(), task.comment.as_deref().unwrap_or(word))
+    let comment = task.comment.as_ref().map(ToString::to_string);
+    Row::new(mark, task.name.as_str(), comment.as_deref().unwrap_or(word))
 }

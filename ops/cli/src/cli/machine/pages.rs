@@ -43,7 +43,8 @@ impl Report {
 
     /// Returns the remarks for the operator.
     pub fn notes(&self) -> Vec<String> {
-        let notes = self.operations().flat_map(|operation| operation.notes.clone());
+        let notes =
+            self.operations().flat_map(|operation| &operation.notes).map(ToString::to_string);
         let has_succeeded = |status| matches!(status, TaskStatus::Changed | TaskStatus::Unchanged);
         notes
             .chain(self.comments(|task| has_succeeded(task.status) && task.comment.is_some()))
@@ -52,16 +53,18 @@ impl Report {
 
     /// Returns a message for each failure. There are none if the command has succeeded.
     pub fn errors(&self) -> Vec<String> {
-        let errors = self.operations().flat_map(|operation| operation.errors.clone());
+        let errors =
+            self.operations().flat_map(|operation| &operation.errors).map(ToString::to_string);
         errors.chain(self.comments(|task| task.status == TaskStatus::Failed)).collect()
     }
 
     /// Returns each distinct comment of the selected tasks, after the names of its machines.
     fn comments(&self, is_selected: impl Fn(&MachineTask) -> bool) -> Vec<String> {
-        let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         let tasks = self.operations().flat_map(|operation| &operation.tasks);
         for task in tasks.filter(|task| is_selected(task)) {
-            let comment = task.comment.as_deref().unwrap_or("no reason was recorded");
+            let comment =
+                task.comment.as_ref().map_or("no reason was recorded".into(), ToString::to_string);
             names.entry(comment).or_default().push(task.name.as_str());
         }
         names.iter().map(|(comment, names)| format!("{}: {comment}", names.join(", "))).collect()

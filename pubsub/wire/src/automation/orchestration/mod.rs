@@ -12,6 +12,7 @@ pub use record::{
 
 use crate::access::{ReadScope, TokenId};
 use crate::event::Cause;
+use crate::reason::Message;
 use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -114,7 +115,7 @@ pub struct OrchestrationSummary {
     pub paused_by: Option<String>,
     /// Why and where it ended, if it has ended without success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
+    pub reason: Option<Message>,
     /// Why the leader cannot continue at the moment. The leader keeps trying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
@@ -202,11 +203,13 @@ pub struct OrchestrationStep {
 impl OrchestrationStep {
     /// Names the step for a message, as in `step "deploy" (orch/web.sls:7)`.
     pub fn place(&self) -> String {
-        if self.source.is_empty() {
-            return format!("step {:?}", self.id);
-        }
-        format!("step {:?} ({})", self.id, self.source)
+        describe_step(&self.id, &self.source)
     }
+}
+
+/// Names the step `id`, with the place of its declaration unless `source` is empty.
+pub(crate) fn describe_step(id: &str, source: &str) -> String {
+    if source.is_empty() { format!("step {id:?}") } else { format!("step {id:?} ({source})") }
 }
 
 /// The phase of a step.

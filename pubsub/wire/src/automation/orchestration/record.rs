@@ -9,6 +9,7 @@ use crate::automation::step::Action;
 use crate::crypto::PublicKey;
 use crate::event::Cursor;
 use crate::fetch::Revisions;
+use crate::reason::Message;
 use crate::{JobId, LogicalTime, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -87,7 +88,7 @@ pub struct StepRecord {
     pub wait: Option<Wait>,
     /// The jobs and runner calls of `wait` that the state machine has refused, with the reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub refusals: Vec<(JobId, String)>,
+    pub refusals: Vec<(JobId, Message)>,
 }
 
 /// A call that a step has started.

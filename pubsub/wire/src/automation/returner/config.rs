@@ -18,7 +18,7 @@ use crate::access::Grant;
 use crate::automation::check::DefinitionError;
 use crate::automation::{Definition, DefinitionKind};
 use crate::event::check_tag;
-use crate::word::check_word;
+use crate::word::{WordKind, check_word};
 use crate::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -198,7 +198,7 @@ fn check(name: &str, returner: &Returner) -> Result<(), String> {
     check_name(&returner.module)?;
     check_passwords(&returner.options)?;
     for secret in returner.secrets() {
-        check_word("secret name", secret).map_err(|error| error.to_string())?;
+        check_word(WordKind::SecretName, secret).map_err(|error| error.to_string())?;
     }
     check_options(returner)
 }

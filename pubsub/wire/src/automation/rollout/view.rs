@@ -4,6 +4,7 @@ use crate::automation::AutomationId;
 use crate::files::{Environment, ObjectId};
 use crate::freeze::name_some;
 use crate::plan::PlanId;
+use crate::reason::{Message, Reason};
 use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -160,7 +161,7 @@ pub enum StopReason {
     /// The named operator has killed the rollout.
     Killed(String),
     /// The rollout cannot continue, for example because its token was revoked. The field says why.
-    Error(String),
+    Error(Message),
     /// The cluster was restored or recovered.
     Restored,
 }
@@ -401,13 +402,21 @@ impl fmt::Display for RollbackTarget {
 impl fmt::Display for StopReason {
     /// Formats the reason as a clause that can follow "stopped, because".
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Budget => write!(out, "its failure budget is used up"),
-            Self::LateFailure => write!(out, "a minion failed after it had passed its checks"),
-            Self::Check(message) => write!(out, "the check of its URL failed: {message}"),
-            Self::Killed(user) => write!(out, "{user} killed it"),
-            Self::Error(message) => write!(out, "it cannot continue: {message}"),
-            Self::Restored => write!(out, "the cluster was restored or recovered"),
+        write!(out, "{}", Reason::from(self))
+    }
+}
+
+impl From<&StopReason> for Reason {
+    fn from(reason: &StopReason) -> Self {
+        match reason {
+            StopReason::Budget => Self::BudgetUsed,
+            StopReason::LateFailure => Self::LateFailure,
+            StopReason::Check(error) => Self::UrlCheckFailed { error: error.clone() },
+            StopReason::Killed(by) => Self::Killed { by: by.clone() },
+            StopReason::Error(message) => {
+                Self::CannotContinue { reason: Box::new(message.reason()) }
+            }
+            StopReason::Restored => Self::RolloutRestored,
         }
     }
 }

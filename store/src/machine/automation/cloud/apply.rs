@@ -14,6 +14,7 @@ use saltern_wire::cloud::operation::{Apply, TaskStatus};
 use saltern_wire::cloud::{
     MACHINES_MAX, Machine, MachineId, MachinePhase, MachineSpec, Orphan, OrphanKind, ProviderRef,
 };
+use saltern_wire::reason::{CloudReason, Message, Reason};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,7 +125,7 @@ fn validate<'a>(
         }
     }
 
-    open.operation.notes.extend(notes.into_iter().take(NOTES_MAX));
+    open.operation.notes.extend(notes.into_iter().take(NOTES_MAX).map(Message::from));
     (all_served.len() == request.machines.len()).then_some(all_served)
 }
 
@@ -135,7 +136,7 @@ fn find_provider<'a>(
     inspection: &'a Inspection,
     id: MachineId,
     spec: &MachineSpec,
-) -> Result<Served<'a>, String> {
+) -> Result<Served<'a>, Reason> {
     let profile = jobs::shorten(&spec.profile);
     let replies = &inspection.replies;
     let mut serving = replies.iter().filter(|(_, reply)| inspect::serves(reply, id, spec));
@@ -143,59 +144,55 @@ fn find_provider<'a>(
         let mistake = replies.values().find_map(|reply| reply.machines.get(&id)?.as_ref().err());
         return Err(match (inspection.failures.values().next(), mistake) {
             (Some(failure), _) => {
-                format!("cannot look up profile {profile:?}: {}", failure.message)
+                CloudReason::ProfileUnknown { profile, reason: Box::new(failure.reason.clone()) }
+                    .into()
             }
-            (None, Some(mistake)) => jobs::shorten(mistake),
-            (None, None) => format!(
-                "no cloud minion serves a profile called {profile:?}; see `saltern machine \
-                 providers`, and check that the `target` of its provider is in the \
-                 setting cloud_minions"
-            ),
+            (None, Some(mistake)) => Reason::Text(jobs::shorten(mistake)),
+            (None, None) => CloudReason::ProfileNotServed { profile }.into(),
         });
     };
 
-    let validated = reply.machines[&id].as_ref().map_err(|error| jobs::shorten(error))?;
+    let validated =
+        reply.machines[&id].as_ref().map_err(|error| Reason::Text(jobs::shorten(error)))?;
     if let Some((other, _)) = serving.next() {
-        return Err(format!(
-            "both {target} and {other} serve the profile {profile:?}; name one of them as the \
-             `target` of provider {}",
-            validated.provider
-        ));
+        return Err(CloudReason::ProfileServedTwice {
+            profile,
+            provider: validated.provider.clone(),
+            first: target.clone(),
+            second: other.clone(),
+        }
+        .into());
     }
 
     let name = validated.provider.clone();
-    let report = (reply.providers.get(&name))
-        .ok_or_else(|| format!("{target} has not reported its provider {name}; this is a bug"))?;
+    let report = (reply.providers.get(&name)).ok_or_else(|| CloudReason::ProviderNotReported {
+        minion: target.clone(),
+        provider: name.clone(),
+    })?;
     let provider = ProviderRef { name, driver: report.driver.clone(), target: target.clone() };
     Ok(Served { provider, listings_lag: report.listings_lag, validated })
 }
 
 /// Checks that a new machine could enrol as `name` without taking the place of another minion.
-fn check_new_name(index: &Index, name: &MinionId) -> Result<(), String> {
+fn check_new_name(index: &Index, name: &MinionId) -> Result<(), Reason> {
     if index.keys.contains_key(name) {
         return Err(name_taken(name));
     }
 
     // The creator of such a machine would otherwise be trusted with the work of other operators.
     if index.settings.cloud_minions.contains(name) {
-        return Err(format!(
-            "the name {name} is in the setting cloud_minions; create the machine first, and add it \
-             to the setting afterwards"
-        ));
+        return Err(CloudReason::NameOfCloudMinion { name: name.clone() }.into());
     }
 
     let mut machines = index.automations.cloud.machines.keys();
     if let Some(other) = machines.find(|other| other.as_str().eq_ignore_ascii_case(name.as_str())) {
-        return Err(format!("the name differs from machine {other} only in case; choose another"));
+        return Err(CloudReason::NameDiffersInCase { other: other.clone() }.into());
     }
-    key::check_spellings(index, [name]).map_err(|error| error.to_string())
+    key::check_spellings(index, [name]).map_err(Reason::Refused)
 }
 
-fn name_taken(name: &MinionId) -> String {
-    format!(
-        "the name {name} has a minion key, but is not a machine of this cluster; choose another \
-         name, or delete the key with `saltern key delete {name}`"
-    )
+fn name_taken(name: &MinionId) -> Reason {
+    CloudReason::NameTaken { name: name.clone() }.into()
 }
 
 /// Checks that an existing `machine` is the one that `spec` and `request` describe.
@@ -204,24 +201,24 @@ fn check_existing(
     spec: &MachineSpec,
     request: &Apply,
     provider: &ProviderRef,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     // The operator may correct the profile of a machine that its provider has refused.
     let has_no_instance =
         machine.phase == MachinePhase::CreateFailed && machine.instances.is_empty();
 
     let difference = if machine.provider != *provider {
-        format!("provider {} on {}", machine.provider.name, machine.provider.target)
+        CloudReason::OtherProvider { provider: machine.provider.clone() }
     } else if machine.profile != spec.profile && !has_no_instance {
-        format!("profile {}", machine.profile)
+        CloudReason::OtherProfile { profile: machine.profile.clone() }
     } else if request.island.is_some() && request.island != machine.island {
-        machine.island.as_ref().map_or("no island".into(), |island| format!("island {island}"))
+        machine
+            .island
+            .clone()
+            .map_or(CloudReason::NoIsland, |island| CloudReason::OtherIsland { island })
     } else {
         return Ok(());
     };
-    Err(format!(
-        "a machine of this name already exists with {difference}; choose another name, or destroy \
-         that machine first"
-    ))
+    Err(difference.into())
 }
 
 /// Checks that the cluster and the providers agree on whether the machine `name` exists. `row` is
@@ -230,32 +227,27 @@ fn check_at_provider(
     name: &MinionId,
     row: Option<&MachineRow>,
     orphans: &BTreeMap<MachineId, Orphan>,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     if row.is_some_and(|row| row.machine.phase == MachinePhase::DestroyFailed) {
-        return Err("the destruction of this machine has failed; destroy it again first".into());
+        return Err(CloudReason::DestructionFailed.into());
     }
 
     let disagreement = match row {
         Some(row) => orphans.get(&row.machine.id).filter(|each| each.kind == OrphanKind::Missing),
         None => orphans.values().find(|orphan| orphan.name == *name),
     };
-    disagreement
-        .map_or(Ok(()), |orphan| Err(format!("{orphan}; run `saltern machine prune` first")))
+    disagreement.map_or(Ok(()), |orphan| {
+        Err(CloudReason::Orphaned { orphan: Box::new(orphan.clone()) }.into())
+    })
 }
 
 /// Checks that `request` may create `count` machines.
-fn check_count(index: &Index, request: &Apply, count: usize) -> Result<(), String> {
+fn check_count(index: &Index, request: &Apply, count: usize) -> Result<(), Reason> {
     if let Some(max) = request.new_machines_max.filter(|max| count > *max && !request.test) {
-        return Err(format!(
-            "the map has {count} new machines, but only {max} were confirmed, so none was created; \
-             review them with `saltern machine plan`, and raise new_machines_max in a runner call"
-        ));
+        return Err(CloudReason::NotConfirmed { count, max }.into());
     }
     if index.automations.cloud.machines.len() + count > MACHINES_MAX {
-        return Err(format!(
-            "cannot create {count} machines, because a cluster manages at most {MACHINES_MAX}; \
-             destroy or forget some"
-        ));
+        return Err(CloudReason::TooManyToCreate { count }.into());
     }
     Ok(())
 }
@@ -263,18 +255,14 @@ fn check_count(index: &Index, request: &Apply, count: usize) -> Result<(), Strin
 /// Handles the task at `position`, whose machine already exists with this `row`.
 fn keep(open: &mut OpenOperation, position: usize, spec: &MachineSpec, row: &MachineRow) {
     if row.overrides_hash.is_some_and(|hash| hash != overrides_hash(spec)) {
-        open.operation.notes.push(format!(
-            "{} was created with other keys than the map has now; they take effect only if the \
-             machine is destroyed and created again",
-            spec.name
-        ));
+        open.operation.notes.push(CloudReason::OtherKeys { name: spec.name.clone() }.into());
     }
 
     let is_enrolling = row.machine.phase == MachinePhase::Enrolling;
     if is_enrolling && open.waits_for_enrolment() {
         open.operation.tasks[position].status = TaskStatus::Enrolling;
     } else {
-        let comment = is_enrolling.then(|| "the machine has not enrolled yet".to_owned());
+        let comment = is_enrolling.then(|| CloudReason::NotEnrolledYet.into());
         open.end_task(position, TaskStatus::Unchanged, comment);
     }
 }

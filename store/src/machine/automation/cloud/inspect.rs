@@ -15,6 +15,7 @@ use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
 use saltern_wire::cloud::{
     Instance, MachineId, MachineRequest, MachineSpec, ProviderRef, ProviderStatus,
 };
+use saltern_wire::reason::{Message, Reason};
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,9 +35,9 @@ pub(super) struct Inspection {
 
 impl Inspection {
     /// Checks that this inspection has listed `provider`. The error says why it has not.
-    pub(super) fn require_listed(&self, provider: &ProviderRef) -> Result<(), String> {
+    pub(super) fn require_listed(&self, provider: &ProviderRef) -> Result<(), Reason> {
         if let Some(failure) = self.failures.get(&provider.target) {
-            return Err(failure.message.clone());
+            return Err(failure.reason.clone());
         }
 
         let reply = self.replies.get(&provider.target);
@@ -63,7 +64,7 @@ pub(super) fn advance(
     open: &mut OpenOperation,
 ) -> Result<(), StoreError> {
     if let Err(error) = jobs::cloud_minions(tx.index) {
-        open.refuse(error);
+        open.refuse(error.into());
         return Ok(());
     }
     let Some(job) = open.jobs.pop_if(|job| next::has_ended(tx.index, job, tx.time)) else {
@@ -165,7 +166,7 @@ fn store_providers(tx: &mut Transaction<'_>, inspection: &Inspection) {
         |minion: &MinionId| earlier.remove(minion).map(|row| row.providers).unwrap_or_default();
 
     for (minion, failure) in &inspection.failures {
-        let error = Some(failure.message.clone());
+        let error = Some(failure.reason.clone());
         let row = ListingsRow { minion: minion.clone(), error, providers: take_providers(minion) };
         cloud.put_listings(&mut tx.overlay, row);
     }
@@ -280,5 +281,5 @@ fn answer_query(index: &Index, open: &mut OpenOperation) {
         .filter(|machine| scope.contains(&machine.name))
         .map(|machine| MachineTask { status: TaskStatus::Unchanged, ..tasks::task_for(machine) })
         .collect();
-    open.operation.errors = orphans::listing_errors(index);
+    open.operation.errors = orphans::listing_errors(index).into_iter().map(Message::from).collect();
 }

@@ -20,6 +20,8 @@ use saltern_wire::cloud::driver::{ChangeRequest, INSPECT, REQUEST};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, OutcomeKind};
 use saltern_wire::key::KeyState;
+use saltern_wire::reason::{CloudReason, Reason};
+use saltern_wire::refusal::CloudRefusal;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 use serde::Deserialize;
 use std::time::Duration;
@@ -42,18 +44,15 @@ const MESSAGE_CHARS_MAX: usize = 1000;
 
 /// The reason why a job has no reply from a minion.
 pub(super) struct NoReply {
-    pub(super) message: String,
+    pub(super) reason: Reason,
     /// Whether the minion has reported an error. Otherwise it was offline or has crashed.
     pub(super) is_error: bool,
 }
 
 /// Returns the ordinals of the cloud minions that have accepted keys, or why there is none.
-pub(super) fn cloud_minions(index: &Index) -> Result<RoaringBitmap, String> {
+pub(super) fn cloud_minions(index: &Index) -> Result<RoaringBitmap, CloudRefusal> {
     let minions = &index.settings.cloud_minions;
-    let first = minions.first().ok_or(
-        "the cluster has no cloud minion; name the minions that have your providers and profiles \
-         with `saltern config set cloud_minions`",
-    )?;
+    let first = minions.first().ok_or(CloudRefusal::NoCloudMinion)?;
 
     let accepted = minions.iter().filter_map(|minion| cloud_minion(index, minion).ok());
     let ordinals: RoaringBitmap = accepted.map(|ordinal| ordinal.0).collect();
@@ -61,12 +60,9 @@ pub(super) fn cloud_minions(index: &Index) -> Result<RoaringBitmap, String> {
 }
 
 /// Returns the ordinal of `minion`, or why it cannot run a driver.
-pub(super) fn cloud_minion(index: &Index, minion: &MinionId) -> Result<Ordinal, String> {
+pub(super) fn cloud_minion(index: &Index, minion: &MinionId) -> Result<Ordinal, CloudRefusal> {
     if !index.settings.cloud_minions.contains(minion) {
-        return Err(format!(
-            "{minion}, which serves the provider, is no longer in the setting cloud_minions; add \
-             it again, or give up the machine with `saltern machine forget`"
-        ));
+        return Err(CloudRefusal::NoLongerCloudMinion { minion: minion.clone() });
     }
 
     let key = index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
@@ -121,23 +117,24 @@ pub(super) fn reply<T: Reply>(
 ) -> Result<Result<T, NoReply>, StoreError> {
     let jid = job.jid;
     let Some(ordinal) = tx.index.keys.get(minion).and_then(|key| key.ordinal) else {
-        return Ok(Err(NoReply { message: no_accepted_key(minion), is_error: true }));
+        return Ok(Err(NoReply { reason: no_accepted_key(minion).into(), is_error: true }));
     };
     let Some(row) = returns::get(&tx.overlay, jid, ordinal)? else {
-        let message =
-            format!("cloud minion {minion} did not answer job {jid}; check that it is online");
-        return Ok(Err(NoReply { message, is_error: false }));
+        let reason = CloudReason::NoAnswer { minion: minion.clone(), jid }.into();
+        return Ok(Err(NoReply { reason, is_error: false }));
     };
 
     let outcome = returns::record(&tx.overlay, jid, ordinal, minion, &row)?.expand().outcome;
     let checked = match T::deserialize(&outcome.value) {
-        Ok(reply) => reply.check_limits().map(|()| reply),
-        Err(_) => {
-            Err(shorten(outcome.value.as_str().unwrap_or("the return has an unknown format")))
-        }
+        Ok(reply) => reply.check_limits().map(|()| reply).map_err(Reason::from),
+        Err(_) => match outcome.value.as_str() {
+            Some(error) => Err(Reason::Text(shorten(error))),
+            None => Err(CloudReason::UnknownFormat.into()),
+        },
     };
     Ok(checked.map_err(|error| NoReply {
-        message: format!("job {jid} failed on cloud minion {minion}: {error}"),
+        reason: CloudReason::JobFailed { jid, minion: minion.clone(), reason: Box::new(error) }
+            .into(),
         is_error: outcome.kind != OutcomeKind::Interrupted,
     }))
 }
@@ -156,8 +153,7 @@ pub(super) fn shorten(message: &str) -> String {
 
 /// Returns the positions of the tasks for which `job`, a call of `machine.change`, has orders.
 fn ordered_tasks(open: &OpenOperation, job: &Job) -> Result<Vec<usize>, CommandError> {
-    let malformed =
-        || CommandError::Invalid(format!("job {} is malformed; this is a bug", job.jid));
+    let malformed = || CommandError::Cloud(CloudRefusal::MalformedJob { jid: job.jid });
     let request = job.keywords.get(REQUEST).ok_or_else(malformed)?;
     let request = ChangeRequest::deserialize(request).map_err(|_| malformed())?;
 
@@ -167,9 +163,6 @@ fn ordered_tasks(open: &OpenOperation, job: &Job) -> Result<Vec<usize>, CommandE
         .collect()
 }
 
-fn no_accepted_key(minion: &MinionId) -> String {
-    format!(
-        "cloud minion {minion} has no accepted key; accept its key, or correct the setting \
-         cloud_minions"
-    )
+fn no_accepted_key(minion: &MinionId) -> CloudRefusal {
+    CloudRefusal::CloudMinionNotAccepted { minion: minion.clone() }
 }

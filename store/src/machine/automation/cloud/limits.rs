@@ -5,6 +5,7 @@
 
 use saltern_wire::cloud::driver::{ChangeReply, InspectReply, Outcome};
 use saltern_wire::cloud::{Instance, MachineId};
+use saltern_wire::reason::CloudReason;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -25,17 +26,17 @@ const INSTANCES_BYTES_MAX: usize = 32 * 1024;
 /// The reply of a cloud minion to one of its two jobs.
 pub(super) trait Reply: DeserializeOwned {
     /// Fails with a message for the operator if a part of the reply is too large to store.
-    fn check_limits(&self) -> Result<(), String>;
+    fn check_limits(&self) -> Result<(), CloudReason>;
 }
 
 impl Reply for InspectReply {
-    fn check_limits(&self) -> Result<(), String> {
+    fn check_limits(&self) -> Result<(), CloudReason> {
         let profiles: usize = self.providers.values().map(|report| report.profiles.len()).sum();
         if self.providers.len() > PROVIDERS_MAX || profiles > PROFILES_MAX {
-            return Err(format!(
-                "it serves more than {PROVIDERS_MAX} providers or {PROFILES_MAX} profiles; move \
-                 some to another cloud minion"
-            ));
+            return Err(CloudReason::TooManyProfiles {
+                providers_max: PROVIDERS_MAX,
+                profiles_max: PROFILES_MAX,
+            });
         }
 
         for (name, report) in &self.providers {
@@ -52,7 +53,7 @@ impl Reply for InspectReply {
 }
 
 impl Reply for ChangeReply {
-    fn check_limits(&self) -> Result<(), String> {
+    fn check_limits(&self) -> Result<(), CloudReason> {
         for (id, outcome) in self {
             if let Outcome::Done(instances) = outcome {
                 check_instances(instances.iter().map(|instance| (*id, instance)))?;
@@ -62,11 +63,9 @@ impl Reply for ChangeReply {
     }
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), CloudReason> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(format!(
-            "the name {name:.40}… has more than {NAME_BYTES_MAX} bytes; shorten it"
-        ));
+        return Err(CloudReason::NameTooLong { start: format!("{name:.40}"), max: NAME_BYTES_MAX });
     }
     Ok(())
 }
@@ -74,17 +73,16 @@ fn check_name(name: &str) -> Result<(), String> {
 /// Checks the size of `instances`, each of which comes with the machine that would store it.
 fn check_instances<'a>(
     instances: impl Iterator<Item = (MachineId, &'a Instance)>,
-) -> Result<(), String> {
+) -> Result<(), CloudReason> {
     let mut sizes: BTreeMap<MachineId, usize> = BTreeMap::new();
     for (machine, instance) in instances {
         let size = sizes.entry(machine).or_default();
         *size += json!(instance).to_string().len();
         if *size > INSTANCES_BYTES_MAX {
-            return Err(format!(
-                "the details of the instances of {} have more than {INSTANCES_BYTES_MAX} bytes; \
-                 check them at the provider",
-                instance.name
-            ));
+            return Err(CloudReason::InstancesTooLarge {
+                name: instance.name.clone(),
+                max: INSTANCES_BYTES_MAX,
+            });
         }
     }
     Ok(())

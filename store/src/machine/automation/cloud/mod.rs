@@ -52,6 +52,8 @@ use saltern_wire::automation::{AutomationId, DefinitionKind, Step};
 use saltern_wire::cloud::driver::Change;
 use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
 use saltern_wire::cloud::{MACHINES_MAX, MachineId, MachineRequest, Operation, OrphanKind};
+use saltern_wire::reason::{CloudReason, Reason};
+use saltern_wire::refusal::CloudRefusal;
 use saltern_wire::{JobId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +80,7 @@ pub(super) fn start(
     granted: &Grant,
     request: &MachineRequest,
 ) -> Result<(), ApplyError> {
-    request.check().map_err(|error| CommandError::Invalid(error.to_string()))?;
+    request.check().map_err(CloudRefusal::InvalidRequest)?;
     let user = started.user();
     let operation = Operation {
         jid: started.jid,
@@ -106,35 +108,25 @@ pub(super) fn start(
     // A user who could have started an operation may also cancel it.
     let operations = &tx.index.automations.cloud.operations;
     let affected = if let MachineRequest::Cancel(jid) = request {
-        operations.get(jid).ok_or_else(|| {
-            CommandError::NotFound(format!("no operation on machines with the id {jid} is running"))
-        })?
+        operations.get(jid).ok_or(CloudRefusal::OperationNotRunning { jid: *jid })?
     } else {
         &open
     };
-    may_continue(granted, user, &affected.operation)
-        .map_err(|denied| CommandError::Denied(denied.to_string()))?;
+    may_continue(granted, user, &affected.operation).map_err(CommandError::Denied)?;
 
     // An operation without machines needs no permission, so nothing else would protect it.
     let Operation { jid, user: owner, tasks, .. } = &affected.operation;
     if tasks.is_empty() && owner != user && granted.role != Role::Admin {
-        return Err(CommandError::Denied(format!(
-            "{user} is not allowed to cancel operation {jid}; ask its starter or an admin"
-        ))
-        .into());
+        return Err(CloudRefusal::CancelDenied { who: user.to_owned(), jid: *jid }.into());
     }
 
     if needs_inspection(request) {
-        jobs::cloud_minions(tx.index).map_err(CommandError::Invalid)?;
+        jobs::cloud_minions(tx.index)?;
     }
     let own = operations.values().filter(|other| other.operation.user == user);
     let own_tasks: usize = own.map(|other| other.operation.tasks.len()).sum();
     if own_tasks + open.operation.tasks.len() > OPEN_TASKS_MAX {
-        return Err(CommandError::Limit(format!(
-            "{user} already has operations on {own_tasks} machines in progress; wait for them to \
-             finish"
-        ))
-        .into());
+        return Err(CloudRefusal::TooManyTasks { who: user.to_owned(), count: own_tasks }.into());
     }
 
     open.queued_behind = conflicting_operations(tx.index, &open.operation);
@@ -165,18 +157,18 @@ pub(super) fn step(
 }
 
 /// Returns the reason why the leader can never build the operation's next job, if `step` has one.
-fn failure_in(step: &Step) -> Option<String> {
+fn failure_in(step: &Step) -> Option<Reason> {
     let (_, action) = step.decisions.first()?.actions.first()?;
-    if let Action::Fail(reason) = action { Some(reason.clone()) } else { None }
+    if let Action::Fail(reason) = action { Some(Reason::Text(reason.clone())) } else { None }
 }
 
 /// Ends the operation `open` at once because of `reason`, without waiting for its jobs.
 pub(super) fn abandon(
     tx: &mut Transaction<'_>,
     mut open: OpenOperation,
-    reason: &str,
+    reason: &Reason,
 ) -> Result<(), StoreError> {
-    open.cancelled = Some(reason.to_owned());
+    open.cancelled = Some(reason.clone());
     for job in &mut open.jobs {
         job.deadline = tx.time;
     }
@@ -230,11 +222,11 @@ fn begin(tx: &mut Transaction<'_>, open: &mut OpenOperation) -> Result<(), Store
 /// waiting for the jobs that cloud minions have accepted.
 fn cancel(tx: &mut Transaction<'_>, jid: JobId, by: &mut Operation) -> Result<(), StoreError> {
     let Some(mut open) = tx.index.automations.cloud.operations.get(&jid).cloned() else {
-        by.errors.push(format!("operation {jid} ended before it could be cancelled"));
+        by.errors.push(CloudReason::EndedBeforeCancel { jid }.into());
         return Ok(());
     };
 
-    let reason = format!("{} cancelled the operation", by.user);
+    let reason = Reason::from(CloudReason::Cancelled { by: by.user.clone() });
     if open.cancelled.is_some() {
         return abandon(tx, open, &reason);
     }
@@ -242,10 +234,7 @@ fn cancel(tx: &mut Transaction<'_>, jid: JobId, by: &mut Operation) -> Result<()
     open.cancelled = Some(reason);
     advance(tx, &mut open)?;
     if !open.operation.is_finished() {
-        by.notes.push(format!(
-            "operation {jid} ends when the requests that are under way have been answered; cancel \
-             it again to stop waiting for them"
-        ));
+        by.notes.push(CloudReason::StillAnswering { jid }.into());
     }
     store(tx, open)
 }
@@ -290,9 +279,10 @@ fn add_tasks(index: &Index, open: &mut OpenOperation) -> Result<(), CommandError
     let orphans = orphans::find(index, operation.started);
     for id in ids {
         let orphan = orphans.get(id).filter(|each| !adopts || each.kind == OrphanKind::Unrecorded);
-        let orphan = orphan.ok_or_else(|| {
-            let noun = if adopts { "unrecorded instance" } else { "orphan" };
-            CommandError::NotFound(format!("no {noun} has the id {id}; see `saltern machine list`"))
+        let orphan = orphan.ok_or(if adopts {
+            CloudRefusal::UnrecordedNotFound { id: *id }
+        } else {
+            CloudRefusal::OrphanNotFound { id: *id }
         })?;
 
         let provider = Some(orphan.provider.clone());
@@ -327,16 +317,17 @@ fn check_starter(
     tx: &Transaction<'_>,
     row: &AutomationRow,
     operation: &Operation,
-) -> Result<(), String> {
+) -> Result<(), Reason> {
     let DefinitionKind::Runner(started) = &row.automation.definition.kind else { return Ok(()) };
     let granted = match (&started.actor, &started.cause) {
-        (Some(actor), _) => {
-            access::current_grant(tx.index, tx.time, actor).map_err(|error| error.to_string())?
-        }
+        (Some(actor), _) => access::current_grant(tx.index, tx.time, actor)?,
         (None, Some(cause)) => {
-            let starter = tx.index.automations.rows.get(&cause.rule).ok_or_else(|| {
-                format!("{}, which started the operation, no longer exists", cause.subject())
-            })?;
+            let starter = tx
+                .index
+                .automations
+                .rows
+                .get(&cause.rule)
+                .ok_or_else(|| CloudReason::StarterDeleted { starter: cause.subject() })?;
             match starter.automation.definition.workflow() {
                 Some(orchestration) => workflow::current_grant(tx.index, tx.time, orchestration)?,
                 None => starter.automation.definition.grant.clone(),
@@ -344,7 +335,7 @@ fn check_starter(
         }
         (None, None) => row.automation.definition.grant.clone(),
     };
-    may_continue(&granted, &operation.user, operation).map_err(|denied| denied.to_string())
+    may_continue(&granted, &operation.user, operation).map_err(Reason::from)
 }
 
 /// Checks that `granted`, the permissions of `caller`, allow all tasks of `operation`.

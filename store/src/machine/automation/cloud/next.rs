@@ -10,7 +10,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::cloud::driver::{Change, ORDERS_MAX, Order};
 use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
 use saltern_wire::cloud::{MachinePhase, ProviderRef};
-use saltern_wire::time::human;
+use saltern_wire::reason::{CloudReason, Reason};
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub(super) fn ended_tasks(
     index: &Index,
     open: &OpenOperation,
     now: LogicalTime,
-) -> Vec<(usize, Result<(), String>)> {
+) -> Vec<(usize, Result<(), Reason>)> {
     let statuses = statuses(open);
     let mut ended = Vec::new();
     for (position, task) in open.operation.tasks.iter().enumerate() {
@@ -102,26 +102,24 @@ fn enrolment_result(
     open: &OpenOperation,
     task: &MachineTask,
     now: LogicalTime,
-) -> Option<Result<(), String>> {
+) -> Option<Result<(), Reason>> {
     let machine = rows::of_task(index, task).map(|row| &row.machine);
     if machine.is_some_and(|machine| machine.phase == MachinePhase::Created) {
         return Some(Ok(()));
     }
     let Some(machine) = machine.filter(|machine| machine.phase == MachinePhase::Enrolling) else {
-        return Some(Err("another operation removed the machine before it had enrolled".into()));
+        return Some(Err(CloudReason::RemovedBeforeEnrolment.into()));
     };
     if let Some(reason) = &open.cancelled {
-        return Some(Err(format!("the machine exists, but has not enrolled yet: {reason}")));
+        return Some(Err(CloudReason::CancelledBeforeEnrolment {
+            reason: Box::new(reason.clone()),
+        }
+        .into()));
     }
 
-    let wait = Duration::from_millis(open.operation.request.as_apply()?.wait_ms);
-    (now >= machine.since.plus(wait)).then(|| {
-        Err(format!(
-            "the machine exists, but has not enrolled within {}; read its console or cloud-init's \
-             log, and check that it can reach the masters",
-            human(wait)
-        ))
-    })
+    let wait_ms = open.operation.request.as_apply()?.wait_ms;
+    (now >= machine.since.plus(Duration::from_millis(wait_ms)))
+        .then(|| Err(CloudReason::NotEnrolledInTime { wait_ms }.into()))
 }
 
 /// Returns the reason why the `pending` change of `task` can never be made, if there is one.
@@ -130,12 +128,12 @@ fn obstacle(
     statuses: &Statuses<'_>,
     task: &MachineTask,
     pending: &PendingChange,
-) -> Option<String> {
+) -> Option<Reason> {
     let has_failed = |name: &&MinionId| statuses.get(name) == Some(&TaskStatus::Failed);
     if let Some(failed) = requirements(pending).iter().find(has_failed) {
-        return Some(format!("the machine requires {failed}, which has failed"));
+        return Some(CloudReason::RequirementFailed { name: failed.clone() }.into());
     }
-    jobs::cloud_minion(index, &task.provider.as_ref()?.target).err()
+    jobs::cloud_minion(index, &task.provider.as_ref()?.target).err().map(Reason::from)
 }
 
 /// Returns the next job for changes that are due. They all have the same provider.

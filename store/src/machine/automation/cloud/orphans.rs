@@ -14,6 +14,8 @@ use saltern_wire::cloud::{
     ENROL_WITHIN, Instance, MACHINES_MAX, Machine, MachineId, MachinePhase, MachineRequest, Orphan,
     OrphanKind, ProviderRef,
 };
+use saltern_wire::reason::{CloudReason, Reason};
+use saltern_wire::refusal::CloudRefusal;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +57,7 @@ pub(crate) fn listings(index: &Index) -> impl Iterator<Item = &ListingsRow> {
 }
 
 /// Returns a message for each cloud minion or provider whose instances could not be listed.
-pub(crate) fn listing_errors(index: &Index) -> Vec<String> {
+pub(crate) fn listing_errors(index: &Index) -> Vec<Reason> {
     let mut errors = Vec::new();
     for row in listings(index) {
         errors.extend(row.error.clone());
@@ -79,15 +81,13 @@ pub(super) fn is_served(index: &Index, provider: &ProviderRef) -> bool {
 }
 
 /// Returns the message for a listing of `provider` that has failed with `error`.
-pub(super) fn cannot_list(provider: &ProviderRef, error: &str) -> String {
-    format!("cannot list provider {} on {}: {error}", provider.name, provider.target)
+pub(super) fn cannot_list(provider: &ProviderRef, error: &str) -> Reason {
+    CloudReason::ListingFailed { provider: provider.clone(), error: error.to_owned() }.into()
 }
 
 /// Returns the message for a `provider` that has machines, but is no longer configured.
-pub(super) fn not_served(provider: &ProviderRef) -> String {
-    let error = "the provider has machines, but no cloud minion serves it any more; configure it \
-                 again, or give up its machines with `saltern machine forget`";
-    cannot_list(provider, error)
+pub(super) fn not_served(provider: &ProviderRef) -> Reason {
+    CloudReason::ProviderNotServed { provider: provider.clone() }.into()
 }
 
 /// Decides what each task of an operation does that prunes or adopts orphans. A task acts only if
@@ -104,7 +104,7 @@ pub(super) fn decide(
     for position in 0..open.operation.tasks.len() {
         let task = &mut open.operation.tasks[position];
         let Some(orphan) = orphans.remove(&task.id) else {
-            let comment = "the machine is no longer an orphan".to_owned();
+            let comment = CloudReason::NoLongerOrphan.into();
             open.end_task(position, TaskStatus::Unchanged, Some(comment));
             continue;
         };
@@ -114,7 +114,7 @@ pub(super) fn decide(
         let result = if let Err(error) = inspection.require_listed(&orphan.provider) {
             Err(error)
         } else if open.orphan_kinds.get(&orphan.id) != Some(&orphan.kind) {
-            Err(format!("the situation has changed: {orphan}; run the command again"))
+            Err(CloudReason::OrphanChanged { orphan: Box::new(orphan) }.into())
         } else if adopts {
             adopt(tx, &orphan).map(|comment| {
                 adopted.extend_from_slice(&orphan.instances);
@@ -152,7 +152,7 @@ fn kind_of(machine: &Machine, now: LogicalTime) -> Option<OrphanKind> {
 fn pruning_change(
     tx: &Transaction<'_>,
     orphan: &Orphan,
-) -> Result<Result<Change, String>, StoreError> {
+) -> Result<Result<Change, Reason>, StoreError> {
     if orphan.kind != OrphanKind::Duplicate {
         return Ok(Ok(Change::Destroy));
     }
@@ -173,29 +173,26 @@ fn pruning_change(
     Ok(if spare.len() + 1 == orphan.instances.len() {
         Ok(Change::DestroyDuplicates(spare))
     } else {
-        Err("the minion's addresses do not show on which instance it runs; delete the others at \
-             the provider, or destroy the machine and create it again"
-            .into())
+        Err(CloudReason::InstanceUnknown.into())
     })
 }
 
 /// Writes a row for the unrecorded `orphan`, and returns what the operator still has to do.
 ///
 /// Fails if its name is taken or invalid, or if the cluster has too many machines.
-fn adopt(tx: &mut Transaction<'_>, orphan: &Orphan) -> Result<Option<String>, String> {
-    let name = parse_name(orphan.name.as_str()).map_err(|error| error.to_string())?;
+fn adopt(tx: &mut Transaction<'_>, orphan: &Orphan) -> Result<Option<Reason>, Reason> {
+    let name = parse_name(orphan.name.as_str()).map_err(CloudRefusal::InvalidRequest)?;
     let machines = &tx.index.automations.cloud.machines;
     if machines.contains_key(&name) {
-        return Err("another machine has this name; destroy it, or prune this instance".into());
+        return Err(CloudReason::AdoptedNameTaken.into());
     }
     if machines.len() >= MACHINES_MAX {
-        return Err(format!("a cluster manages at most {MACHINES_MAX} machines; forget some"));
+        return Err(CloudReason::TooManyToAdopt.into());
     }
 
     // The tag does not prove which key is the machine's, so an operator has to decide.
-    let remaining_work = (!rows::has_accepted_key(tx.index, &name)).then(|| {
-        format!("the minion has no accepted key; accept it with `saltern key accept {name}`")
-    });
+    let remaining_work = (!rows::has_accepted_key(tx.index, &name))
+        .then(|| CloudReason::KeyNotAccepted { name: name.clone() }.into());
 
     let first = orphan.instances.first();
     let machine = Machine {

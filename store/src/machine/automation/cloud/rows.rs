@@ -12,7 +12,7 @@
 use crate::command::Effect;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::{Transaction, enrolment, key};
+use crate::machine::{Transaction, enrolment, key, names};
 use crate::table::cloud::MachineRow;
 use crate::table::timeline::{self, TimerKind};
 use saltern_wire::MinionId;
@@ -21,6 +21,7 @@ use saltern_wire::cloud::{Instance, LISTING_LAG_MAX, Machine, MachinePhase};
 use saltern_wire::enrolment::{Enrolment, secret_id_of};
 use saltern_wire::event::{Cause, Origin, SentEvent};
 use saltern_wire::key::KeyState;
+use saltern_wire::reason::{Message, Reason};
 use saltern_wire::testing::planted::{self, Planted};
 use serde_json::json;
 use std::time::Duration;
@@ -45,11 +46,11 @@ pub(super) fn set_phase(
     tx: &mut Transaction<'_>,
     mut row: MachineRow,
     phase: MachinePhase,
-    error: Option<String>,
+    error: Option<Reason>,
 ) {
     row.machine.phase = phase;
     row.machine.since = tx.time;
-    row.machine.error = error;
+    row.machine.error = error.map(Message::from);
     put(tx, row);
 }
 
@@ -165,8 +166,7 @@ pub(super) fn send_event(
     stage: &str,
     cause: Option<Cause>,
 ) {
-    let description =
-        if stage == "creating" { "starting create".into() } else { format!("{stage} instance") };
+    let description = names::cloud_event(stage);
     let data = json!({
         "event": description,
         "name": machine.name,
@@ -178,7 +178,7 @@ pub(super) fn send_event(
     });
 
     let tag = format!("salt/cloud/{}/{stage}", machine.name);
-    let event = SentEvent { tag, data, origin: Origin::Cluster, cause, age_ms: 0 };
+    let event = SentEvent::new(tag, data, Origin::Cluster, cause);
     tx.effects.push(Effect::Event(Box::new(event)));
 }
 

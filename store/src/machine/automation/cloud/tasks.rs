@@ -16,6 +16,7 @@ use saltern_wire::cloud::driver::{Change, ChangeReply, Outcome};
 use saltern_wire::cloud::operation::{MachineTask, OperationStage, TaskStatus};
 use saltern_wire::cloud::{Instance, Machine, MachinePhase};
 use saltern_wire::key::KeyState;
+use saltern_wire::reason::{CloudReason, Message, Reason};
 use std::time::Duration;
 
 /// The number of attempts after which a task fails. The pauses between them add up to a minute and
@@ -25,31 +26,22 @@ const ATTEMPTS_MAX: u32 = 10;
 /// The pause between two listings that look for an instance whose existence is in doubt.
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The comment of a task for a name that the cluster does not know.
-const NO_SUCH_MACHINE: &str =
-    "the cluster has created no machine of this name; see `saltern machine list`";
-
-/// The comment of a task that was to destroy an instance, and has found none.
-const NOTHING_TO_DESTROY: &str = "the provider lists no instance of the machine, so nothing was \
-    destroyed; check the provider's account and region, or destroy the machine again if its \
-    instance was deleted in another way";
-
 impl OpenOperation {
     /// Gives the task at `position` its final `status`.
     pub(super) fn end_task(
         &mut self,
         position: usize,
         status: TaskStatus,
-        comment: Option<String>,
+        comment: Option<Reason>,
     ) {
         self.changes.remove(&position);
         self.operation.tasks[position].status = status;
-        self.operation.tasks[position].comment = comment;
+        self.operation.tasks[position].comment = comment.map(Message::from);
     }
 
     /// Ends the operation with `error`, before it has changed anything.
-    pub(super) fn refuse(&mut self, error: String) {
-        self.operation.errors.push(error);
+    pub(super) fn refuse(&mut self, error: Reason) {
+        self.operation.errors.push(error.into());
         self.skip_remaining_tasks();
     }
 
@@ -98,10 +90,12 @@ pub(super) fn request_for_all(tx: &Transaction<'_>, open: &mut OpenOperation, ch
             }
             // The task has a provider only if its machine existed when the operation started.
             None if *change == Change::Destroy && task.provider.is_some() => {
-                let comment = "an earlier operation has removed the machine".to_owned();
+                let comment = CloudReason::RemovedEarlier.into();
                 open.end_task(position, TaskStatus::Unchanged, Some(comment));
             }
-            None => open.end_task(position, TaskStatus::Failed, Some(NO_SUCH_MACHINE.into())),
+            None => {
+                open.end_task(position, TaskStatus::Failed, Some(CloudReason::NoSuchMachine.into()))
+            }
         }
     }
 }
@@ -117,7 +111,7 @@ pub(super) fn forget_all(
             rows::forget(tx, name)?;
             open.end_task(position, TaskStatus::Changed, None);
         } else {
-            open.end_task(position, TaskStatus::Failed, Some(NO_SUCH_MACHINE.into()));
+            open.end_task(position, TaskStatus::Failed, Some(CloudReason::NoSuchMachine.into()));
         }
     }
     Ok(())
@@ -190,10 +184,10 @@ fn read_outcomes(
         // Even a job that seems to have expired may have run, because a minion starts a job before
         // the masters learn that it has accepted it.
         let outcome = match &mut reply {
-            Ok(outcomes) => outcomes.remove(&id).unwrap_or_else(|| {
-                Outcome::Unknown(format!("job {} has no result for the machine", job.jid))
-            }),
-            Err(no_reply) => Outcome::Unknown(no_reply.message.clone()),
+            Ok(outcomes) => {
+                outcomes.remove(&id).ok_or_else(|| CloudReason::NoResult { jid: job.jid }.into())
+            }
+            Err(no_reply) => Err(no_reply.reason.clone()),
         };
 
         let Some(PendingChange { change, expects_instance, .. }) =
@@ -202,19 +196,28 @@ fn read_outcomes(
             continue;
         };
         if matches!(change, Change::Create { .. })
-            && matches!(outcome, Outcome::Done(_) | Outcome::Unknown(_))
+            && matches!(outcome, Ok(Outcome::Done(_) | Outcome::Unknown(_)) | Err(_))
             && let Some(mut row) = rows::of_task(tx.index, &open.operation.tasks[position]).cloned()
         {
             rows::begin_doubt(tx, &mut row);
             rows::put(tx, row);
         }
 
+        // Without an outcome, the request may or may not have taken effect.
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err(reason) => {
+                retry(tx, open, position, reason);
+                continue;
+            }
+        };
+
         match outcome {
             // A provider that now points at another account or region also lists nothing.
             Outcome::Done(found)
                 if change == Change::Destroy && expects_instance && found.is_empty() =>
             {
-                fail(tx, open, position, NOTHING_TO_DESTROY.into());
+                fail(tx, open, position, CloudReason::NothingToDestroy.into());
             }
             Outcome::Done(found) if change == Change::Destroy => {
                 if keep_missed_instances(tx, open, position, &found) {
@@ -232,9 +235,11 @@ fn read_outcomes(
             Outcome::Done(instances) => complete(tx, open, position, instances),
             Outcome::NotListedYet => wait_for_listing(tx, open, position, job),
             Outcome::Unavailable(error) | Outcome::Unknown(error) => {
-                retry(tx, open, position, &jobs::shorten(&error));
+                retry(tx, open, position, Reason::Text(jobs::shorten(&error)));
             }
-            Outcome::Refused(error) => fail(tx, open, position, jobs::shorten(&error)),
+            Outcome::Refused(error) => {
+                fail(tx, open, position, Reason::Text(jobs::shorten(&error)))
+            }
         }
     }
 
@@ -249,9 +254,8 @@ fn complete(
     position: usize,
     instances: Vec<Instance>,
 ) {
-    let duplicates = (instances.len() > 1).then(|| {
-        format!("the machine has {} instances; see `saltern machine prune`", instances.len())
-    });
+    let duplicates =
+        (instances.len() > 1).then(|| CloudReason::Duplicates { count: instances.len() }.into());
     open.end_task(position, TaskStatus::Changed, duplicates);
 
     let waits = open.waits_for_enrolment();
@@ -330,14 +334,11 @@ fn complete_destruction(
     }
 
     let comment = if tx.index.keys.contains_key(&task.name) {
-        Some(
-            "the key of this name was kept, because it may belong to another host; otherwise \
-             remove it with `saltern key delete`",
-        )
+        Some(CloudReason::KeyKept)
     } else if found.is_empty() && !task.instances.is_empty() {
-        Some("the provider no longer listed the instance")
+        Some(CloudReason::NoLongerListed)
     } else if found.is_empty() {
-        Some("the machine had no instance, so only its record was removed")
+        Some(CloudReason::OnlyRecordRemoved)
     } else {
         None
     };
@@ -355,7 +356,7 @@ fn wait_for_listing(
 ) {
     let row = rows::of_task(tx.index, &open.operation.tasks[position]);
     if row.is_none_or(|row| job.opened >= row.in_doubt_until) {
-        return retry(tx, open, position, "the provider did not list the instance");
+        return retry(tx, open, position, CloudReason::NotListed.into());
     }
 
     if let Some(pending) = open.changes.get_mut(&position) {
@@ -364,31 +365,35 @@ fn wait_for_listing(
 
     let task = &mut open.operation.tasks[position];
     task.status = TaskStatus::Waiting;
-    task.comment = Some(
-        "an earlier request may have created an instance; waiting up to five minutes for the \
-         provider to list it"
-            .into(),
-    );
+    task.comment = Some(CloudReason::WaitingForListing.into());
 }
 
 /// Makes the task at `position` try again after `error`, unless that was its last attempt.
-fn retry(tx: &mut Transaction<'_>, open: &mut OpenOperation, position: usize, error: &str) {
+fn retry(tx: &mut Transaction<'_>, open: &mut OpenOperation, position: usize, error: Reason) {
     let Some(pending) = open.changes.get_mut(&position) else { return };
     jobs::back_off(&mut pending.attempts, tx.time);
     pending.expects_instance = false;
 
     let failed = pending.attempts.failed;
     if failed >= ATTEMPTS_MAX {
-        return fail(tx, open, position, format!("gave up after {failed} attempts: {error}"));
+        return fail(
+            tx,
+            open,
+            position,
+            CloudReason::GaveUp { attempts: failed, reason: Box::new(error) }.into(),
+        );
     }
     let task = &mut open.operation.tasks[position];
     task.status = TaskStatus::Waiting;
-    task.comment = Some(format!("attempt {failed} of {ATTEMPTS_MAX} failed: {error}"));
+    task.comment = Some(
+        CloudReason::AttemptFailed { attempt: failed, max: ATTEMPTS_MAX, reason: Box::new(error) }
+            .into(),
+    );
 }
 
 /// Ends the task at `position` with `error`. The machine's row stays, because an instance may
 /// exist.
-fn fail(tx: &mut Transaction<'_>, open: &mut OpenOperation, position: usize, error: String) {
+fn fail(tx: &mut Transaction<'_>, open: &mut OpenOperation, position: usize, error: Reason) {
     // A task without a pending change no longer controls its machine.
     if open.changes.contains_key(&position)
         && let Some(row) = rows::of_task(tx.index, &open.operation.tasks[position]).cloned()

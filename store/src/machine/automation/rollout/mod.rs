@@ -34,6 +34,7 @@ use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, access, batch, hold, job};
 use crate::table;
 use saltern_wire::access::{Actor, Grant};
+use saltern_wire::audit::AuditTarget;
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::rollout::record::{Stage, Wave};
 use saltern_wire::automation::rollout::view::JobPurpose;
@@ -42,6 +43,8 @@ use saltern_wire::automation::rollout::{
 };
 use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
 use saltern_wire::event::{Origin, SentEvent};
+use saltern_wire::reason::Reason;
+use saltern_wire::refusal::RolloutRefusal;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::time::Duration;
@@ -63,8 +66,7 @@ pub(super) fn start(
         && spec.budget > 0
         && waves.iter().all(|wave| wave.minions.is_subset(&spec.minions));
     if !is_consistent {
-        let message = format!("the waves of rollout {} are malformed; this is a bug", spec.id);
-        return Err(CommandError::Invalid(message).into());
+        return Err(RolloutRefusal::MalformedWaves { rollout: spec.id }.into());
     }
     let evicted = record_to_evict(tx.index)?;
 
@@ -109,10 +111,10 @@ pub(crate) fn check_start(
     }
     if let Some(url) = &spec.request.check_url {
         let allowed = grant.may_request_url(&actor.name, url);
-        allowed.map_err(|denied| CommandError::Denied(denied.to_string()))?;
+        allowed.map_err(CommandError::Denied)?;
     }
 
-    spec.request.check().map_err(CommandError::Invalid)?;
+    spec.request.check().map_err(|_| RolloutRefusal::InvalidOptions { rollout: spec.id })?;
     if let Some(name) = &spec.request.window {
         window::require(index, name)?;
     }
@@ -124,11 +126,7 @@ pub(crate) fn check_start(
     match earlier
         .find(|other| other.spec.request.plan.jid == plan && other.rollback_job().is_some())
     {
-        Some(other) => Err(CommandError::Conflict(format!(
-            "plan {plan} cannot be rolled out again, because rollout {} has rolled it back; make a \
-             new plan with `saltern plan`",
-            other.spec.id
-        ))),
+        Some(other) => Err(RolloutRefusal::PlanRolledBack { plan, rollout: other.spec.id }.into()),
         None => Ok(()),
     }
 }
@@ -148,7 +146,7 @@ fn may_run(
     calls.insert(0, call);
 
     let allowed = calls.iter().try_for_each(|call| granted.may_run(&actor.name, call, minions()));
-    allowed.map_err(|denied| CommandError::Denied(denied.to_string()))
+    allowed.map_err(CommandError::Denied)
 }
 
 /// Checks that `actor`, who has the permissions `granted`, may control the rollout `id`. That takes
@@ -170,12 +168,9 @@ fn record_to_evict(index: &Index) -> Result<Option<JobId>, CommandError> {
     }
 
     let oldest = rollouts.values().find(|rollout| is_history(index, rollout));
-    oldest.map(|rollout| Some(rollout.spec.id)).ok_or_else(|| {
-        CommandError::Limit(format!(
-            "{ROLLOUTS_MAX} rollouts are in progress or still hold minions; find them with \
-             `saltern rollout list`, and dismiss those that have stopped"
-        ))
-    })
+    oldest
+        .map(|rollout| Some(rollout.spec.id))
+        .ok_or(CommandError::Rollout(RolloutRefusal::TooMany { max: ROLLOUTS_MAX }))
 }
 
 /// Returns whether `rollout` has ended and holds no minion, so that its record only informs.
@@ -199,17 +194,17 @@ pub(super) fn control(
 }
 
 /// Returns the action and the target for the audit log of a command to the rollout `id`.
-pub(super) fn describe_control(id: JobId, control: RolloutControl) -> (&'static str, String) {
+pub(super) fn describe_control(id: JobId, control: RolloutControl) -> (&'static str, AuditTarget) {
     let action = match control {
         RolloutControl::Approve { wave } => {
-            return ("rollout.approve", format!("{id}, wave {wave}"));
+            return ("rollout.approve", AuditTarget::Wave { rollout: id, wave });
         }
         RolloutControl::Pause => "rollout.pause",
         RolloutControl::Resume => "rollout.resume",
         RolloutControl::Kill => "rollout.kill",
         RolloutControl::Dismiss => "rollout.dismiss",
     };
-    (action, id.to_string())
+    (action, AuditTarget::name(id))
 }
 
 /// Carries out an authorized command of the operator `by`. Repeating a pause, a resumption or a
@@ -263,33 +258,23 @@ pub(super) fn apply_control(
 /// Checks that the status of `rollout` allows `control`.
 fn check_status(rollout: &Rollout, control: RolloutControl) -> Result<(), CommandError> {
     let id = rollout.spec.id;
-    let remedy = match control {
+    let status = rollout.status();
+    let refusal = match control {
         RolloutControl::Dismiss if rollout.has_ended() => return Ok(()),
-        RolloutControl::Dismiss => {
-            format!("wait for it to end, or first run `saltern rollout kill {id}`")
-        }
-        _ if rollout.has_ended() => "to go on, dismiss it and start another rollout".to_owned(),
+        RolloutControl::Dismiss => RolloutRefusal::NotEnded { rollout: id, status },
+        _ if rollout.has_ended() => RolloutRefusal::Ended { rollout: id, control, status },
         RolloutControl::Approve { .. } if rollout.stage != Stage::AwaitingApproval => {
-            format!("no wave needs an approval now, see `saltern rollout show {id}`")
+            RolloutRefusal::NoApprovalNeeded { rollout: id, status }
         }
         RolloutControl::Approve { wave } if wave as usize != rollout.wave + 1 => {
-            return Err(CommandError::Conflict(format!(
-                "cannot approve wave {wave} of rollout {id}, because the wave that needs an \
-                 approval is wave {}; review the rollout with `saltern rollout show {id}`",
-                rollout.wave + 1
-            )));
+            RolloutRefusal::OtherWave { rollout: id, wave, waiting: rollout.wave + 1 }
         }
         RolloutControl::Approve { .. }
         | RolloutControl::Pause
         | RolloutControl::Resume
         | RolloutControl::Kill => return Ok(()),
     };
-
-    Err(CommandError::Conflict(format!(
-        "cannot {} rollout {id}, because its status is \"{}\"; {remedy}",
-        control.as_str(),
-        rollout.status()
-    )))
+    Err(refusal.into())
 }
 
 /// Ends the open rollout `id` without rolling back. It keeps its hold.
@@ -301,7 +286,7 @@ pub(super) fn interrupt(
     let Some(mut rollout) = tx.index.automations.rollouts.get(&id).cloned() else { return Ok(()) };
     let reason = match interruption {
         Interruption::Killed { by } => StopReason::Killed(by.clone()),
-        Interruption::Denied(message) => StopReason::Error(message.clone()),
+        Interruption::Denied(reason) => StopReason::Error(reason.clone().into()),
         Interruption::Restored => StopReason::Restored,
     };
 
@@ -352,12 +337,11 @@ pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreErro
 
 /// Returns the rollout `id`. Fails with `NotFound` if it is not stored.
 fn find(index: &Index, id: JobId) -> Result<&Rollout, CommandError> {
-    index.automations.rollouts.get(&id).ok_or_else(|| {
-        CommandError::NotFound(format!(
-            "no rollout has the id {id}; it may have ended more than keep_jobs_seconds ago, see \
-             `saltern rollout list`"
-        ))
-    })
+    index
+        .automations
+        .rollouts
+        .get(&id)
+        .ok_or(CommandError::Rollout(RolloutRefusal::NotFound { rollout: id }))
 }
 
 /// Stores `rollout` if it has changed. That voids any step that is on its way, and wakes the row.
@@ -383,11 +367,13 @@ fn announce(tx: &mut Transaction<'_>, rollout: &Rollout, change: &str, by: Optio
         "wave": rollout.wave + 1,
         "failed": budget::failed(tx.index, rollout).len(),
         "budget": rollout.spec.budget,
-        "reason": rollout.stop.as_ref().map(|stop| stop.reason.to_string()),
+        "reason": null,
         "user": by,
     });
 
     let tag = format!("saltern/rollout/{id}/{change}");
-    let event = SentEvent { tag, data, origin: Origin::Cluster, cause: None, age_ms: 0 };
+    let reason = rollout.stop.as_ref().map(|stop| Reason::from(&stop.reason));
+    let message = reason.map(|reason| ("/reason".to_owned(), reason.into()));
+    let event = SentEvent { message, ..SentEvent::new(tag, data, Origin::Cluster, None) };
     tx.effects.push(Effect::Event(Box::new(event)));
 }

@@ -25,6 +25,7 @@ use saltern_wire::automation::rollout::record::Stage;
 use saltern_wire::automation::rollout::view::JobPurpose;
 use saltern_wire::automation::rollout::{Rollout, RolloutStatus, Stop, StopReason};
 use saltern_wire::job::Progress;
+use saltern_wire::reason::Reason;
 use saltern_wire::{JobId, Ordinal, cast};
 
 /// The maximum number of jobs of one rollout. A wave needs a further job only if minions had to
@@ -297,9 +298,7 @@ fn finish_applying(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<()
 
     let is_complete = rollout.remaining_in_wave().is_empty();
     if (is_complete && changed.is_empty()) || (!is_complete && rollout.jobs.len() >= JOBS_MAX) {
-        let message = "too many of its minions are offline or frozen; dismiss it, and start \
-                       another rollout when they are available";
-        return abort(tx, rollout, StopReason::Error(message.into()));
+        return abort(tx, rollout, StopReason::Error(Reason::TooManyUnavailable.into()));
     }
 
     let wave = rollout.waves.get(rollout.wave);

@@ -14,6 +14,7 @@ use saltern_wire::automation::step::Action;
 use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
+use saltern_wire::refusal::RolloutRefusal;
 use saltern_wire::{Ordinal, cast};
 
 /// The maximum length of a stored error message, in characters.
@@ -42,7 +43,7 @@ pub(in crate::machine) fn step(
             stages::stop(tx, &mut rollout, StopReason::Check(shorten(message)));
         }
         RolloutAction::Fail(message) => {
-            stages::abort(tx, &mut rollout, StopReason::Error(shorten(message)))?;
+            stages::abort(tx, &mut rollout, StopReason::Error(shorten(message).into()))?;
         }
     }
 
@@ -67,7 +68,7 @@ fn open_job(
     };
     if let Some(end) = rollout.soak_end().filter(|end| tx.time < *end) {
         let wait = cast::millis(end.since(tx.time));
-        return Err(CommandError::Limit(format!("{wait} ms of the soak time are left")).into());
+        return Err(RolloutRefusal::Soaking { left_ms: wait }.into());
     }
 
     let decoded = signed.map(Signed::decode_unverified).transpose();
@@ -118,5 +119,5 @@ fn skip(
 
 fn unexpected(rollout: &Rollout) -> CommandError {
     let id = rollout.spec.id;
-    CommandError::Invalid(format!("a step does not fit the stage of rollout {id}; this is a bug"))
+    CommandError::Rollout(RolloutRefusal::UnexpectedStep { rollout: id })
 }

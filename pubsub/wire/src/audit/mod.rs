@@ -2,18 +2,27 @@
 //!
 //! ```text
 //!   hash(n) = BLAKE3( number · revision · time · via · actor · role · token
-//!                     · action · target · outcome · hash(n - 1) )
+//!                     · action · target_code · outcome_code · hash(n - 1) )
 //! ```
+//!
+//! The target and the outcome are hashed as codes with values. Their text is made when the entry is
+//! read, so a release can reword it without breaking the chain.
 //!
 //! The hash covers the length-prefixed fields, not their encoding, so a client that reads the
 //! entries as JSON computes the same hash. Entries expire oldest first, and the oldest remaining
 //! entry still contains the hash of its predecessor. An operator who stores the newest hash
 //! elsewhere can detect any change to the entries up to that point.
 
+mod codes;
+
+pub use codes::{AuditOutcome, AuditTarget, GrantSummary};
+
 use crate::access::{Role, TokenId};
 use crate::codec::Encoded;
+use crate::reason::code;
 use crate::{LogIndex, LogicalTime, MasterId};
 use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -82,6 +91,11 @@ pub struct AuditEntry {
     pub target: String,
     /// The result: `done`, or the reason why the change was rejected.
     pub outcome: String,
+    /// The object of the action as a code with values, in JSON. The hash covers this field instead
+    /// of `target`, whose wording can change with a release.
+    pub target_code: String,
+    /// The result as a code with values, in JSON. The hash covers this field instead of `outcome`.
+    pub outcome_code: String,
     /// The master that received the request. If a master was compromised, this identifies the
     /// changes that came in through it.
     pub via: MasterId,
@@ -89,11 +103,90 @@ pub struct AuditEntry {
     pub previous: AuditHash,
 }
 
-impl Encoded for AuditEntry {
+/// An audit log entry as it is stored. It has the fields of [`AuditEntry`] without the texts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "`AuditEntry` documents the fields")]
+pub struct AuditRecord {
+    pub number: u64,
+    pub revision: LogIndex,
+    pub time: LogicalTime,
+    pub actor: String,
+    pub role: Role,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<TokenId>,
+    pub action: String,
+    /// The result of [`AuditTarget::code`].
+    pub target: String,
+    /// The result of [`AuditOutcome::code`].
+    pub outcome: String,
+    pub via: MasterId,
+    pub previous: AuditHash,
+}
+
+impl Encoded for AuditRecord {
     const KIND: u8 = 83;
 }
 
+impl From<AuditRecord> for AuditEntry {
+    fn from(record: AuditRecord) -> Self {
+        Self {
+            number: record.number,
+            revision: record.revision,
+            time: record.time,
+            actor: record.actor,
+            role: record.role,
+            token: record.token,
+            action: record.action,
+            target: Shown::<AuditTarget>::text(&record.target),
+            outcome: Shown::<AuditOutcome>::text(&record.outcome),
+            target_code: record.target,
+            outcome_code: record.outcome,
+            via: record.via,
+            previous: record.previous,
+        }
+    }
+}
+
+/// A target or an outcome on its way to a reader.
+struct Shown<T>(T);
+
+impl<T: DeserializeOwned + fmt::Display> Shown<T> {
+    /// Returns the text for the `stored` code, or the code itself if this build does not know it.
+    fn text(stored: &str) -> String {
+        let text =
+            code::read(stored).map_or_else(|| stored.into(), |coded| Self(coded).to_string());
+        truncate_audit_text(&text)
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Shown<T> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        crate::testing::rewording::mark(out)?;
+        self.0.fmt(out)
+    }
+}
+
 impl AuditEntry {
+    /// Returns the hash of this entry, which the next entry stores in `previous`.
+    pub fn hash(&self) -> AuditHash {
+        let record = AuditRecord {
+            number: self.number,
+            revision: self.revision,
+            time: self.time,
+            actor: self.actor.clone(),
+            role: self.role,
+            token: self.token,
+            action: self.action.clone(),
+            target: self.target_code.clone(),
+            outcome: self.outcome_code.clone(),
+            via: self.via,
+            previous: self.previous,
+        };
+        record.hash()
+    }
+}
+
+impl AuditRecord {
     /// Returns the hash of this entry, which the next entry stores in `previous`.
     pub fn hash(&self) -> AuditHash {
         let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 audit entry");
@@ -221,7 +314,7 @@ pub fn truncate_audit_text(text: &str) -> String {
 #[cfg(test)]
 saltern_formats::fixtures!(
     crate::codec,
-    "wire-audit-entry" => AuditEntry,
+    "wire-audit-entry" => AuditRecord,
     "wire-audit-head" => AuditHead,
 );
 
@@ -234,7 +327,7 @@ mod tests {
         let mut entries = Vec::new();
         let mut previous = AuditHash::default();
         for number in 1..=length {
-            let entry = AuditEntry {
+            let entry = AuditRecord {
                 number,
                 revision: LogIndex(number * 3),
                 time: LogicalTime::from_unix_micros(number),
@@ -242,14 +335,14 @@ mod tests {
                 role: Role::Admin,
                 token: Some(TokenId([3; 8])),
                 action: "key.accept".into(),
-                target: format!("web-{number}"),
-                outcome: DONE.into(),
+                target: AuditTarget::Name(format!("web-{number}")).code(),
+                outcome: AuditOutcome::Done.code(),
                 via: MasterId(1),
                 previous,
             };
 
             previous = entry.hash();
-            entries.push(entry);
+            entries.push(entry.into());
         }
 
         (entries, AuditHead { first: 1, last: length, hash: previous })
@@ -276,7 +369,7 @@ mod tests {
 
         // Modify a field of an entry.
         let mut changed = entries.clone();
-        changed[1].target = "db-1".into();
+        changed[1].target_code = AuditTarget::name("db-1").code();
         assert_eq!(verify(&changed, &head), Err(ChainError::Broken { number: 3 }));
 
         // Move a character from one field to another.
@@ -296,7 +389,7 @@ mod tests {
 
         // Only the head can reveal a change to the newest entry.
         let mut last = entries;
-        last[4].outcome = "denied".into();
+        last[4].outcome_code = AuditOutcome::Note("denied".into()).code();
         assert_eq!(verify(&last, &head), Err(ChainError::Head { found: 5, last: 5 }));
 
         // An empty audit log is valid.
