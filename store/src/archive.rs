@@ -8,8 +8,8 @@
 //!
 //! An export contains the tables as of one log entry, whatever is applied in the meantime. Dropping
 //! the export removes its directory. Every row is decoded on export and on import, so neither
-//! passes on a row that this build cannot read. An import only becomes valid once all of it is on
-//! disk.
+//! passes on a row of a newer build. Bad rows are copied as they are. An import only becomes valid
+//! once all of it is on disk.
 
 use crate::error::StoreError;
 use crate::health::StoreHealth;
@@ -100,7 +100,7 @@ impl Export {
     /// Returns summary counts for operators, such as the number of accepted minion keys and of
     /// jobs. Returns `None` if `visit` stopped early.
     ///
-    /// Fails if a row cannot be read or decoded. Corruption is also recorded in the store's health.
+    /// Fails if a row cannot be read. Corruption and bad rows are recorded in the store's health.
     pub fn visit_rows(
         &self,
         visit: &mut ExportVisitor<'_>,
@@ -112,7 +112,8 @@ impl Export {
             let mut stopped_early = false;
             let visited =
                 kv.visit(table, &KeyRange::all(), Direction::Forward, &mut |key, value| {
-                    if let Err(error) = table::check(table, key, value) {
+                    let checked = self.health.inspect_result(table::check(table, key, value));
+                    if let Err(error) = allow_bad_row(checked) {
                         invalid_row = Some(error);
                         return ControlFlow::Break(());
                     }
@@ -220,10 +221,10 @@ impl Import {
 
     /// Adds one row to the table named `table`.
     ///
-    /// Fails if this build does not know the table or cannot decode the row, or if a write fails.
+    /// Fails if this build does not know the table or the row's format, or if a write fails.
     pub fn add_row(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let table = table_by_name(table)?;
-        table::check(table, key, value)?;
+        allow_bad_row(table::check(table, key, value))?;
         self.batch.put(table, key, value);
         self.batch_bytes += key.len() + value.len();
         if self.batch_bytes >= BATCH_BYTES { self.write_batch() } else { Ok(()) }
@@ -249,9 +250,15 @@ impl Import {
 
 /// Checks that this build can read a row of the table named `table`, without storing the row.
 ///
-/// Fails if the table is unknown or the row does not decode.
+/// Fails if the table is unknown or a newer build wrote the row.
 pub fn check_row(table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-    table::check(table_by_name(table)?, key, value)
+    allow_bad_row(table::check(table_by_name(table)?, key, value))
+}
+
+/// Returns the result of checking a row, but without the error for a bad row. One such row must not
+/// prevent every backup and every restore.
+fn allow_bad_row(checked: Result<(), StoreError>) -> Result<(), StoreError> {
+    if matches!(checked, Err(StoreError::BadRow(_))) { Ok(()) } else { checked }
 }
 
 /// Returns the table with the given name. Fails if this build does not know it.
@@ -262,5 +269,5 @@ fn table_by_name(table: &str) -> Result<Table, StoreError> {
             "this version of Saltern does not know the table; use a newer version",
         )
     };
-    Table::OF_STATE.into_iter().find(|candidate| candidate.name() == table).ok_or_else(unknown)
+    table::by_name(table).ok_or_else(unknown)
 }

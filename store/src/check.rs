@@ -17,6 +17,9 @@ use crate::mark::{self, MarkRow};
 use crate::{snapshot, tables};
 use std::path::Path;
 
+/// The maximum number of bad rows that a report lists.
+const BAD_ROWS_LISTED_MAX: usize = 100;
+
 /// The findings of an offline check of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckReport {
@@ -44,6 +47,8 @@ pub enum CheckVerdict {
     Absent,
     /// The part is left over from an interrupted operation. The next start resumes or removes it.
     Unfinished,
+    /// The part has the right checksum, but cannot be used. Only what needs it fails.
+    Bad,
     /// The part is damaged. This master has to rejoin the cluster.
     Corrupt,
     /// A newer build wrote the part, so this build cannot verify it.
@@ -59,6 +64,7 @@ impl CheckVerdict {
             Self::Intact => "sound",
             Self::Absent => "absent",
             Self::Unfinished => "unfinished",
+            Self::Bad => "bad",
             Self::Corrupt => "corrupt",
             Self::Newer => "newer",
             Self::Unreadable => "unreadable",
@@ -111,7 +117,9 @@ impl CheckReport {
                 let verdict = match error {
                     StoreError::Corrupt { .. } => CheckVerdict::Corrupt,
                     StoreError::Newer(_) => CheckVerdict::Newer,
-                    StoreError::Directory { .. }
+                    // Only a row without which no master can start ends a check.
+                    StoreError::BadRow(_)
+                    | StoreError::Directory { .. }
                     | StoreError::Locked { .. }
                     | StoreError::Full { .. }
                     | StoreError::ReadOnly { .. }
@@ -271,7 +279,8 @@ fn check_state(
         .filter(|name| name.starts_with(tables::INSTANCE_DIR_PREFIX))
         .collect();
     let current_dir = number.map(tables::dir_name);
-    let read = || -> Result<_, StoreError> {
+    let mut bad_rows = Vec::new();
+    let mut read = || -> Result<_, StoreError> {
         let Some(current_dir) = &current_dir else {
             return match dirs.first() {
                 Some(subdir) => Err(tables::missing_current_error(&dir, subdir)),
@@ -298,7 +307,11 @@ fn check_state(
         // Load the in-memory index first. Loading rejects tables written by a newer build, whose
         // rows must not be reported as corrupt.
         let index = Index::load(&kv)?;
-        let rows = tables::verify(kv.as_ref())?;
+        let rows = tables::verify(kv.as_ref(), |bad| {
+            if bad_rows.len() < BAD_ROWS_LISTED_MAX {
+                bad_rows.push(bad);
+            }
+        })?;
         Ok((
             index.applied,
             CheckVerdict::Intact,
@@ -307,6 +320,9 @@ fn check_state(
     };
 
     let applied = report.record("the cluster state", read());
+    for bad in bad_rows {
+        report.add(format!("row {}", bad.row), CheckVerdict::Bad, bad.cause);
+    }
 
     // Any other subdirectory is left over from an interrupted snapshot install.
     for subdir in dirs.iter().filter(|dir| current_dir.as_ref() != Some(*dir)) {

@@ -105,6 +105,8 @@ pub enum Command {
     Saved(SavedCommandChange),
     /// A change that concerns the gateway or stock minions.
     Gateway(crate::gateway::GatewayCommand),
+    /// A repair of the replicated state after a bug.
+    Repair(crate::repair::RepairCommand),
 }
 
 /// A change to the saved commands.
@@ -907,8 +909,8 @@ pub enum Effect {
         /// The name of the automation.
         id: AutomationId,
     },
-    /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
-    /// details, so subscribers must read the tables again.
+    /// A snapshot replaced all tables, or a bad row was discarded. Anything may have changed, and
+    /// no other effects report the details, so subscribers must read the tables again.
     SnapshotInstalled,
 }
 

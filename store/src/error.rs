@@ -3,6 +3,7 @@
 //! A refused command is not among them. That is a [`crate::command::CommandError`], which is the
 //! same on every replica.
 
+use crate::bad_row::BadRow;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
 use saltern_wire::feature_level::NewerVersionError;
@@ -43,6 +44,10 @@ pub enum StoreError {
         /// A description of the defect.
         cause: String,
     },
+    /// A row has the right checksum, but cannot be used. The disk is not damaged, so only the
+    /// operation that needs the row fails.
+    #[error(transparent)]
+    BadRow(Box<BadRow>),
     /// A newer build wrote the stored data. The data is not corrupt, but this build must not use or
     /// change it.
     #[error(transparent)]
@@ -150,6 +155,7 @@ impl StoreError {
                 Self::is_full_message(cause)
             }
             Self::Locked { .. }
+            | Self::BadRow(_)
             | Self::Newer(_)
             | Self::ReadOnly { .. }
             | Self::Descriptors { .. }
@@ -194,6 +200,7 @@ impl StoreError {
             Self::Directory { .. }
             | Self::Locked { .. }
             | Self::Corrupt { .. }
+            | Self::BadRow(_)
             | Self::Newer(_)
             | Self::Order { .. }
             | Self::Snapshot { .. }
@@ -238,6 +245,16 @@ impl From<StoreError> for io::Error {
 
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
+        // The defect can quote the row, which the caller may not be allowed to read.
+        if let StoreError::BadRow(bad) = &error {
+            let message = format!(
+                "this request needs a stored row of the table {} that cannot be used; ask an admin \
+                 to run `saltern doctor`, which names the row",
+                bad.row.table
+            );
+            return Self::new(ApiErrorCode::Internal, message);
+        }
+
         tracing::error!(%error, "cannot read the cluster state for an API request; check this \
                                  master's disk");
         Self::new(

@@ -14,8 +14,7 @@ use std::sync::Arc;
 /// unreadable.
 pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
     let number = meta::number(kv, meta::LEVEL)?.unwrap_or(LEVEL_NOT_BOOTSTRAPPED.into());
-    let level = u32::try_from(number)
-        .map_err(|error| StoreError::corrupt("the stored feature level", error))?;
+    let level = u32::try_from(number).map_err(|error| meta::bad_row(meta::LEVEL, error))?;
     require_known("this master's copy of the cluster state", level)?;
     Ok(level)
 }

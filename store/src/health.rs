@@ -5,15 +5,29 @@
 //! Only the first error of each kind is retained, and it is recorded before it is returned to the
 //! caller. From then on, the log accepts no vote and no entry, and the tables apply nothing.
 //! Suspect data is thus never voted on, served or replicated while the process shuts down.
+//!
+//! Bad rows are remembered here too, for operators. They do not stop the master.
 
+use crate::bad_row::{BadRow, RowId};
 use crate::error::StoreError;
+use saltern_wire::lock::Mutex;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+
+/// The maximum number of bad rows that are remembered. They are sent in every probe response, and
+/// further ones are found again once these are gone.
+const BAD_ROWS_MAX: usize = 16;
+
+/// The maximum length of the remembered description of a bad row, in bytes.
+const CAUSE_BYTES_MAX: usize = 400;
 
 /// The record of fatal storage problems on this master: corruption, a failed write, or data from a
 /// newer build. Clones share the same record.
 #[derive(Debug, Clone, Default)]
 pub struct StoreHealth {
     errors: Arc<FatalErrors>,
+    /// The defect of each known bad row.
+    bad_rows: Arc<Mutex<BTreeMap<RowId, String>>>,
 }
 
 /// The message of the first error of each fatal kind.
@@ -30,9 +44,12 @@ impl StoreHealth {
         Self::default()
     }
 
-    /// Records `error` if it reports corrupt data or data from a newer build, and ignores any other
-    /// error. Only the first error of each kind is retained.
+    /// Records `error` if it reports a bad row, corrupt data or data from a newer build, and
+    /// ignores any other error. Only the first error of each fatal kind is retained.
     pub fn record_bad_data(&self, error: &StoreError) {
+        if let StoreError::BadRow(bad) = error {
+            self.record_bad_row(bad);
+        }
         if matches!(error, StoreError::Newer(_)) && self.errors.newer.set(error.to_string()).is_ok()
         {
             tracing::error!(%error, "this master's version of Saltern is too old for the cluster, \
@@ -89,8 +106,36 @@ impl StoreHealth {
             || self.errors.failed.get().is_some()
     }
 
-    /// Returns `result` unchanged, after recording its error if that reports corrupt data or data
-    /// from a newer build.
+    /// Returns the bad rows that were found and have not changed since.
+    pub(crate) fn bad_rows(&self) -> Vec<BadRow> {
+        let rows = self.bad_rows.lock();
+        rows.iter().map(|(row, cause)| BadRow { row: row.clone(), cause: cause.clone() }).collect()
+    }
+
+    /// Remembers `bad`, and logs it the first time.
+    pub(crate) fn record_bad_row(&self, bad: &BadRow) {
+        let mut rows = self.bad_rows.lock();
+        if rows.len() >= BAD_ROWS_MAX || rows.contains_key(&bad.row) {
+            return;
+        }
+
+        let mut cause = bad.cause.clone();
+        cause.truncate(cause.floor_char_boundary(CAUSE_BYTES_MAX));
+        tracing::error!(
+            row = %bad.row,
+            cause,
+            "a stored row cannot be used, so whatever needs it fails; this is a bug and not a \
+             damaged disk, see runbook/bad-record.md in the documentation"
+        );
+        rows.insert(bad.row.clone(), cause);
+    }
+
+    /// Forgets the bad rows for which `has_changed` returns `true`.
+    pub(crate) fn forget_bad_rows(&self, has_changed: impl Fn(&RowId) -> bool) {
+        self.bad_rows.lock().retain(|row, _| !has_changed(row));
+    }
+
+    /// Returns `result` unchanged, after recording its error with [`Self::record_bad_data`].
     pub(crate) fn inspect_result<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         result.inspect_err(|error| self.record_bad_data(error))
     }

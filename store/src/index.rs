@@ -4,6 +4,7 @@
 //! Everything here is also on disk, which is authoritative. The index is rebuilt from the disk when
 //! the tables are opened.
 
+use crate::bad_row::BadRow;
 use crate::error::StoreError;
 use crate::fair_limit::FairLimit;
 use crate::feature_level;
@@ -18,6 +19,7 @@ use crate::table::hold::{self, Holds};
 use crate::table::login::Logins;
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Horizons, TimerKind};
+use crate::table::usable::{LeftOutRows, UsableRows};
 use crate::table::{audit, job, key, minion, returns};
 use roaring::RoaringBitmap;
 use saltern_wire::access::{AccessRules, TokenId};
@@ -222,21 +224,25 @@ pub(crate) struct Index {
     pub(crate) freezes: Freezes,
     /// The holds that rollouts have on minions.
     pub(crate) holds: Holds,
+    /// The bad rows that are missing from the other fields.
+    pub(crate) left_out: Arc<LeftOutRows>,
 }
 
 impl Index {
     /// Builds the in-memory copy of the frequently used data from the tables in `kv`. The feature
     /// level is the version of the replicated state's format and rules.
     ///
-    /// Fails if a row is unreadable or corrupt. Fails with `Newer`, before reading any other row,
-    /// if this build does not support the tables' feature level.
+    /// Bad rows are left out. Fails with `BadRow` only for a row that all work depends on, such as
+    /// the settings, and with `Corrupt` if the disk is damaged. Fails with `Newer`, before reading
+    /// any other row, if this build does not support the tables' feature level.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
         let number = |name: &str| meta::number(kv, name);
         let number_or =
             |name: &str, default: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(default));
         let level = feature_level::read(kv)?;
         let next_ordinal = u32::try_from(number_or(meta::NEXT_ORDINAL, 1)?)
-            .map_err(|error| StoreError::corrupt("the stored counter of minion numbers", error))?;
+            .map_err(|error| meta::bad_row(meta::NEXT_ORDINAL, error))?;
+        let usable = &UsableRows::new(kv);
 
         // Load the counters and the tables that map directly to a field.
         let mut index = Self {
@@ -252,40 +258,51 @@ impl Index {
             next_ordinal,
             next_master: number_or(meta::NEXT_MASTER, 1)?,
             orphans_bytes: number_or(meta::ORPHANS_BYTES, 0)?,
-            orphans_bytes_by: returns::orphans_bytes_by(kv)?,
+            orphans_bytes_by: returns::orphans_bytes_by(usable)?,
             newest_job: meta::newest_job(kv)?,
             keys: BTreeMap::new(),
             accepted_spellings: BTreeMap::new(),
             pending: FairLimit::default(),
-            names: minion::all(kv)?.into_iter().collect(),
+            names: minion::all(usable)?.into_iter().collect(),
             accepted: RoaringBitmap::new(),
             open: BTreeMap::new(),
             open_jobs_by_token: FairLimit::default(),
             open_jobs_by_rule: FairLimit::default(),
             open_jobs_by_peer: FairLimit::default(),
-            automations: automation::load(kv)?,
-            access: access::all(kv)?.into_iter().collect(),
-            access_rules: Arc::new(meta::access_rules(kv)?),
-            logins: Logins::load(kv)?,
+            automations: automation::load(usable)?,
+            access: access::all(usable)?.into_iter().collect(),
+            access_rules: Arc::new(
+                usable.or_leave_out(meta::access_rules(kv))?.unwrap_or_default(),
+            ),
+            logins: Logins::load(usable)?,
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
             events: EventBounds::load(kv)?,
-            environments: environment::all(kv)?,
-            freezes: freeze::all(kv)?,
-            holds: hold::all(kv)?,
+            environments: environment::all(usable)?,
+            freezes: freeze::all(usable)?,
+            holds: hold::all(usable)?,
+            left_out: Arc::default(),
         };
 
         // Add keys and open jobs one by one, which also rebuilds the counts derived from them.
-        for record in key::all(kv)? {
+        for record in key::all(usable)? {
             index.put_key(record);
         }
 
-        for (jid, status) in job::open_jobs(kv)? {
-            index.put_open(jid, load_open_job(kv, jid, status)?);
+        for (jid, status) in job::open_jobs(usable)? {
+            if let Some(open) = usable.or_leave_out(load_open_job(kv, jid, status))? {
+                index.put_open(jid, open);
+            }
         }
 
         index.load_job_timers(kv)?;
+        index.left_out = Arc::new(usable.take_left_out());
         Ok(index)
+    }
+
+    /// Returns the bad rows that were left out.
+    pub(crate) fn bad_rows(&self) -> impl Iterator<Item = BadRow> {
+        self.left_out.iter().map(|(row, cause)| BadRow { row: row.clone(), cause: cause.clone() })
     }
 
     /// Restores the parts of the open jobs that are stored only as timers: the end of each
@@ -387,17 +404,8 @@ impl Index {
 ///
 /// Fails if the record is missing or a row is corrupt.
 fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
-    let missing_record = || {
-        StoreError::corrupt(
-            format!("open job {jid}"),
-            "its record is missing from the cluster state",
-        )
-    };
-    let row = job::get(kv, jid)?.ok_or_else(missing_record)?;
-    let spec = row
-        .job
-        .decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
+    let row = job::get(kv, jid)?.ok_or_else(|| job::bad_job(jid, "it is missing"))?;
+    let spec = job::decode_job(jid, &row.job)?;
     let starts_queued = row.queues_minions();
 
     let mut open = OpenJob {
@@ -444,10 +452,8 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
             }
             // A queued minion has no progress row, so this status is never stored.
             Progress::Held => {
-                return Err(StoreError::corrupt(
-                    format!("open job {jid}"),
-                    "a minion has the stored status `held`, which is never written",
-                ));
+                let cause = "a minion has the stored status `held`, which is never written";
+                return Err(job::bad_job(jid, cause));
             }
 
             // These minions are finished without a return, so they belong to no set.

@@ -176,12 +176,12 @@ impl JobCatalog {
                 Op::Put(Table::Jobs, key, row) => {
                     let jid = job::jid_of(Table::Jobs, key)?;
                     if Some(jid) > self.unlisted_upto {
-                        self.insert(jid, &table::decode(Table::Jobs, row)?)?;
+                        self.insert(jid, &table::decode(Table::Jobs, key, row)?)?;
                     }
                 }
                 Op::Put(Table::JobEnds, key, row) => {
                     let jid = job::jid_of(Table::JobEnds, key)?;
-                    self.finish(jid, &table::decode(Table::JobEnds, row)?);
+                    self.finish(jid, &table::decode(Table::JobEnds, key, row)?);
                 }
                 Op::DeleteRange(Table::Jobs, start, end) => {
                     let [start, end] = [start, end].map(|bound| {

@@ -24,9 +24,10 @@
 //! acknowledges only entries that are synced to disk.
 //!
 //! Everything stored has a version and a checksum, either ours or that of the engine's blocks.
-//! Unreadable data is recorded in [`StoreHealth`] and stops this master, so it is never served,
-//! voted on or replicated. This crate cannot detect that a whole data directory was replaced by an
-//! older copy.
+//! Data with a wrong checksum is recorded in [`StoreHealth`] and stops this master, so it is never
+//! served, voted on or replicated. A row that has the right checksum but does not decode is a
+//! [`bad_row`], which fails only what needs it. This crate cannot detect that a whole data
+//! directory was replaced by an older copy.
 //!
 //! This crate does not use tokio, sockets, Raft or the wall clock. Its calls block, so a caller
 //! that must not block needs a dedicated thread.
@@ -36,6 +37,7 @@
 //! the read is seen at two points in time.
 
 pub mod archive;
+pub mod bad_row;
 pub mod check;
 pub mod command;
 pub mod dir;
@@ -55,6 +57,7 @@ mod machine;
 mod mark;
 pub mod pillar;
 mod priority;
+pub mod repair;
 pub mod secret;
 pub mod snapshot;
 mod table;
@@ -70,4 +73,4 @@ pub use log::{FlushBy, Log, LogEntry};
 pub use priority::raise_priority;
 pub use snapshot::{IncomingSnapshot, Manifest, Snapshot, Snapshots};
 pub use table::chain::HashSample;
-pub use tables::{AppliedEntry, CommittedEntry, Payload, Tables};
+pub use tables::{AppliedEntry, CommittedEntry, Payload, Tables, entry_being_applied};

@@ -136,7 +136,7 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         Command::Gateway(GatewayCommand::Submit { .. } | GatewayCommand::Claim(_)) => {
             SpaceLevel::Normal
         }
-        Command::Gateway(_) => SpaceLevel::Critical,
+        Command::Gateway(_) | Command::Repair(_) => SpaceLevel::Critical,
         // Small administrative changes are accepted longer.
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)

@@ -159,6 +159,11 @@ async fn release_unneeded(
     let held = local.refresh_held().await?;
     let Ok(_no_offer) = local.releasing.try_write() else { return Ok(false) };
 
+    // The revisions of an environment whose row is bad are unknown, and must not be deleted.
+    if local.consensus.tables().bad_environment().is_some() {
+        return Ok(false);
+    }
+
     // Read the time first, so that the usable set includes everything that became usable up to that
     // time.
     let applied = local.consensus.tables().time();

@@ -173,6 +173,7 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
             secret,
             lost_share,
             configured: _,
+            bad_rows: _,
             remote_write: _,
             gateway: _,
         }) => {

@@ -253,6 +253,7 @@ impl MeshService for MasterService {
                 secret: consensus.own_secret_epoch(),
                 lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),
+                bad_rows: consensus.tables().bad_rows(),
                 remote_write: self.remote_write.status(consensus.clock().monotonic()).map(Box::new),
                 gateway: self.gateway.get().map(|gateway| Box::new(gateway.ports())),
             },

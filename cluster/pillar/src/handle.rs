@@ -117,7 +117,9 @@ impl Pillars {
     /// every pillar is empty.
     pub fn version(&self) -> Option<PillarVersion> {
         let revisions = self.master.tables().revisions();
-        let has_pillar = !revisions.pillar.is_empty() || !self.master.config.external.is_empty();
+        let has_pillar = !revisions.pillar.is_empty()
+            || !self.master.config.external.is_empty()
+            || self.master.tables().bad_environment().is_some();
         let inputs = (&revisions.pillar, &revisions.nodegroups, &revisions.options);
         has_pillar.then(|| PillarVersion::of(&serde_json::to_vec(&inputs).unwrap_or_default()))
     }
@@ -166,7 +168,16 @@ impl Pillars {
     }
 
     /// Makes sure that the files of `revisions` are on this master's disk, and returns `revisions`.
+    ///
+    /// Fails while the row of an environment is bad, because `revisions` may then be incomplete.
     pub(crate) async fn require(&self, revisions: Revisions) -> Result<Revisions, RenderError> {
+        if let Some(bad) = self.master.tables().bad_environment() {
+            let row = bad.row;
+            return Err(RenderError::Later(format!(
+                "the stored row {row} cannot be used; run `saltern doctor`"
+            )));
+        }
+
         for revision in revisions.values() {
             self.master.files.require(TreeKind::Pillar, *revision).await?;
         }

@@ -18,6 +18,7 @@ mod restore;
 mod root_key;
 mod run;
 mod salt_api;
+mod skip;
 mod watchdog;
 
 use clap::{Parser, Subcommand};
@@ -43,6 +44,7 @@ use zeroize::Zeroizing;
 /// The exit codes of `saltern-master`, for the help and the reference.
 pub const EXIT_CODES: ExitCodes = &[
     (0, "Success, or the master was stopped or drained."),
+    (1, "`recover skip` has found a log entry that stops this master."),
     (64, "The command line or the join token is invalid."),
     (EXIT_CORRUPT, "The data directory or the backup is corrupt."),
     (66, "An input, such as a file or the passphrase, cannot be read."),
@@ -128,9 +130,10 @@ enum MasterCommand {
                       /media/safe/saltern.root"
     )]
     Restore(restore::RestoreArguments),
-    /// Recover from the permanent loss of a majority of the masters
+    /// Recover from the loss of a majority of the masters, or from a log entry that stops them
     #[command(subcommand)]
-    #[command(after_help = "See runbook/quorum-lost.md in the documentation.\n\n\
+    #[command(after_help = "See runbook/quorum-lost.md and runbook/bad-record.md in the \
+                            documentation.\n\n\
                             Example:\n  saltern-master recover plan")]
     Recover(recover::RecoverCommand),
     /// Recreate a lost root key from the parts that a majority of the masters hold
@@ -419,7 +422,9 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<CommandInputs
         MasterCommand::Recover(recover::RecoverCommand::Apply { root_key, .. }) => {
             Some(root_key.open()?)
         }
-        MasterCommand::Recover(recover::RecoverCommand::Plan { .. })
+        MasterCommand::Recover(
+            recover::RecoverCommand::Plan { .. } | recover::RecoverCommand::Skip(_),
+        )
         | MasterCommand::Join { .. }
         | MasterCommand::Run
         | MasterCommand::Rejoin { .. }
@@ -515,6 +520,11 @@ async fn run_subcommand(
         MasterCommand::Restore(arguments) => {
             let _lock = DataDirLock::acquire(&config.data_dir)?;
             restore::run(config, arguments, inputs).await
+        }
+
+        // The process that replays the log runs under its parent's lock.
+        MasterCommand::Recover(recover::RecoverCommand::Skip(skip)) if skip.replay => {
+            skip::replay(config).await
         }
 
         // Rebuild a cluster that has lost a majority of its masters.

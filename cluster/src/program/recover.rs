@@ -1,5 +1,5 @@
-//! `saltern-master recover plan` and `recover apply`, which recover a cluster that has lost a
-//! majority of its masters.
+//! `saltern-master recover`. The subcommands `plan` and `apply` recover a cluster that has lost a
+//! majority of its masters, and `skip` gets a master past a poisonous log entry.
 
 use super::MasterCliError;
 use super::owner::CommandInputs;
@@ -16,7 +16,7 @@ use saltern_wire::files::TreeKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The two steps of a recovery.
+/// The subcommands of `saltern-master recover`.
 #[derive(Debug, clap::Subcommand)]
 pub enum RecoverCommand {
     /// Show which surviving master to recover from and what would be lost, without changing
@@ -49,6 +49,14 @@ pub enum RecoverCommand {
         #[command(flatten)]
         root_key: ExistingRootKey,
     },
+    /// Find the log entry that stops this master at every start, and skip it
+    #[command(after_help = "Stop the master first. Without --entry, the command only names the \
+                            entry. Skip an entry only if it stops a majority of the masters, and \
+                            then skip it on each of them. The audit log records it. Exits with 1 \
+                            while the log has such an entry.\n\n\
+                            Examples:\n  saltern-master recover skip\n  saltern-master recover \
+                            skip --entry 4711-9f86d081884c7d65")]
+    Skip(super::skip::SkipArguments),
 }
 
 /// Parses the path of a copied `repositories` directory. Fails unless it contains a repository.
@@ -64,8 +72,8 @@ fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
     )
 }
 
-/// Runs `recover plan` or `recover apply` on a blocking thread, prints the result, and returns exit
-/// code 0. These commands recover a cluster that has lost a majority of its masters.
+/// Runs a subcommand of `recover` on a blocking thread, prints the result, and returns the exit
+/// code.
 ///
 /// Fails if the data directory or another surviving master's report cannot be read, the root key is
 /// missing, or the recovery is refused.
@@ -91,7 +99,7 @@ pub async fn run(
                     std::iter::once(own_report).chain(other_reports).collect(),
                 )?;
                 text += &format!("{plan}\n\nreport {line}");
-                Ok(text)
+                Ok((text, 0))
             }
 
             // The root key is the private key of the cluster's CA. The casts below create trait
@@ -100,19 +108,22 @@ pub async fn run(
                 let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?.key;
                 let dependencies =
                     (&SystemDisk as _, &SystemEntropy as _, &SystemClock::new() as _);
-                Ok(apply(&config, confirm, root_key, &repositories, &engine, dependencies)?
-                    .to_string())
+                let recovered =
+                    apply(&config, confirm, root_key, &repositories, &engine, dependencies)?;
+                Ok((recovered.to_string(), 0))
             }
+            RecoverCommand::Skip(arguments) => super::skip::run(&config, &engine, &arguments),
         }
     };
 
     let joined = tokio::task::spawn_blocking(work).await;
-    let text: Result<String, MasterCliError> = joined.map_err(|error| {
+    let result: Result<(String, u8), MasterCliError> = joined.map_err(|error| {
         MasterCliError::Core(format!(
             "the recovery command was aborted by an internal error: {error}; this is a bug, but \
              it is safe to run the command again; please report the bug"
         ))
     })?;
-    stdio::print_line(text?)?;
-    Ok(0)
+    let (text, exit_code) = result?;
+    stdio::print_line(text)?;
+    Ok(exit_code)
 }

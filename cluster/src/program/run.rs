@@ -59,6 +59,12 @@ fn abort_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
+        if let Some(index) = saltern_store::entry_being_applied() {
+            saltern_pubsub::stdio::print_error(format_args!(
+                "saltern-master: Raft log entry {index} has triggered a bug; if that stops this \
+                 master at every start, see runbook/bad-record.md in the documentation"
+            ));
+        }
         let is_rendering = std::thread::current().name() == Some(saltern_pillar::RENDER_THREAD);
         if !is_rendering && !saltern_pubsub::panic::is_panic_caught() {
             std::process::abort();

@@ -42,6 +42,17 @@ groups:
             Use `saltern-master check` on each master to look for damaged data.
           runbook: ops/docs/runbook/restore.md
 
+      - alert: SalternBadRow
+        expr: max by (job) (saltern_state_bad_rows) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: a stored row cannot be used"
+          description: >-
+            The requests that need the row fail, and everything else continues. The cause is a bug,
+            not a damaged disk. Run `saltern doctor` as an admin to see the name of the row.
+          runbook: ops/docs/runbook/bad-record.md
+
       - alert: SalternDiskFull
         expr: saltern_disk_level > 0
         for: 1m

@@ -200,6 +200,8 @@ tests:
         values: '1x2 0x30'
       - series: 'saltern_backup_age_seconds{job="saltern", instance="m1"}'
         values: '172000+60x40'
+      - series: 'saltern_state_bad_rows{job="saltern", instance="m1"}'
+        values: '0x5 1x20'
       - series: 'saltern_state_divergence_index{job="saltern", instance="m1"}'
         values: '0x5 20000x20'
       - series: 'saltern_raft_term{job="saltern", instance="m1"}'
@@ -245,6 +247,17 @@ tests:
                 rejects job returns and then new jobs. Free up space on the disk that holds the data
                 directory, or enlarge it.
               runbook: ops/docs/runbook/disk-full.md
+      - eval_time: 10m
+        alertname: SalternBadRow
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: a stored row cannot be used"
+              description: >-
+                The requests that need the row fail, and everything else continues. The cause is a
+                bug, not a damaged disk. Run `saltern doctor` as an admin to see the name of the
+                row.
+              runbook: ops/docs/runbook/bad-record.md
       - eval_time: 10m
         alertname: SalternStateDiverged
         exp_alerts:

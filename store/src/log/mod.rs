@@ -232,6 +232,32 @@ impl<E: LogEntry> Log<E> {
         self.writer.enqueue(queue, op, needs_sync, Some(done));
     }
 
+    /// Replaces the stored entry that has the index of `entry`, and calls `done` when that is
+    /// durable. Raft never does this, so the master must be stopped.
+    ///
+    /// `done` receives an error if the log has no entry with that index.
+    pub fn replace(&self, entry: E, done: WriteCallback) {
+        let index = entry.index();
+        let row = frame::seal(&entry.encode());
+
+        let mut queue = self.writer.lock();
+        let last = queue.tail.last.filter(|last| (queue.tail.first_index..=*last).contains(&index));
+        if last.is_none() {
+            drop(queue);
+            let cause = format!("the Raft log has no entry {index}");
+            done(Err(io::Error::new(io::ErrorKind::NotFound, cause)));
+            return;
+        }
+
+        let number = queue.next_number();
+        let cached = queue.tail.entries.iter_mut().find(|(cached, ..)| cached.index() == index);
+        if let Some((cached, _, written_by)) = cached {
+            *cached = entry;
+            *written_by = number;
+        }
+        self.writer.enqueue(queue, LogOp::Replace { index, row }, true, Some(done));
+    }
+
     /// Returns the existing entries in `range`, in order.
     ///
     /// Stops before the encoded entries exceed `bytes_max`, but always returns the first entry. A

@@ -46,6 +46,8 @@ pub(super) const PURGED: &str = "purged";
 pub(super) enum LogOp {
     /// Appends entries, each given as its index and its encoded row with checksum.
     Append(Vec<(u64, Vec<u8>)>),
+    /// Replaces the existing entry `index` with another encoded row.
+    Replace { index: u64, row: Vec<u8> },
     /// Removes the entries with index `from` and higher.
     Truncate { from: u64 },
     /// Removes the entries up to and including `upto`, and stores the purged `position`.
@@ -466,6 +468,11 @@ impl LastEntry {
                     *self = Self::Known;
                 }
             }
+            LogOp::Replace { index, row } => {
+                if log_summary.last.is_some_and(|(last, _)| last == *index) {
+                    log_summary.last = Some((*index, frame::stored_checksum(row)));
+                }
+            }
             LogOp::Truncate { from } => {
                 let last = match self {
                     Self::Known => log_summary.last.map(|(last, _)| last),
@@ -516,6 +523,7 @@ fn add_to_batch(batch: &mut Batch, op: LogOp) {
                 batch.put(Table::Log, log_key(index), row);
             }
         }
+        LogOp::Replace { index, row } => batch.put(Table::Log, log_key(index), row),
         LogOp::Truncate { from } => batch.delete_range(Table::Log, log_key(from), log_end()),
         LogOp::Purge { upto, position } => {
             let row = [&upto.to_be_bytes(), position.as_slice()].concat();

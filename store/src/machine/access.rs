@@ -20,7 +20,6 @@ use crate::table::overlay::Read;
 use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId, check_name};
-use saltern_wire::crypto::Signed;
 use saltern_wire::job::Job;
 use saltern_wire::refusal::AccessRefusal;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -276,7 +275,9 @@ pub(crate) fn authorize(
         | Command::Secret(_)
         | Command::Pillar(_)
         | Command::Access(_) => require_admin(),
-        Command::Webhook(_) | Command::Saved(_) | Command::Gateway(_) => require_admin(),
+        Command::Webhook(_) | Command::Saved(_) | Command::Gateway(_) | Command::Repair(_) => {
+            require_admin()
+        }
         Command::Event(crate::command::EventCommand::Send { tag, .. }) => {
             granted.may_send_event(&actor.name, tag)
         }
@@ -372,12 +373,6 @@ fn job_killed_by(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError>
 /// exists.
 fn load_job(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, StoreError> {
     let Some(row) = job::get(read, jid)? else { return Ok(None) };
-    let job = decode_stored_job(jid, &row.job)?;
+    let job = job::decode_job(jid, &row.job)?;
     Ok(Some((job, row.expected)))
-}
-
-/// Decodes a stored job without verifying its signature. Fails if the job is corrupt.
-fn decode_stored_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
 }

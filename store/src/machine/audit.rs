@@ -18,7 +18,7 @@ use crate::command::{
 use crate::error::StoreError;
 use crate::gateway::GatewayCommand;
 use crate::index::Index;
-use crate::table::audit;
+use crate::table::{absent_if_bad, audit};
 use crate::webhook::WebhookCommand;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Role};
@@ -167,7 +167,7 @@ fn is_routine(command: &Command) -> bool {
         Command::Automation(command) => {
             matches!(command, AutomationCommand::Step(_) | AutomationCommand::MoveCursors(_))
         }
-        Command::Files(_) => false,
+        Command::Files(_) | Command::Repair(_) => false,
         Command::Pillar(_) | Command::Freeze(_) | Command::Saved(_) => false,
         Command::Key(_)
         | Command::Job(_)
@@ -186,7 +186,7 @@ pub(super) fn apply(_: &AuditCommand) -> Result<Reply, ApplyError> {
 /// Deletes the oldest audit entries that have outlived `audit_keep_seconds`, up to
 /// [`DELETIONS_PER_TICK_MAX`] of them. The periodic `Tick` command calls this.
 ///
-/// Fails if an entry is missing or cannot be read.
+/// Fails only on a storage error.
 pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
     let Some(cutoff) =
@@ -196,17 +196,18 @@ pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError>
     };
 
     let first_before = head.first;
-    while head.first <= head.last && head.first - first_before < DELETIONS_PER_TICK_MAX {
-        let entry = audit::get(&tx.overlay, head.first)?;
-        let entry = entry.ok_or_else(|| {
-            StoreError::corrupt("the audit log", format!("entry {} is missing", head.first))
-        })?;
+    let last = head.last.min(head.first + DELETIONS_PER_TICK_MAX - 1);
+    for number in head.first..=last {
+        // An entry that is bad, or was discarded, has no known time. It expires with the next one.
+        let Some(entry) = absent_if_bad(audit::get(&tx.overlay, number))? else { continue };
         if entry.time >= cutoff {
             break;
         }
 
-        audit::delete(&mut tx.overlay, head.first);
-        head.first += 1;
+        for expired in head.first..=number {
+            audit::delete(&mut tx.overlay, expired);
+        }
+        head.first = number + 1;
     }
 
     if head.first > first_before {
@@ -256,6 +257,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
         Command::Webhook(command) => super::webhook::describe(command),
         Command::Automation(command) => super::automation::describe(command),
         Command::Gateway(command) => super::gateway::describe(command),
+        Command::Repair(command) => super::repair::describe(command),
         Command::Saved(change) => super::saved_command::describe(change),
         Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),

@@ -21,6 +21,7 @@ use saltern_wire::batch::EndReason;
 use saltern_wire::event::{Cause, Cursor, Origin, SentEvent, check_custom_tag, check_event};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, Value, cast};
 use serde_json::json;
 use std::ops::Range;
@@ -44,6 +45,11 @@ pub(super) fn apply(
     let EventCommand::Send { tag, data } = command;
     check_custom_tag(tag).map_err(CommandError::Event)?;
     check(tag, data)?;
+
+    // Tests switch on this deliberate bug to rehearse getting past a poisonous log entry.
+    if planted::is(Planted::PoisonousEvent) {
+        assert_ne!(tag, "poison", "a planted bug");
+    }
 
     let origin = Origin::User(sender_name(tx, actor));
     let event = send_alone(tx, tag.clone(), data.clone(), origin);

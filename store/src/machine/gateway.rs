@@ -54,8 +54,11 @@ pub(super) fn apply(
         GatewayCommand::Park { minion, public_key } => park(tx, minion, *public_key)?,
         GatewayCommand::Switch { minion, to, force } => switch(tx, minion, *to, *force)?,
         GatewayCommand::Claim(claims) => {
-            let verdicts: Result<_, _> = claims.iter().map(|each| claim(tx, *each)).collect();
-            return Ok(Reply::Claimed(verdicts?));
+            let mut verdicts = Vec::with_capacity(claims.len());
+            for each in claims {
+                verdicts.push(tx.part(|tx| claim(tx, *each))?.unwrap_or(false));
+            }
+            return Ok(Reply::Claimed(verdicts));
         }
     }
     Ok(Reply::Done)

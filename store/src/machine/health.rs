@@ -94,10 +94,7 @@ fn state_call_of(tx: &Transaction<'_>, jid: JobId) -> Result<Option<StateCall>, 
 
     // The signature is not verified again, because the job comes from the log.
     let Some(row) = job::get(&tx.overlay, jid)? else { return Ok(None) };
-    let job = row
-        .job
-        .decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
+    let job = job::decode_job(jid, &row.job)?;
     Ok(StateCall::of(&job.invocation()))
 }
 

@@ -458,7 +458,8 @@ pub(super) fn involvement_of(
         });
     }
 
-    let expected = targeted_minions(tx, jid)?;
+    // The returns of a job whose row is bad are kept like those of an unknown job.
+    let expected = crate::table::absent_if_bad(targeted_minions(tx, jid))?;
     let involvement = match &expected {
         None => Involvement::NoJob,
         Some(expected) if expected.contains(ordinal.0) => Involvement::Settled,

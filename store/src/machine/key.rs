@@ -432,12 +432,8 @@ fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal
     // Four billion accepted keys will never be reached, but the counter must not wrap around
     // either.
     let next = tx.index.next_ordinal.checked_add(1);
-    tx.index.next_ordinal = next.ok_or_else(|| {
-        StoreError::corrupt(
-            "the stored counter of minion numbers",
-            "it has reached its maximum value",
-        )
-    })?;
+    tx.index.next_ordinal =
+        next.ok_or_else(|| meta::bad_row(meta::NEXT_ORDINAL, "it has reached its maximum"))?;
     meta::put_number(&mut tx.overlay, meta::NEXT_ORDINAL, u64::from(tx.index.next_ordinal));
     minion::put(&mut tx.overlay, ordinal, &MinionRow { minion: minion.clone(), numbered: tx.time });
     tx.index.names.insert(ordinal, minion.clone());

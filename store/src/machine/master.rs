@@ -544,9 +544,9 @@ fn replace_master_list(
 
 /// Returns the current master list.
 ///
-/// Fails with [`StoreError::Corrupt`] if there is none or it cannot be decoded.
+/// Fails with [`StoreError::BadRow`] if there is none or it cannot be decoded.
 pub(super) fn current_master_list(tx: &Transaction<'_>) -> Result<MasterList, StoreError> {
-    let corrupt = |cause: String| StoreError::corrupt("the stored master list", cause);
+    let corrupt = |cause: String| meta::bad_row(meta::MASTER_LIST, cause);
     let signed = tx
         .index
         .master_list

@@ -39,7 +39,7 @@ fn affirm(tx: &mut Transaction<'_>, affirmed: &[MineAffirmation]) -> Result<Repl
         if !tx.index.accepted.contains(minion.0) {
             continue;
         }
-        let row = mine::get(&tx.overlay, *minion, function)?;
+        let row = crate::table::absent_if_bad(mine::get(&tx.overlay, *minion, function))?;
         if let Some(row) = row.filter(|row| row.stamp == *held && stamp > held) {
             mine::put(&mut tx.overlay, *minion, function, mine::encode(*stamp, row.value.as_ref()));
         }

@@ -12,6 +12,7 @@
 use super::{ApplyError, Transaction};
 use crate::command::{Effect, EventCopy, MinionEvents, Reply};
 use crate::error::StoreError;
+use crate::table::absent_if_bad;
 use crate::table::job;
 use crate::table::minion_events::{self, PublishedRequest, SenderRow};
 use roaring::RoaringBitmap;
@@ -75,7 +76,9 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
             // A minion must not blame its event on a reaction that did not involve it.
             let caused_job = match event.job.map(|jid| (jid, jobs.entry(jid))) {
                 Some((_, Entry::Occupied(known))) => known.into_mut().as_ref(),
-                Some((jid, Entry::Vacant(new))) => new.insert(read_caused_job(tx, jid)?).as_ref(),
+                Some((jid, Entry::Vacant(new))) => {
+                    new.insert(absent_if_bad(read_caused_job(tx, jid))?).as_ref()
+                }
                 None => None,
             };
             let cause = caused_job
@@ -152,10 +155,7 @@ fn read_caused_job(tx: &Transaction<'_>, jid: JobId) -> Result<Option<CausedJob>
     let Some(row) = job::get(&tx.overlay, jid)? else { return Ok(None) };
 
     // The job was checked before it was opened, so its signature needs no verification.
-    let job = row
-        .job
-        .decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
+    let job = job::decode_job(jid, &row.job)?;
     Ok(job.cause.map(|cause| (cause, row.expected)))
 }
 

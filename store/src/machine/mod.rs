@@ -21,8 +21,9 @@
 //! - The work per command is bounded: by the constants in [`tick`] for a tick, and by the size of a
 //!   log entry for other commands.
 //!
-//! A row that cannot be read is never skipped. It causes a [`StoreError`], which stops this
-//! replica.
+//! A row that the disk cannot deliver causes a [`StoreError`], which stops this replica. A bad row
+//! causes one too, but the tables then apply the entry again without what needs the row
+//! ([`parts`]).
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -48,9 +49,11 @@ mod minion;
 mod minion_events;
 mod names;
 mod orphan;
+pub(crate) mod parts;
 pub(crate) mod peer;
 mod pillar;
 mod record;
+mod repair;
 mod retention;
 mod saved_command;
 pub(crate) mod scheduled_runs;
@@ -68,8 +71,10 @@ use crate::table::overlay::Overlay;
 use crate::table::request::{RequestRow, StoredResponse};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{self, meta};
+use parts::Parts;
 use roaring::RoaringBitmap;
 use saltern_wire::automation::AutomationId;
+use saltern_wire::refusal::RepairRefusal;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,6 +95,8 @@ pub(crate) struct Transaction<'a> {
     pub(crate) overlay: Overlay,
     /// The in-memory part of the replicated state, which must be updated along with the rows.
     pub(crate) index: &'a mut Index,
+    /// The parts of the current log entry, some of which may have to be omitted.
+    parts: &'a mut Parts,
     /// The log index of the current command.
     pub(crate) log_index: u64,
     /// The logical time of the current command.
@@ -139,12 +146,13 @@ impl From<StoreError> for ApplyError {
 impl<'a> Transaction<'a> {
     /// Starts a transaction that buffers its row changes in `overlay`. It updates `index`, the
     /// in-memory part of the replicated state, directly.
-    pub(crate) fn new(overlay: Overlay, index: &'a mut Index) -> Self {
+    pub(crate) fn new(overlay: Overlay, index: &'a mut Index, parts: &'a mut Parts) -> Self {
         let time = index.time;
         let closed_jobs = BTreeMap::new();
         Self {
             overlay,
             index,
+            parts,
             log_index: 0,
             time,
             proposer: MasterId(0),
@@ -183,6 +191,13 @@ pub(crate) fn apply(
     tx.proposer = proposal.by;
     tx.log_index = log_index;
     tx.effects.clear();
+
+    // The refusal is not stored, so that the same request succeeds once the row is discarded.
+    if let Some(row) = tx.parts.refused_for.clone() {
+        let applied = Err(RepairRefusal::BadRow { table: row.table }.into());
+        audit::record_proposal(tx, proposal, &applied)?;
+        return Ok(applied);
+    }
 
     // Minions cannot claim batch slots while nothing is committed, so a long gap since the previous
     // entry restarts the slots' timeouts.
@@ -285,6 +300,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Automation(command) => automation::apply(tx, command, proposal.actor.as_ref()),
         Command::Gateway(command) => gateway::apply(tx, command, proposal.actor.as_ref()),
         Command::Saved(change) => saved_command::apply(tx, change, proposal.actor.as_ref()),
+        Command::Repair(command) => repair::apply(tx, command),
         Command::Freeze(command) => freeze::apply(tx, command, proposal.actor.as_ref()),
         Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
     }

@@ -45,7 +45,12 @@ pub(super) fn record(
 ) -> Result<Reply, ApplyError> {
     let mut verdicts = Vec::with_capacity(parts.len());
     for (ordinal, part) in parts {
-        verdicts.push(record_part(tx, *ordinal, part)?);
+        // A return that needs a bad row is kept like that of an unknown job.
+        let mut verdict = tx.part(|tx| record_part(tx, *ordinal, part))?;
+        if verdict.is_none() {
+            verdict = tx.part(|tx| orphan::store_orphan(tx, *ordinal, part))?;
+        }
+        verdicts.push(verdict.unwrap_or(ReturnVerdict::Orphan));
     }
     Ok(Reply::Recorded(verdicts))
 }
@@ -256,7 +261,7 @@ fn record_complete_return(
         recorded: tx.time,
     };
     returns::put(&mut tx.overlay, jid, ordinal, &row);
-    health::record_return(tx, jid, ordinal, &outcome)?;
+    tx.part(|tx| health::record_return(tx, jid, ordinal, &outcome))?;
 
     let Unexpanded { head: outcome, states } = outcome;
     if had_refused {

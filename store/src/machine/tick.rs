@@ -50,7 +50,7 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
     for kind in TimerKind::ALL {
         // Finished jobs are deleted in ranges instead of one timer at a time.
         if kind == TimerKind::Retention {
-            retention::delete_expired_jobs(tx, expiry_delay(tx.index, kind))?;
+            tx.part(|tx| retention::delete_expired_jobs(tx, expiry_delay(tx.index, kind)))?;
             continue;
         }
 
@@ -62,12 +62,9 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
         {
             // A job's acceptance timer stays until all its late minions have been expired.
             if kind == TimerKind::AcceptDeadline {
-                expired_minions += expire_late_minions(
-                    tx,
-                    time,
-                    &subject,
-                    EXPIRED_PER_TICK_MAX.saturating_sub(expired_minions),
-                )?;
+                let budget = EXPIRED_PER_TICK_MAX.saturating_sub(expired_minions);
+                let expired = tx.part(|tx| expire_late_minions(tx, time, &subject, budget))?;
+                expired_minions += expired.unwrap_or(0);
                 continue;
             }
 
@@ -76,22 +73,23 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
                 if deferred_minions >= DEFERRED_MINIONS_PER_TICK_MAX {
                     break;
                 }
-                deferred_minions += batch::deferred_step_cost(tx, &subject)?;
+                deferred_minions +=
+                    tx.part(|tx| batch::deferred_step_cost(tx, &subject))?.unwrap_or(0);
             }
 
             timeline::delete(&mut tx.overlay, kind, time, &subject);
-            fire_timer(tx, kind, time, &subject)?;
+            tx.part(|tx| fire_timer(tx, kind, time, &subject))?;
         }
     }
 
     // Do the routine maintenance: note where scans for timers may start (the horizons), delete old
     // audit entries, events and file revisions, and add some rows to the hash that replicas compare
     // (the scrub).
-    super::automation::rollout::tick(tx)?;
+    tx.part(super::automation::rollout::tick)?;
     update_horizons(tx)?;
-    audit::delete_expired(tx)?;
-    super::event::delete_expired(tx)?;
-    super::files::prune(tx)?;
+    tx.part(audit::delete_expired)?;
+    tx.part(super::event::delete_expired)?;
+    tx.part(super::files::prune)?;
     scrub::scrub_next_rows(tx)?;
     Ok(Reply::Done)
 }

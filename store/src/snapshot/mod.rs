@@ -197,7 +197,7 @@ impl Snapshots {
         tables.checkpoint(&staging_dir)?;
         let verified =
             self.engine().open_read_only(&staging_dir, InstanceKind::State).and_then(|kv| {
-                tables::verify(kv.as_ref())?;
+                tables::verify(kv.as_ref(), |bad| self.shared.health.record_bad_row(&bad))?;
                 tables::read_position(&kv)
             });
         let snapshot_position = self.shared.health.inspect_result(verified)?;

@@ -82,14 +82,14 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, ApiTokenRow)>, Store
     let rows = rows.iter().filter(|(key, _)| is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let id = parse_id(super::subject(key).get(1..).unwrap_or_default())?;
-        Ok((id, super::decode(Table::Tokens, row)?))
+        Ok((id, super::decode(Table::Tokens, key, row)?))
     };
     rows.map(parse).collect()
 }
 
 /// Parses a token id that is stored in a row key or with an expiry timer.
 ///
-/// Fails with [`StoreError::Corrupt`] if `bytes` has the wrong length.
+/// Fails with [`StoreError::BadRow`] if `bytes` has the wrong length.
 pub(crate) fn parse_id(bytes: &[u8]) -> Result<TokenId, StoreError> {
     bytes.try_into().map(TokenId).map_err(|_| super::bad_key(Table::Tokens))
 }

@@ -49,7 +49,7 @@ pub(crate) fn visit(
             return ControlFlow::Continue(());
         }
 
-        match super::decode::<AuditRecord>(Table::Requests, row) {
+        match super::decode::<AuditRecord>(Table::Requests, key, row) {
             Ok(entry) => visit(entry),
             Err(error) => {
                 failure = Some(error);

@@ -14,7 +14,7 @@
 //!
 //! Records and results are the *history*. Each has a timer whose subject is that of its row.
 
-use super::{bad_key, cloud, decode, key, rollout, subject};
+use super::{bad_key, cloud, decode, decode_value, key, rollout, subject};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
@@ -116,8 +116,8 @@ pub(crate) fn load(read: &impl Read) -> Result<Automations, StoreError> {
     let head = super::get(read, TABLE, &key(&[&[HEAD]]))?.unwrap_or_default();
     let range = KeyRange::prefix(key(&[&[AUTOMATION]]));
     let mut rows = BTreeMap::new();
-    for (_, row) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
-        let row: AutomationRow = decode(TABLE, &row)?;
+    for (row_key, row) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
+        let row: AutomationRow = decode(TABLE, &row_key, &row)?;
         rows.insert(row.automation.definition.id.clone(), row);
     }
     Ok(Automations { head, rows, rollouts: rollout::all(read)?, cloud: cloud::load(read)? })
@@ -126,17 +126,17 @@ pub(crate) fn load(read: &impl Read) -> Result<Automations, StoreError> {
 /// Checks that `row` is a valid value for `key_subject`, a row key without its shard prefix.
 pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     let is_valid = match key_subject {
-        [HEAD] => decode::<HeadRow>(TABLE, row).map(|_| true)?,
+        [HEAD] => decode_value::<HeadRow>(TABLE, row).map(|_| true)?,
         [AUTOMATION, id @ ..] => {
-            decode::<AutomationRow>(TABLE, row)?.automation.definition.id.0.as_bytes() == id
+            decode_value::<AutomationRow>(TABLE, row)?.automation.definition.id.0.as_bytes() == id
         }
-        [MEMORY, rest @ ..] => decode::<MemoryRow>(TABLE, row).map(|_| rest.contains(&0))?,
+        [MEMORY, rest @ ..] => decode_value::<MemoryRow>(TABLE, row).map(|_| rest.contains(&0))?,
         [RECORD, ..] => {
-            let RecordRow(record) = decode(TABLE, row)?;
+            let RecordRow(record) = decode_value(TABLE, row)?;
             subject(&record_key(record.event, &record.rule)) == key_subject
         }
         [BY_RULE, rest @ ..] => rest.len() > CURSOR_BYTES && row.is_empty(),
-        [RESULT, jid @ ..] => decode::<ResultRow>(TABLE, row).map(|_| jid.len() == 16)?,
+        [RESULT, jid @ ..] => decode_value::<ResultRow>(TABLE, row).map(|_| jid.len() == 16)?,
         [super::orchestration::RECORD | super::orchestration::DETAIL, ..] => {
             super::orchestration::check(key_subject, row).map(|()| true)?
         }
@@ -187,7 +187,7 @@ pub(crate) fn memory(read: &impl Read, id: &AutomationId) -> Result<Map, StoreEr
     for (row_key, row) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
         let name = std::str::from_utf8(row_key.get(prefix.len()..).unwrap_or_default());
         let name = name.map_err(|_| bad_key(TABLE))?;
-        memory.insert(name.to_owned(), decode::<MemoryRow>(TABLE, &row)?.0);
+        memory.insert(name.to_owned(), decode::<MemoryRow>(TABLE, &row_key, &row)?.0);
     }
     Ok(memory)
 }
@@ -232,7 +232,7 @@ pub(crate) fn records_of_event(
 ) -> Result<Vec<ReactionRecord>, StoreError> {
     let range = KeyRange::prefix(key(&[&[RECORD], &cursor_bytes(event)]));
     let rows = read.scan(TABLE, &range, Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(_, row)| Ok(decode::<RecordRow>(TABLE, row)?.0)).collect()
+    rows.iter().map(|(row_key, row)| Ok(decode::<RecordRow>(TABLE, row_key, row)?.0)).collect()
 }
 
 /// Returns up to `limit` records of `rule` for the events before `before`, newest first.

@@ -73,9 +73,9 @@ impl Chain {
     ///
     /// Fails if either row is unreadable or has the wrong length.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
-        let corrupt = |what: &str| StoreError::corrupt("the cluster state's checksum", what);
-        let hash = meta::bytes(kv, meta::CHAIN)?
-            .map(|row| row.try_into().map_err(|_| corrupt("it is not 32 bytes long")));
+        let hash = meta::bytes(kv, meta::CHAIN)?.map(|row| {
+            row.try_into().map_err(|_| meta::bad_row(meta::CHAIN, "it is not 32 bytes long"))
+        });
         let checks =
             meta::bytes(kv, meta::CHECKS)?.map(|row| parse_hash_samples(&row)).transpose()?;
         Ok(Self {
@@ -123,14 +123,11 @@ impl Chain {
 
 /// Decodes the row that stores the samples of the running hash that replicas compare.
 ///
-/// Fails with [`StoreError::Corrupt`] if the row does not consist of complete samples.
+/// Fails with [`StoreError::BadRow`] if the row does not consist of complete samples.
 pub(crate) fn parse_hash_samples(row: &[u8]) -> Result<VecDeque<HashSample>, StoreError> {
     let (checks, rest) = row.as_chunks::<HASH_SAMPLE_BYTES>();
     if !rest.is_empty() {
-        return Err(StoreError::corrupt(
-            "the history of the cluster state's checksums",
-            format!("its length of {} is invalid", row.len()),
-        ));
+        return Err(meta::bad_row(meta::CHECKS, format!("its length of {} is invalid", row.len())));
     }
 
     let parse = |check: &[u8; HASH_SAMPLE_BYTES]| {

@@ -13,7 +13,7 @@ use super::minion::MinionRow;
 use super::request::RequestRow;
 use super::returns::{AssemblyRow, ReturnRow};
 use super::timeline::TimerKind;
-use super::{SHARD, audit, bad_key, decode, key, meta, subject};
+use super::{SHARD, audit, bad_key, bad_row, decode_value, key, meta, subject};
 use crate::error::StoreError;
 use crate::kv::Table;
 use saltern_wire::audit::AuditRecord;
@@ -30,8 +30,19 @@ const DIGEST: usize = 32;
 
 /// Checks that a row of the replicated state has a well-formed key and a decodable value.
 ///
-/// Fails if the row is corrupt or a newer build wrote it.
+/// Fails with `BadRow` if it has not, and with `Newer` if a newer build wrote the row.
 pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreError> {
+    let checked = check_by_table(table, row_key, row);
+    if let Err(StoreError::BadRow(bad)) = &checked
+        && bad.row.subject.is_empty()
+    {
+        return Err(bad_row(table, row_key, &bad.cause));
+    }
+    checked
+}
+
+/// Checks a row like [`check`], but may leave its key out of the error.
+fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreError> {
     if !row_key.starts_with(&SHARD) {
         return Err(bad_key(table));
     }
@@ -42,22 +53,22 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
     let key_subject = subject(row_key);
     match table {
         Table::Meta => meta::check(key_subject, row),
-        Table::Keys => decode::<KeyRow>(table, row)
+        Table::Keys => decode_value::<KeyRow>(table, row)
             .and_then(|record| check_key_matches(table, row_key, &record.key())),
-        Table::Denied => decode::<KeyRow>(table, row)
+        Table::Denied => decode_value::<KeyRow>(table, row)
             .and_then(|record| check_key_matches(table, row_key, &record.denied_key())),
         Table::Minions => check_row::<MinionRow>(table, key_subject, ORDINAL, row),
         Table::Facts if super::minion_events::is_subject(key_subject) => {
-            decode::<super::minion_events::SenderRow>(table, row).map(drop)
+            decode_value::<super::minion_events::SenderRow>(table, row).map(drop)
         }
         Table::Facts if super::scheduled_runs::is_subject(key_subject) => {
-            decode::<super::scheduled_runs::ReporterRow>(table, row).map(drop)
+            decode_value::<super::scheduled_runs::ReporterRow>(table, row).map(drop)
         }
         Table::Facts if super::template_answers::is_subject(key_subject) => {
-            decode::<saltern_wire::template_answers::TemplateAnswers>(table, row).map(drop)
+            decode_value::<saltern_wire::template_answers::TemplateAnswers>(table, row).map(drop)
         }
         Table::Facts if super::gateway::is_subject(key_subject) => {
-            decode::<super::gateway::ClaimsRow>(table, row).map(drop)
+            decode_value::<super::gateway::ClaimsRow>(table, row).map(drop)
         }
         Table::Facts if super::health::is_subject(key_subject) => {
             super::health::check(key_subject, row)
@@ -65,23 +76,20 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Facts => check_row::<FactsRow>(table, key_subject, ORDINAL, row),
         Table::Jobs => {
             let jid = job::jid_of(table, row_key)?;
-            let record = decode::<JobRow>(table, row)?;
-            let job = record
-                .job
-                .decode_unverified()
-                .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
+            let record = decode_value::<JobRow>(table, row)?;
+            let job = job::decode_job(jid, &record.job)?;
             check_key_matches(table, row_key, &key(&[&job.jid.to_bytes()]))
         }
         Table::OpenJobs => {
-            job::jid_of(table, row_key).and_then(|_| job::parse_status(row).map(drop))
+            job::jid_of(table, row_key).and_then(|_| job::parse_status(row_key, row).map(drop))
         }
         Table::JobEnds => check_row::<JobEndRow>(table, key_subject, JID, row),
         Table::Progress => check_key_length(table, key_subject, JID + ORDINAL)
-            .and_then(|()| job::parse_progress(row).map(drop)),
+            .and_then(|()| job::parse_progress(row_key, row).map(drop)),
         Table::Returns => check_row::<ReturnRow>(table, key_subject, JID + ORDINAL, row),
         // A key without a part number belongs to the row that lists a return's received parts.
         Table::Parts if key_subject.len() == JID + ORDINAL => {
-            decode::<AssemblyRow>(table, row).map(drop)
+            decode_value::<AssemblyRow>(table, row).map(drop)
         }
         // A part holds raw bytes from the minion. Its digest is checked when the parts are joined.
         Table::Parts => check_key_length(table, key_subject, JID + ORDINAL + PART),
@@ -89,34 +97,34 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             check_row::<ReturnRow>(table, key_subject, JID + ORDINAL + DIGEST + PART, row)
         }
         Table::Mine => match key_subject.get(ORDINAL..).map(std::str::from_utf8) {
-            Some(Ok(_)) => decode::<MineRow>(table, row).map(drop),
+            Some(Ok(_)) => decode_value::<MineRow>(table, row).map(drop),
             Some(Err(_)) | None => Err(bad_key(table)),
         },
         Table::Pillar if super::freeze::is_subject(key_subject) => {
-            decode::<super::freeze::FreezeRow>(table, row).map(drop)
+            decode_value::<super::freeze::FreezeRow>(table, row).map(drop)
         }
         Table::Pillar if super::saved_command::is_subject(key_subject) => {
-            decode::<saltern_wire::saved_command::SavedCommand>(table, row).map(drop)
+            decode_value::<saltern_wire::saved_command::SavedCommand>(table, row).map(drop)
         }
         Table::Pillar if super::hold::is_subject(key_subject) => {
-            decode::<super::hold::HoldRow>(table, row).map(drop)
+            decode_value::<super::hold::HoldRow>(table, row).map(drop)
         }
         Table::Pillar => super::pillar::check(key_subject, row),
         // A master's row key is its 8-byte id.
         Table::Masters => check_row::<MasterRow>(table, key_subject, 8, row),
         Table::Tokens if enrolment::is_subject(key_subject) => {
-            decode::<EnrolmentRow>(table, row).map(drop)
+            decode_value::<EnrolmentRow>(table, row).map(drop)
         }
         Table::Tokens if access::is_subject(key_subject) => {
-            decode::<ApiTokenRow>(table, row).map(drop)
+            decode_value::<ApiTokenRow>(table, row).map(drop)
         }
         Table::Tokens if super::login::is_subject(key_subject) => {
-            decode::<super::login::StoredLogin>(table, row).map(drop)
+            decode_value::<super::login::StoredLogin>(table, row).map(drop)
         }
         Table::Tokens => check_row::<JoinTokenRow>(table, key_subject, DIGEST, row),
         // Audit entries share this table with the stored responses.
         Table::Requests if key_subject.len() == audit::SUBJECT_BYTES => {
-            decode::<AuditRecord>(table, row).map(drop)
+            decode_value::<AuditRecord>(table, row).map(drop)
         }
 
         // A stored response's row key is its 16-byte request id.
@@ -133,11 +141,10 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         },
         Table::Automations => super::automation::check(key_subject, row),
         Table::Environments => {
-            check_key_matches(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
+            check_key_matches(table, row_key, &decode_value::<EnvironmentRow>(table, row)?.key())
         }
-        Table::Events => {
-            super::event::log_index_of(row_key).and_then(|_| super::event::parse(row).map(drop))
-        }
+        Table::Events => super::event::log_index_of(row_key)
+            .and_then(|_| super::event::parse(row_key, row).map(drop)),
         Table::Webhooks => super::webhook::check(key_subject, row),
         Table::Log | Table::LogMeta => Err(StoreError::corrupt(
             "the cluster state",
@@ -164,7 +171,7 @@ fn check_row<T: Encoded>(
     row: &[u8],
 ) -> Result<(), StoreError> {
     check_key_length(table, key_subject, len)?;
-    decode::<T>(table, row).map(drop)
+    decode_value::<T>(table, row).map(drop)
 }
 
 fn check_key_length(table: Table, key_subject: &[u8], len: usize) -> Result<(), StoreError> {
@@ -173,12 +180,7 @@ fn check_key_length(table: Table, key_subject: &[u8], len: usize) -> Result<(), 
 
 fn check_empty_value(table: Table, row: &[u8]) -> Result<(), StoreError> {
     let bytes = row.len();
-    let not_empty = || {
-        StoreError::corrupt(
-            format!("a row of database table {}", table.name()),
-            format!("it should be empty, but its length is {bytes}"),
-        )
-    };
+    let not_empty = || bad_row(table, &[], format!("it should be empty, but has {bytes} bytes"));
     if row.is_empty() { Ok(()) } else { Err(not_empty()) }
 }
 

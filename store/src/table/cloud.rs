@@ -8,7 +8,7 @@
 //!   F  jid      a finished operation, which belongs to the history of automations
 //! ```
 
-use super::{decode, key};
+use super::{decode, decode_value, key};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
@@ -208,10 +208,10 @@ pub(crate) fn finished_row(operation: &Operation) -> (Key, Vec<u8>) {
 /// Fails if the row cannot be decoded.
 pub(super) fn is_row_of(key_subject: &[u8], row: &[u8]) -> Result<bool, StoreError> {
     let expected = match key_subject.first().copied() {
-        Some(MACHINE) => name_key(MACHINE, &decode::<MachineRow>(TABLE, row)?.machine.name),
-        Some(LISTINGS) => name_key(LISTINGS, &decode::<ListingsRow>(TABLE, row)?.minion),
-        Some(OPEN) => jid_key(OPEN, decode::<OpenOperation>(TABLE, row)?.operation.jid),
-        Some(FINISHED) => jid_key(FINISHED, decode::<FinishedRow>(TABLE, row)?.0.jid),
+        Some(MACHINE) => name_key(MACHINE, &decode_value::<MachineRow>(TABLE, row)?.machine.name),
+        Some(LISTINGS) => name_key(LISTINGS, &decode_value::<ListingsRow>(TABLE, row)?.minion),
+        Some(OPEN) => jid_key(OPEN, decode_value::<OpenOperation>(TABLE, row)?.operation.jid),
+        Some(FINISHED) => jid_key(FINISHED, decode_value::<FinishedRow>(TABLE, row)?.0.jid),
         Some(_) | None => return Ok(false),
     };
     Ok(super::subject(&expected) == key_subject)
@@ -224,8 +224,8 @@ fn load_all<K: Ord, R: Encoded>(
 ) -> Result<BTreeMap<K, R>, StoreError> {
     let range = KeyRange::prefix(key(&[&[tag]]));
     let mut rows = BTreeMap::new();
-    for (_, bytes) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
-        let row: R = decode(TABLE, &bytes)?;
+    for (row_key, bytes) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
+        let row: R = decode(TABLE, &row_key, &bytes)?;
         rows.insert(key_of(&row), row);
     }
     Ok(rows)

@@ -53,8 +53,10 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
     )?;
 
     let rows = rows.iter().filter(|(key, _)| is_subject(super::subject(key)));
-    rows.map(|(_, row)| super::decode(Table::Tokens, row).map(|EnrolmentRow(enrolment)| enrolment))
-        .collect()
+    rows.map(|(row_key, row)| {
+        super::decode(Table::Tokens, row_key, row).map(|EnrolmentRow(enrolment)| enrolment)
+    })
+    .collect()
 }
 
 fn key(id: TokenId) -> Key {

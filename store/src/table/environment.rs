@@ -70,10 +70,10 @@ pub(crate) fn put(overlay: &mut Overlay, all: &mut Environments, row: Environmen
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Environments, StoreError> {
     let mut all = Environments::new();
-    for (_, row) in
+    for (row_key, row) in
         read.scan(Table::Environments, &KeyRange::all(), Direction::Forward, usize::MAX)?
     {
-        let row: EnvironmentRow = super::decode(Table::Environments, &row)?;
+        let row: EnvironmentRow = super::decode(Table::Environments, &row_key, &row)?;
         all.insert((row.tree, row.name.clone()), row);
     }
     Ok(all)

@@ -153,21 +153,29 @@ pub(crate) fn get(
     read: &impl Read,
     log_index: u64,
 ) -> Result<Option<(Header, EventsRow)>, StoreError> {
-    read.get(Table::Events, &key(log_index))?.map(|value| parse(&value)).transpose()
+    read.get(Table::Events, &key(log_index))?
+        .map(|value| parse(&key(log_index), &value))
+        .transpose()
 }
 
 /// Deletes the rows up to and including that of the log entry `last`, and updates `bounds`.
 ///
-/// Fails if that row is missing or cannot be decoded.
+/// Fails if that row is missing or has no header.
 pub(crate) fn purge_upto(
     overlay: &mut Overlay,
     bounds: &mut EventBounds,
     last: u64,
 ) -> Result<(), StoreError> {
-    let (header, row) = get(overlay, last)?.ok_or_else(|| super::bad_key(Table::Events))?;
+    let row_key = key(last);
+    let value = overlay.get(Table::Events, &row_key)?;
+    let value = value.ok_or_else(|| super::bad_row(Table::Events, &row_key, "it is missing"))?;
+    let (header, _) = split_header(&row_key, &value)?;
     overlay.delete_range(Table::Events, span(bounds.purged.last.revision, last));
 
-    let position = saltern_wire::cast::saturating::<u32>(row.0.len().saturating_sub(1));
+    // A bad row expires like any other, although the number of its events is unknown.
+    let position = parse(&row_key, &value).map_or(u32::MAX, |(_, row)| {
+        saltern_wire::cast::saturating::<u32>(row.0.len().saturating_sub(1))
+    });
     bounds.purged =
         PurgedEvents { last: Cursor { revision: last, position }, bytes: header.written };
     meta::put_purged_events(overlay, &bounds.purged);
@@ -204,9 +212,10 @@ pub(crate) fn last_matching(
     Ok(found)
 }
 
-/// Returns the log index and the header of the first row of `span` in the order `direction`.
+/// Returns the log index and the header of the first row of `span` in the order `direction`. Skips
+/// bad rows that have no header.
 ///
-/// Fails if the row cannot be read or is malformed.
+/// Fails if the table cannot be read.
 pub(crate) fn first_header(
     read: &impl Read,
     span: &KeyRange,
@@ -214,10 +223,11 @@ pub(crate) fn first_header(
 ) -> Result<Option<(u64, Header)>, StoreError> {
     let mut first = None;
     read.visit(Table::Events, span, direction, &mut |key, value| {
-        first = Some(log_index_of(key).and_then(|index| Ok((index, split_header(value)?.0))));
-        ControlFlow::Break(())
+        let header = split_header(key, value).ok().map(|(header, _)| header);
+        first = log_index_of(key).ok().zip(header);
+        if first.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    first.transpose()
+    Ok(first)
 }
 
 /// Returns the range of row keys for the log entries `first` to `last` inclusive.
@@ -231,14 +241,14 @@ pub(crate) fn log_index_of(key: &[u8]) -> Result<u64, StoreError> {
     Ok(u64::from_be_bytes(bytes))
 }
 
-/// Decodes the value of a row. Fails if it is corrupt or a newer build wrote it.
-pub(crate) fn parse(value: &[u8]) -> Result<(Header, EventsRow), StoreError> {
-    let (header, body) = split_header(value)?;
-    Ok((header, super::decode(Table::Events, body)?))
+/// Decodes the value of the row `row_key`. Fails if it is malformed or a newer build wrote it.
+pub(crate) fn parse(row_key: &[u8], value: &[u8]) -> Result<(Header, EventsRow), StoreError> {
+    let (header, body) = split_header(row_key, value)?;
+    Ok((header, super::decode(Table::Events, row_key, body)?))
 }
 
-fn split_header(value: &[u8]) -> Result<(Header, &[u8]), StoreError> {
-    let too_short = || StoreError::corrupt("a row of database table events", "it is too short");
+fn split_header<'a>(row_key: &[u8], value: &'a [u8]) -> Result<(Header, &'a [u8]), StoreError> {
+    let too_short = || super::bad_row(Table::Events, row_key, "it is too short");
     let (time, rest) = value.split_first_chunk::<8>().ok_or_else(too_short)?;
     let (written, body) = rest.split_first_chunk::<8>().ok_or_else(too_short)?;
 

@@ -56,8 +56,8 @@ pub(crate) fn put(overlay: &mut Overlay, all: &mut Freezes, mut row: FreezeRow) 
 pub(crate) fn all(read: &impl Read) -> Result<Freezes, StoreError> {
     let range = KeyRange::prefix(super::key(&[&[KEY_TAG]]));
     let mut all = Freezes::new();
-    for (_, row) in read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)? {
-        let row: FreezeRow = super::decode(Table::Pillar, &row)?;
+    for (row_key, row) in read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)? {
+        let row: FreezeRow = super::decode(Table::Pillar, &row_key, &row)?;
         all.insert(row.freeze.id, row);
     }
     Ok(all)

@@ -131,9 +131,9 @@ pub(crate) fn is_subject(subject: &[u8]) -> bool {
 /// Fails if the key is malformed or the value cannot be decoded.
 pub(crate) fn check(subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     match subject.get(4) {
-        Some(&HEALTH) => super::decode::<HealthRow>(Table::Facts, row).map(drop),
-        Some(&RUN) => super::decode::<RunRow>(Table::Facts, row).map(drop),
-        Some(&GRAIN_CHANGES) => super::decode::<GrainChangesRow>(Table::Facts, row).map(drop),
+        Some(&HEALTH) => super::decode_value::<HealthRow>(Table::Facts, row).map(drop),
+        Some(&RUN) => super::decode_value::<RunRow>(Table::Facts, row).map(drop),
+        Some(&GRAIN_CHANGES) => super::decode_value::<GrainChangesRow>(Table::Facts, row).map(drop),
         Some(_) | None => Err(super::bad_key(Table::Facts)),
     }
 }
@@ -180,7 +180,9 @@ pub(crate) fn put_run(overlay: &mut Overlay, ordinal: Ordinal, row: &mut HealthR
 pub(crate) fn runs(read: &impl Read, ordinal: Ordinal) -> Result<Vec<StateRun>, StoreError> {
     let span = KeyRange::prefix(key(ordinal, &[RUN]));
     let rows = read.scan(Table::Facts, &span, Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(_, row)| Ok(super::decode::<RunRow>(Table::Facts, row)?.0)).collect()
+    rows.iter()
+        .map(|(row_key, row)| Ok(super::decode::<RunRow>(Table::Facts, row_key, row)?.0))
+        .collect()
 }
 
 /// Returns the stored changes to the grains of the minion `ordinal`, oldest first.

@@ -60,8 +60,8 @@ pub(crate) fn put(overlay: &mut Overlay, all: &mut Holds, mut row: HoldRow) {
 pub(crate) fn all(read: &impl Read) -> Result<Holds, StoreError> {
     let range = KeyRange::prefix(super::key(&[&[KEY_TAG]]));
     let mut all = Holds::new();
-    for (_, row) in read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)? {
-        let row: HoldRow = super::decode(Table::Pillar, &row)?;
+    for (row_key, row) in read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)? {
+        let row: HoldRow = super::decode(Table::Pillar, &row_key, &row)?;
         all.insert(row.hold.rollout, row);
     }
     Ok(all)

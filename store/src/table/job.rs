@@ -98,10 +98,14 @@ pub(crate) struct ProgressRow {
     pub(crate) since: LogicalTime,
 }
 
-/// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
+/// Decodes a stored job without verifying its signature. Fails with `BadRow` if it is malformed.
 pub(crate) fn decode_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
+    job.decode_unverified().map_err(|error| bad_job(jid, error))
+}
+
+/// Returns the error for the row of the job `jid`, which has the defect `cause`.
+pub(crate) fn bad_job(jid: JobId, cause: impl ToString) -> StoreError {
+    super::bad_row(Table::Jobs, &key(jid), cause)
 }
 
 /// Returns the row key of the job `jid`.
@@ -111,7 +115,7 @@ pub(crate) fn key(jid: JobId) -> Key {
 
 /// Returns the jid with which a row key of `table` begins.
 ///
-/// Fails with [`StoreError::Corrupt`] if the key is malformed.
+/// Fails with [`StoreError::BadRow`] if the key is malformed.
 pub(crate) fn jid_of(table: Table, key: &[u8]) -> Result<JobId, StoreError> {
     let (digits, _) =
         super::subject(key).split_first_chunk::<16>().ok_or_else(|| super::bad_key(table))?;
@@ -120,7 +124,7 @@ pub(crate) fn jid_of(table: Table, key: &[u8]) -> Result<JobId, StoreError> {
 
 /// Returns the minion ordinal that follows the jid in a row key of `table`.
 ///
-/// Fails with [`StoreError::Corrupt`] if the key is too short.
+/// Fails with [`StoreError::BadRow`] if the key is too short.
 pub(crate) fn ordinal_of(table: Table, key: &[u8]) -> Result<Ordinal, StoreError> {
     let number = super::subject(key).get(16..20).and_then(|bytes| bytes.try_into().ok());
     number.map(|bytes| Ordinal(u32::from_be_bytes(bytes))).ok_or_else(|| super::bad_key(table))
@@ -153,11 +157,11 @@ pub(crate) fn put_status(overlay: &mut Overlay, jid: JobId, status: JobStatus) {
 /// status.
 ///
 /// Fails if the row cannot be decoded.
-pub(crate) fn parse_status(row: &[u8]) -> Result<JobStatus, StoreError> {
+pub(crate) fn parse_status(row_key: &[u8], row: &[u8]) -> Result<JobStatus, StoreError> {
     if row.is_empty() {
         Ok(JobStatus::default())
     } else {
-        Ok(super::decode::<JobStatusRow>(Table::OpenJobs, row)?.stand)
+        Ok(super::decode::<JobStatusRow>(Table::OpenJobs, row_key, row)?.stand)
     }
 }
 
@@ -176,7 +180,7 @@ pub(crate) fn newest(
     };
     let rows = read.scan(Table::Jobs, &span, Direction::Backward, limit)?;
     rows.iter()
-        .map(|(key, row)| Ok((jid_of(Table::Jobs, key)?, super::decode(Table::Jobs, row)?)))
+        .map(|(key, row)| Ok((jid_of(Table::Jobs, key)?, super::decode(Table::Jobs, key, row)?)))
         .collect()
 }
 
@@ -185,7 +189,9 @@ pub(crate) fn newest(
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn open_jobs(read: &impl Read) -> Result<Vec<(JobId, JobStatus)>, StoreError> {
     let rows = read.scan(Table::OpenJobs, &KeyRange::all(), Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(key, row)| Ok((jid_of(Table::OpenJobs, key)?, parse_status(row)?))).collect()
+    rows.iter()
+        .map(|(key, row)| Ok((jid_of(Table::OpenJobs, key)?, parse_status(key, row)?)))
+        .collect()
 }
 
 /// Returns the summary of a finished job, or `None` if the job is still open or not stored.
@@ -223,16 +229,15 @@ pub(crate) fn slot_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
 
 /// Parses `subject`, the identifier stored with a timer, as a jid.
 ///
-/// Fails with [`StoreError::Corrupt`] if the subject is malformed.
+/// Fails with [`StoreError::BadRow`] if the subject is malformed.
 pub(crate) fn parse_jid(subject: &[u8]) -> Result<JobId, StoreError> {
     let digits = subject.try_into().map_err(|_| super::bad_key(Table::Timeline))?;
-    JobId::from_bytes(digits)
-        .map_err(|error| StoreError::corrupt("a job id in database table timeline", error))
+    JobId::from_bytes(digits).map_err(|_| super::bad_key(Table::Timeline))
 }
 
 /// Parses a timer's identifier, built by [`slot_subject`], into the jid and the minion's number.
 ///
-/// Fails with [`StoreError::Corrupt`] if the subject is malformed.
+/// Fails with [`StoreError::BadRow`] if the subject is malformed.
 pub(crate) fn parse_slot_subject(subject: &[u8]) -> Result<(JobId, Ordinal), StoreError> {
     let corrupt = || super::bad_key(Table::Timeline);
     let (digits, number) = subject.split_first_chunk::<16>().ok_or_else(corrupt)?;
@@ -256,9 +261,9 @@ pub(crate) fn progress(
     jid: JobId,
     ordinal: Ordinal,
 ) -> Result<Option<ProgressRow>, StoreError> {
-    let row =
-        read.get(Table::Progress, &super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]))?;
-    row.map(|row| parse_progress(&row)).transpose()
+    let row_key = super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]);
+    let row = read.get(Table::Progress, &row_key)?;
+    row.map(|row| parse_progress(&row_key, &row)).transpose()
 }
 
 /// Returns the stored progress of a job's minions, ordered by minion number. A targeted minion
@@ -273,20 +278,16 @@ pub(crate) fn progress_of(
     let rows =
         read.scan(Table::Progress, &KeyRange::prefix(key(jid)), Direction::Forward, usize::MAX)?;
     rows.iter()
-        .map(|(key, row)| Ok((ordinal_of(Table::Progress, key)?, parse_progress(row)?)))
+        .map(|(key, row)| Ok((ordinal_of(Table::Progress, key)?, parse_progress(key, row)?)))
         .collect()
 }
 
 /// Decodes a row written by [`put_progress`].
 ///
-/// Fails with [`StoreError::Corrupt`] if the row is malformed.
-pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
-    let corrupt = || {
-        StoreError::corrupt(
-            "a row of database table progress",
-            format!("it has the invalid content {row:?}"),
-        )
-    };
+/// Fails with [`StoreError::BadRow`] if the row is malformed.
+pub(crate) fn parse_progress(row_key: &[u8], row: &[u8]) -> Result<ProgressRow, StoreError> {
+    let corrupt =
+        || super::bad_row(Table::Progress, row_key, format!("it has the invalid content {row:?}"));
     let Some((&[1, code], since)) = row.split_first_chunk::<2>() else { return Err(corrupt()) };
     let since = u64::from_be_bytes(since.try_into().map_err(|_| corrupt())?);
     let progress = decode_progress(code).ok_or_else(corrupt)?;

@@ -100,7 +100,9 @@ pub(crate) fn denied_all(read: &impl Read) -> Result<Vec<KeyRecord>, StoreError>
 
 fn records(read: &impl Read, table: Table, span: &KeyRange) -> Result<Vec<KeyRecord>, StoreError> {
     let rows = read.scan(table, span, Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(_, row)| super::decode::<KeyRow>(table, row).map(|row| row.0)).collect()
+    rows.iter()
+        .map(|(row_key, row)| super::decode::<KeyRow>(table, row_key, row).map(|row| row.0))
+        .collect()
 }
 
 #[cfg(test)]

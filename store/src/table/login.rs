@@ -48,7 +48,7 @@ impl Logins {
         for (key, row) in read.scan(Table::Tokens, &range, Direction::Forward, usize::MAX)? {
             // The hash of a join token can begin with the same byte.
             if let Some(id) = id_in(super::subject(&key)) {
-                logins.remember(id, super::decode(Table::Tokens, &row)?);
+                logins.remember(id, super::decode(Table::Tokens, &key, &row)?);
             }
         }
         Ok(logins)

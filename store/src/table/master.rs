@@ -47,7 +47,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(MasterId, MasterRow)>, StoreE
     let rows = read.scan(Table::Masters, &KeyRange::all(), Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let number = super::subject(key).try_into().map_err(|_| super::bad_key(Table::Masters))?;
-        Ok((MasterId(u64::from_be_bytes(number)), super::decode(Table::Masters, row)?))
+        Ok((MasterId(u64::from_be_bytes(number)), super::decode(Table::Masters, key, row)?))
     };
     rows.iter().map(parse).collect()
 }
@@ -95,7 +95,7 @@ pub(crate) fn all_tokens(read: &impl Read) -> Result<Vec<(Vec<u8>, LogicalTime)>
     let rows = rows.filter(|(key, _)| !super::login::is_subject(super::subject(key)));
     let rows = rows.filter(|(key, _)| !super::enrolment::is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
-        let row: JoinTokenRow = super::decode(Table::Tokens, row)?;
+        let row: JoinTokenRow = super::decode(Table::Tokens, key, row)?;
         Ok((super::subject(key).to_vec(), row.expires))
     };
     rows.map(parse).collect()

@@ -55,7 +55,7 @@ pub(crate) const FAILED_STATES: &str = "failed_states";
 const SETTINGS: &str = "settings";
 const ACCESS_RULES: &str = "access_rules";
 const CA: &str = "ca";
-const MASTER_LIST: &str = "directory";
+pub(crate) const MASTER_LIST: &str = "directory";
 const SECRETS: &str = "secrets";
 const AUDIT: &str = "audit";
 const CA_CUSTODY: &str = "ca_custody";
@@ -127,39 +127,45 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         // These two are opaque here. The consensus layer encodes and decodes them.
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
-        CHAIN => {
-            Err(StoreError::corrupt("the cluster state's checksum", "it is not 32 bytes long"))
-        }
+        CHAIN => Err(bad_row(CHAIN, "it is not 32 bytes long")),
         CHECKS => chain::parse_hash_samples(row).map(drop),
         // The scrub can continue from any position.
         SCRUB => Ok(()),
         NEWEST_JOB => parse_jid(row).map(drop),
-        SETTINGS => super::decode::<SettingsRow>(Table::Meta, row).map(drop),
-        ACCESS_RULES => super::decode::<AccessRules>(Table::Meta, row).map(drop),
-        CA => super::decode::<CaRow>(Table::Meta, row).map(drop),
-        MASTER_LIST => super::decode::<MasterListRow>(Table::Meta, row).map(drop),
-        SECRETS => super::decode::<SecretsRow>(Table::Meta, row).map(drop),
-        AUDIT => super::decode::<AuditHead>(Table::Meta, row).map(drop),
-        CA_CUSTODY => super::decode::<Custody>(Table::Meta, row).map(drop),
-        PURGED_EVENTS => super::decode::<PurgedEvents>(Table::Meta, row).map(drop),
-        GATEWAY_KEY => super::decode::<crate::gateway::GatewayKey>(Table::Meta, row).map(drop),
-        PLAN => super::decode::<PlanRow>(Table::Meta, row).map(drop),
+        SETTINGS => super::decode_value::<SettingsRow>(Table::Meta, row).map(drop),
+        ACCESS_RULES => super::decode_value::<AccessRules>(Table::Meta, row).map(drop),
+        CA => super::decode_value::<CaRow>(Table::Meta, row).map(drop),
+        MASTER_LIST => super::decode_value::<MasterListRow>(Table::Meta, row).map(drop),
+        SECRETS => super::decode_value::<SecretsRow>(Table::Meta, row).map(drop),
+        AUDIT => super::decode_value::<AuditHead>(Table::Meta, row).map(drop),
+        CA_CUSTODY => super::decode_value::<Custody>(Table::Meta, row).map(drop),
+        PURGED_EVENTS => super::decode_value::<PurgedEvents>(Table::Meta, row).map(drop),
+        GATEWAY_KEY => {
+            super::decode_value::<crate::gateway::GatewayKey>(Table::Meta, row).map(drop)
+        }
+        PLAN => super::decode_value::<PlanRow>(Table::Meta, row).map(drop),
         _ => Err(super::bad_key(Table::Meta)),
     }
 }
 
 fn parse_number(name: &str, row: &[u8]) -> Result<u64, StoreError> {
-    let corrupt =
-        |_| StoreError::corrupt(format!("the stored counter {name}"), "it is not 8 bytes long");
-    row.try_into().map(u64::from_be_bytes).map_err(corrupt)
+    row.try_into().map(u64::from_be_bytes).map_err(|_| bad_row(name, "it is not 8 bytes long"))
 }
 
 fn parse_jid(row: &[u8]) -> Result<JobId, StoreError> {
-    let digits = row.try_into().map_err(|_| {
-        StoreError::corrupt("the stored id of the newest job", "it is not 16 bytes long")
-    })?;
-    JobId::from_bytes(digits)
-        .map_err(|error| StoreError::corrupt("the stored id of the newest job", error))
+    let digits = row.try_into().map_err(|_| bad_row(NEWEST_JOB, "it is not 16 bytes long"))?;
+    JobId::from_bytes(digits).map_err(|error| bad_row(NEWEST_JOB, error))
+}
+
+/// Returns the error for the row `name`, which has the defect `cause`.
+pub(crate) fn bad_row(name: &str, cause: impl ToString) -> StoreError {
+    super::bad_row(Table::Meta, &key(name), cause)
+}
+
+/// Returns whether the cluster can work without the row `name`, so that an admin may discard it.
+pub(crate) fn is_optional(name: &[u8]) -> bool {
+    let optional = [ACCESS_RULES, GATEWAY_KEY, PLAN, FAILED_JOBS, FAILED_RETURNS, FAILED_STATES];
+    optional.iter().any(|optional| optional.as_bytes() == name)
 }
 
 fn key(name: &str) -> Key {

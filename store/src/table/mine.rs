@@ -85,7 +85,7 @@ pub(crate) fn all_of_minion(
     let rows = read.scan(Table::Mine, &span, Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let name = super::subject(key).get(4..).ok_or_else(|| super::bad_key(Table::Mine))?;
-        Ok((String::from_utf8_lossy(name).into_owned(), super::decode(Table::Mine, row)?))
+        Ok((String::from_utf8_lossy(name).into_owned(), super::decode(Table::Mine, key, row)?))
     };
     rows.iter().map(parse).collect()
 }

@@ -32,7 +32,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(Ordinal, MinionId)>, StoreErr
     let rows = read.scan(Table::Minions, &KeyRange::all(), Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let number = super::subject(key).try_into().map_err(|_| super::bad_key(Table::Minions))?;
-        let row: MinionRow = super::decode(Table::Minions, row)?;
+        let row: MinionRow = super::decode(Table::Minions, key, row)?;
         Ok((Ordinal(u32::from_be_bytes(number)), row.minion))
     };
     rows.iter().map(parse).collect()

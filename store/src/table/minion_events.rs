@@ -57,7 +57,9 @@ fn key(ordinal: Ordinal) -> Key {
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, ordinal: Ordinal) -> Result<SenderRow, StoreError> {
-    Ok(super::get(read, Table::Facts, &key(ordinal))?.unwrap_or_default())
+    // Without the row, an event may be published twice. That is better than to lose all of them.
+    let row = super::absent_if_bad(super::get(read, Table::Facts, &key(ordinal)))?;
+    Ok(row.unwrap_or_default())
 }
 
 pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &SenderRow) {

@@ -50,14 +50,17 @@ pub(crate) mod saved_command;
 pub(crate) mod scheduled_runs;
 pub(crate) mod template_answers;
 pub(crate) mod timeline;
+pub(crate) mod usable;
 pub(crate) mod webhook;
 
 pub(crate) use check::check;
 
+use crate::bad_row::{BadRow, RowId};
 use crate::error::StoreError;
-use crate::kv::{Key, Table};
+use crate::kv::{Batch, Key, Op, Table};
 use crate::table::overlay::Read;
-use saltern_wire::codec::Encoded;
+use saltern_wire::JobId;
+use saltern_wire::codec::{CodecError, Encoded};
 
 /// The shard number that prefixes every row key. There is only one shard so far.
 const SHARD: [u8; 2] = 0u16.to_be_bytes();
@@ -85,24 +88,70 @@ pub(crate) fn get<T: Encoded>(
     table: Table,
     key: &[u8],
 ) -> Result<Option<T>, StoreError> {
-    read.get(table, key)?.map(|row| decode(table, &row)).transpose()
+    read.get(table, key)?.map(|row| decode(table, key, &row)).transpose()
 }
 
-/// Decodes the value of a row from `table`.
+/// Decodes `row`, the value of the row `key` in `table`.
 ///
-/// Fails if the value is corrupt or a newer build wrote it.
-pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreError> {
+/// Fails with `Newer` if a newer build wrote the value, and with `BadRow` if it is malformed.
+pub(crate) fn decode<T: Encoded>(table: Table, key: &[u8], row: &[u8]) -> Result<T, StoreError> {
     saltern_wire::decode(row).map_err(|error| {
-        StoreError::from_decode_error(format!("a row of database table {}", table.name()), &error)
+        if matches!(error, CodecError::Newer { .. }) && row.get(1) == Some(&T::KIND) {
+            let what = format!("a row of database table {}", table.name());
+            return StoreError::from_decode_error(what, &error);
+        }
+        bad_row(table, key, error)
     })
 }
 
-/// Returns the corruption error for a malformed row key in `table`.
+/// Decodes a value like [`decode`], for the callees of [`check`], which adds the key to the error.
+fn decode_value<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreError> {
+    decode(table, &[], row)
+}
+
+/// Returns the error for the row `key` of `table`, which has the defect `cause`.
+pub(crate) fn bad_row(table: Table, key: &[u8], cause: impl ToString) -> StoreError {
+    let mut cause = cause.to_string();
+
+    // Operators know a job by its id, which they cannot see in the key.
+    let jid = subject(key).first_chunk().and_then(|bytes| JobId::from_bytes(*bytes).ok());
+    if let Some(jid) = jid.filter(|_| job::TABLES_BY_JID.contains(&table)) {
+        cause = format!("{cause} (job {jid})");
+    }
+    StoreError::BadRow(Box::new(BadRow { row: row_id(table, key), cause }))
+}
+
+/// Returns the result of reading a row, but `None` if the row is bad. It is for the callers that can
+/// do without the row, and whose failure would harm others.
+pub(crate) fn absent_if_bad<T>(
+    read: Result<Option<T>, StoreError>,
+) -> Result<Option<T>, StoreError> {
+    if matches!(read, Err(StoreError::BadRow(_))) { Ok(None) } else { read }
+}
+
+/// Returns the error for a malformed row key in `table`.
 pub(crate) fn bad_key(table: Table) -> StoreError {
-    StoreError::corrupt(
-        format!("a key of database table {}", table.name()),
-        "it has an invalid format",
-    )
+    bad_row(table, &[], "its key has an invalid format")
+}
+
+/// Returns the name of the row `key` in `table`.
+pub(crate) fn row_id(table: Table, key: &[u8]) -> RowId {
+    RowId { table: table.name().into(), subject: subject(key).to_vec() }
+}
+
+/// Returns the table of the replicated state that is called `name`, if there is one.
+pub(crate) fn by_name(name: &str) -> Option<Table> {
+    Table::OF_STATE.into_iter().find(|table| table.name() == name)
+}
+
+/// Returns whether `batch` replaces or deletes `row`.
+pub(crate) fn is_changed_by(row: &RowId, batch: &Batch) -> bool {
+    let row_key = key(&[&row.subject]);
+    let mut ops = batch.ops.iter().filter(|op| op.table().name() == row.table);
+    ops.any(|op| match op {
+        Op::Put(_, changed, _) | Op::Delete(_, changed) => **changed == *row_key,
+        Op::DeleteRange(_, start, end) => **start <= *row_key && *row_key < **end,
+    })
 }
 
 /// Returns the row key of the log entry at `index`.

@@ -10,7 +10,7 @@
 //!   p  jid e number     the result of a state
 //! ```
 
-use super::{bad_key, decode, key};
+use super::{bad_key, decode, decode_value, key};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
@@ -97,12 +97,18 @@ impl<T: Detail> Encoded for DetailRow<T> {
 /// Checks that `row` is a valid value for `key_subject`, a row key without its shard prefix.
 pub(crate) fn check(key_subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     fn is_valid<T: Detail>(tag: u8, row: &[u8]) -> Result<bool, StoreError> {
-        if tag == T::TAG { decode::<DetailRow<T>>(TABLE, row).map(|_| true) } else { Ok(false) }
+        if tag == T::TAG {
+            decode_value::<DetailRow<T>>(TABLE, row).map(|_| true)
+        } else {
+            Ok(false)
+        }
     }
 
     let is_valid = match key_subject {
-        [RECORD, jid @ ..] => decode::<RecordRow>(TABLE, row)?.0.summary.jid.to_bytes() == jid,
-        [DETAIL] => decode::<TotalsRow>(TABLE, row).map(|_| true)?,
+        [RECORD, jid @ ..] => {
+            decode_value::<RecordRow>(TABLE, row)?.0.summary.jid.to_bytes() == jid
+        }
+        [DETAIL] => decode_value::<TotalsRow>(TABLE, row).map(|_| true)?,
         [DETAIL, jid @ .., tag, _, _, _, _] if jid.len() == JID_BYTES => {
             is_valid::<OrchestrationRequest>(*tag, row)?
                 || is_valid::<SealedPart>(*tag, row)?
@@ -135,7 +141,12 @@ pub(crate) fn records_before(
         None => KeyRange::prefix(first),
     };
     let rows = read.scan(TABLE, &range, Direction::Backward, limit)?;
-    rows.iter().map(|(_, row)| Ok(decode::<RecordRow>(TABLE, row)?.0)).collect()
+    rows.iter().map(|(row_key, row)| Ok(decode::<RecordRow>(TABLE, row_key, row)?.0)).collect()
+}
+
+/// Returns the error for the open orchestration `jid`, whose record is missing.
+pub(crate) fn missing_record(jid: JobId) -> StoreError {
+    super::bad_row(TABLE, &record_key(jid), format!("the record of orchestration {jid} is missing"))
 }
 
 pub(crate) fn put_record(overlay: &mut Overlay, record: &OrchestrationRecord) {
@@ -183,7 +194,7 @@ pub(crate) fn get<T: Detail>(
 /// Returns one of the lists of the orchestration `jid`.
 pub(crate) fn all<T: Detail>(read: &impl Read, jid: JobId) -> Result<Vec<T>, StoreError> {
     let rows = read.scan(TABLE, &list_range::<T>(jid), Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(_, row)| Ok(decode::<DetailRow<T>>(TABLE, row)?.0)).collect()
+    rows.iter().map(|(row_key, row)| Ok(decode::<DetailRow<T>>(TABLE, row_key, row)?.0)).collect()
 }
 
 /// Stores `item` as the item `number` of its list.

@@ -3,10 +3,12 @@
 //! The state machine applies several commands before it writes their changes as one batch. Reading
 //! through the overlay lets each command see the changes of the earlier ones.
 
+use crate::bad_row::BadRow;
 use crate::error::StoreError;
 use crate::kv::{Batch, Direction, Key, KeyRange, Kv, Row, RowVisitor, Table};
 use crate::table::chain::ChangeHasher;
 use crate::table::timeline::Horizons;
+use crate::table::usable::LeftOutRows;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -87,7 +89,26 @@ pub(crate) struct Overlay {
     rows: BTreeMap<Table, BTreeMap<Key, Option<Vec<u8>>>>,
     /// The key ranges that are deleted from `base`. Rows inserted there afterwards are in `rows`.
     deleted_ranges: Vec<(Table, KeyRange)>,
+    /// The bad rows that the in-memory index lacks, so that commands would take them for absent.
+    protected: Arc<LeftOutRows>,
+    /// The first row that should not have been written.
+    bad_write: Option<Box<BadRow>>,
 }
+
+/// The tables whose rows are also held in memory. A row that is written there must decode again,
+/// or else a master that has restarted would decide differently from the others.
+const TABLES_IN_MEMORY: [Table; 10] = [
+    Table::Meta,
+    Table::Keys,
+    Table::Minions,
+    Table::Jobs,
+    Table::OpenJobs,
+    Table::JobEnds,
+    Table::Tokens,
+    Table::Environments,
+    Table::Pillar,
+    Table::Automations,
+];
 
 impl Overlay {
     pub(crate) fn new(base: Arc<dyn Kv>, horizons: Horizons) -> Self {
@@ -97,16 +118,54 @@ impl Overlay {
             horizons,
             rows: BTreeMap::new(),
             deleted_ranges: Vec::new(),
+            protected: Arc::default(),
+            bad_write: None,
+        }
+    }
+
+    /// Makes [`Self::check_writes`] fail after one of `rows` is replaced or deleted.
+    pub(crate) fn protect_rows(&mut self, rows: Arc<LeftOutRows>) {
+        self.protected = rows;
+    }
+
+    /// Allows all rows to be replaced and deleted again.
+    pub(crate) fn unprotect_rows(&mut self) {
+        self.protected = Arc::default();
+    }
+
+    /// Fails with `BadRow` if a protected row was changed, or if a row that is also held in memory
+    /// was written but does not decode. The changes must then not be stored.
+    pub(crate) fn check_writes(&self) -> Result<(), StoreError> {
+        self.bad_write.clone().map_or(Ok(()), |bad| Err(StoreError::BadRow(bad)))
+    }
+
+    /// Notes a change of the row `key` for [`Self::check_writes`]. `value` is `None` for a
+    /// deletion.
+    fn inspect_write(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        if !self.protected.is_empty()
+            && let Some((row, cause)) = self.protected.get_key_value(&super::row_id(table, key))
+        {
+            let bad = BadRow { row: row.clone(), cause: cause.clone() };
+            self.bad_write.get_or_insert(Box::new(bad));
+        }
+
+        if let Some(value) = value.filter(|_| TABLES_IN_MEMORY.contains(&table))
+            && let Err(StoreError::BadRow(mut bad)) = super::check(table, key, value)
+        {
+            bad.cause = format!("a new value was not stored, because of this error: {}", bad.cause);
+            self.bad_write.get_or_insert(bad);
         }
     }
 
     pub(crate) fn put(&mut self, table: Table, key: Key, value: impl Into<Vec<u8>>) {
         let value = value.into();
+        self.inspect_write(table, &key, Some(&value));
         self.trace.put(table, &key, &value);
         self.rows.entry(table).or_default().insert(key, Some(value));
     }
 
     pub(crate) fn delete(&mut self, table: Table, key: Key) {
+        self.inspect_write(table, &key, None);
         self.trace.delete(table, &key);
         self.rows.entry(table).or_default().insert(key, None);
     }

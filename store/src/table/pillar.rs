@@ -39,9 +39,9 @@ impl Encoded for ChangedRow {
 /// Fails if the key is malformed or the value cannot be decoded.
 pub(crate) fn check(subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     match subject {
-        [LABELS, _, _, _, _] => super::decode::<LabelsRow>(Table::Pillar, row).map(drop),
-        [SECRET, _, ..] => super::decode::<SealedSecret>(Table::Pillar, row).map(drop),
-        [CHANGED] => super::decode::<ChangedRow>(Table::Pillar, row).map(drop),
+        [LABELS, _, _, _, _] => super::decode_value::<LabelsRow>(Table::Pillar, row).map(drop),
+        [SECRET, _, ..] => super::decode_value::<SealedSecret>(Table::Pillar, row).map(drop),
+        [CHANGED] => super::decode_value::<ChangedRow>(Table::Pillar, row).map(drop),
         _ => Err(super::bad_key(Table::Pillar)),
     }
 }
@@ -98,7 +98,7 @@ pub(crate) fn secrets(read: &impl Read) -> Result<Vec<SealedSecret>, StoreError>
         Direction::Forward,
         usize::MAX,
     )?;
-    rows.iter().map(|(_, row)| super::decode(Table::Pillar, row)).collect()
+    rows.iter().map(|(row_key, row)| super::decode(Table::Pillar, row_key, row)).collect()
 }
 
 /// Stores the pillar secret `name`, or deletes it if `secret` is `None`. Records `time` as the time

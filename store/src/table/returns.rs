@@ -102,7 +102,7 @@ pub(crate) fn page(
 
     let rows = read.scan(Table::Returns, &span, Direction::Forward, limit)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
-        Ok((super::job::ordinal_of(Table::Returns, key)?, super::decode(Table::Returns, row)?))
+        Ok((super::job::ordinal_of(Table::Returns, key)?, super::decode(Table::Returns, key, row)?))
     };
     rows.iter().map(parse).collect()
 }
@@ -118,12 +118,7 @@ pub(crate) fn record(
     minion: &MinionId,
     row: &ReturnRow,
 ) -> Result<Unexpanded<ReturnRecord>, StoreError> {
-    let corrupt = |cause: &dyn ToString| {
-        StoreError::corrupt(
-            format!("the stored return of minion {minion} for job {jid}"),
-            cause.to_string(),
-        )
-    };
+    let corrupt = |cause: &dyn ToString| bad_return(jid, ordinal, cause.to_string());
 
     let joined;
     let body = if row.body.is_empty() {
@@ -280,6 +275,12 @@ pub(crate) fn delete_piece(overlay: &mut Overlay, table: Table, subject: &[u8]) 
     overlay.delete(table, super::key(&[subject]));
 }
 
+/// Returns the error for the return of the minion `ordinal` to the job `jid`, which has the defect
+/// `cause`.
+pub(crate) fn bad_return(jid: JobId, ordinal: Ordinal, cause: impl ToString) -> StoreError {
+    super::bad_row(Table::Returns, &key(jid, ordinal), cause)
+}
+
 /// Returns up to `limit` stored return parts for the job `jid` from `table`, which holds either
 /// conflicting returns or returns for unknown jobs. Each item is the minion's number, the part's
 /// number and the row.
@@ -303,7 +304,7 @@ pub(crate) fn pieces(
         Ok((
             super::job::ordinal_of(table, key)?,
             u16::from_be_bytes(*part),
-            super::decode(table, row)?,
+            super::decode(table, key, row)?,
         ))
     };
     rows.iter().map(parse).collect()

@@ -55,8 +55,8 @@ pub(crate) fn delete(overlay: &mut Overlay, all: &mut Rollouts, id: JobId) {
 pub(crate) fn all(read: &impl Read) -> Result<Rollouts, StoreError> {
     let range = KeyRange::prefix(super::key(&[&[KEY_TAG]]));
     let mut all = Rollouts::new();
-    for (_, row) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
-        let RolloutRow(rollout) = super::decode(TABLE, &row)?;
+    for (row_key, row) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
+        let RolloutRow(rollout) = super::decode(TABLE, &row_key, &row)?;
         all.insert(rollout.spec.id, rollout);
     }
     Ok(all)
@@ -66,7 +66,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Rollouts, StoreError> {
 ///
 /// Fails if the row cannot be decoded.
 pub(super) fn is_row_of(id: &[u8], row: &[u8]) -> Result<bool, StoreError> {
-    let RolloutRow(rollout) = super::decode(TABLE, row)?;
+    let RolloutRow(rollout) = super::decode_value(TABLE, row)?;
     Ok(rollout.spec.id.to_bytes().as_slice() == id)
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn get(read: &impl Read, name: &str) -> Result<Option<SavedCommand>, 
 pub(crate) fn all(read: &impl Read) -> Result<Vec<SavedCommand>, StoreError> {
     let range = KeyRange::prefix(key(""));
     let rows = read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(_, row)| super::decode(Table::Pillar, row)).collect()
+    rows.iter().map(|(row_key, row)| super::decode(Table::Pillar, row_key, row)).collect()
 }
 
 pub(crate) fn put(overlay: &mut Overlay, command: &SavedCommand) {

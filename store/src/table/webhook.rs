@@ -28,7 +28,7 @@ pub(crate) fn check(subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     let after_name = subject.splitn(2, |byte| *byte == 0).nth(1);
     match (subject, after_name, row.len()) {
         ([WEBHOOK, _, ..], None, _) => {
-            super::decode::<StoredWebhook>(Table::Webhooks, row).map(drop)
+            super::decode_value::<StoredWebhook>(Table::Webhooks, row).map(drop)
         }
         ([DELIVERY, ..], Some([BY_ID, digest @ ..]), 8) if digest.len() == 16 => Ok(()),
         ([DELIVERY, ..], Some([BY_NUMBER, number @ ..]), 16) if number.len() == 8 => Ok(()),
@@ -49,7 +49,7 @@ pub(crate) fn get(read: &impl Read, name: &str) -> Result<Option<StoredWebhook>,
 pub(crate) fn all(read: &impl Read) -> Result<Vec<StoredWebhook>, StoreError> {
     let range = KeyRange::prefix(key(""));
     let rows = read.scan(Table::Webhooks, &range, Direction::Forward, usize::MAX)?;
-    rows.iter().map(|(_, row)| super::decode(Table::Webhooks, row)).collect()
+    rows.iter().map(|(row_key, row)| super::decode(Table::Webhooks, row_key, row)).collect()
 }
 
 pub(crate) fn put(overlay: &mut Overlay, row: &StoredWebhook) {

@@ -9,8 +9,8 @@
 //!   <dir>/state-8/         left over from an interrupted install; removed on opening
 //! ```
 //!
-//! **Invariants.** One call of [`Tables::apply`] writes all its changes and the new log position in
-//! one atomic batch, so a reader never sees a part of a call. The in-memory [`crate::index`] always
+//! **Invariants.** [`Tables::apply`] writes the changes of entries and the new log position in one
+//! atomic batch, and a reader never sees a part of a call. The in-memory [`crate::index`] always
 //! matches the stored rows. After a failed write, no more entries are applied. [`Tables::install`]
 //! replaces `CURRENT` atomically, so a crash leaves either the old or the new tables.
 //!
@@ -18,9 +18,13 @@
 //! flush, and the Raft log is applied again from there. This works because the Raft log is only
 //! purged up to a durable snapshot.
 
+mod apply;
 mod integrity;
 pub mod reclaim;
 
+pub use apply::entry_being_applied;
+
+use crate::bad_row::BadRow;
 use crate::command::{Applied, Command, Effect, Proposal, Reply};
 use crate::error::StoreError;
 use crate::health::StoreHealth;
@@ -29,7 +33,6 @@ use crate::job_catalog::JobCatalog;
 use crate::kv::{Batch, Direction, Engine, KeyRange, Kv, Table, WritePressure};
 use crate::machine::{self, Transaction};
 use crate::table;
-use crate::table::overlay::Overlay;
 use crate::tables::reclaim::PendingReclaim;
 use saltern_wire::codec::CodecError;
 use saltern_wire::feature_level::{LEVEL, NewerVersionError};
@@ -162,6 +165,7 @@ impl Tables {
         health: StoreHealth,
     ) -> Result<Arc<Self>, StoreError> {
         let live = health.inspect_result(Self::open_live(engine.as_ref(), dir))?;
+        live.record_left_out_rows(&health);
         let latest = LatestApplied::default();
         latest.set(&live.index);
 
@@ -207,8 +211,9 @@ impl Tables {
 
     /// Applies log entries, which must follow the last applied entry in order and without a gap.
     ///
-    /// Fails with `Order` on a gap, with `Broken` after an earlier failure, or if a row cannot be
-    /// read or written. The replica must then stop. No change of the failed call is stored.
+    /// Fails with `Order` on a gap, with `Broken` after an earlier failure, or if the disk
+    /// fails. The replica must then stop. An entry that needs a bad row is refused, or loses the
+    /// part that needs the row.
     pub fn apply(&self, items: &[CommittedEntry]) -> Result<Vec<AppliedEntry>, StoreError> {
         fault_point!("apply.before");
         let _advancing = self.advance_lock.write();
@@ -219,7 +224,8 @@ impl Tables {
 
         // The flag is cleared only on success, so that a panic also leaves the tables unusable.
         live.broken = true;
-        let results = live.apply(items).inspect_err(|error| self.report_to_health(error))?;
+        let results =
+            live.apply(items, &self.health).inspect_err(|error| self.report_to_health(error))?;
         fault_point!("apply.after");
         live.broken = false;
         self.latest.set(&live.index);
@@ -387,6 +393,8 @@ impl Tables {
         // them.
         let old = std::mem::replace(&mut *live, next);
         *self.kv.write() = Arc::clone(&live.kv);
+        self.health.forget_bad_rows(|_| true);
+        live.record_left_out_rows(&self.health);
         self.latest.set(&live.index);
         drop((live, advancing));
         let subdir = self.dir.join(dir_name(old.number));
@@ -488,32 +496,6 @@ impl LiveInstance {
         })
     }
 
-    /// Applies `items` to the in-memory index, and writes all changed rows in one atomic batch.
-    fn apply(&mut self, items: &[CommittedEntry]) -> Result<Vec<AppliedEntry>, StoreError> {
-        let Self { kv, index, job_catalog, pending_reclaim: freeing, .. } = self;
-        let horizons = index.horizons.clone();
-        let mut tx = Transaction::new(Overlay::new(kv.clone(), horizons), index);
-        let mut results = Vec::with_capacity(items.len());
-        for item in items {
-            results.push(apply_entry(&mut tx, item)?);
-        }
-
-        machine::finish(&mut tx);
-        if let Some(membership) = &tx.index.membership
-            && items.iter().any(|item| matches!(item.payload, Payload::Membership(_)))
-        {
-            table::meta::put_bytes(&mut tx.overlay, table::meta::MEMBERSHIP, membership);
-        }
-
-        freeing.get_mut().add(tx.freed);
-        tx.index.horizons = tx.overlay.horizons.clone();
-        let batch = tx.overlay.into_batch();
-        let job_changes = JobCatalog::changes_in(&batch);
-        kv.write(batch)?;
-        job_catalog.get_mut().apply(&job_changes)?;
-        Ok(results)
-    }
-
     fn position(&self) -> Position {
         Position::of(&self.index)
     }
@@ -590,14 +572,21 @@ pub(crate) fn read_position(kv: &Arc<dyn Kv>) -> Result<Position, StoreError> {
 }
 
 /// Reads and decodes every row in the files of `kv`, which must be opened read-only, and returns
-/// the number of rows. Fails at the first corrupt row.
-pub(crate) fn verify(kv: &dyn Kv) -> Result<u64, StoreError> {
+/// the number of rows. Calls `on_bad_row` for each row that does not decode.
+///
+/// Fails at the first row that is corrupt, or that a newer build wrote.
+pub(crate) fn verify(kv: &dyn Kv, mut on_bad_row: impl FnMut(BadRow)) -> Result<u64, StoreError> {
     let mut rows = 0;
     for table in Table::OF_STATE {
         let mut first_error = None;
         kv.verify(table, &mut |key, row| match table::check(table, key, row) {
             Ok(()) => {
                 rows += 1;
+                ControlFlow::Continue(())
+            }
+            Err(StoreError::BadRow(bad)) => {
+                rows += 1;
+                on_bad_row(*bad);
                 ControlFlow::Continue(())
             }
             Err(error) => {
@@ -653,6 +642,8 @@ fn apply_entry(
             (applied, tx.effects.split_off(0))
         }
     };
+
+    tx.overlay.check_writes()?;
 
     // Fold the entry's changes into the hash that replicas compare, and advance the position.
     tx.index.chain.advance(item.index, &mut tx.overlay.trace, item.is_tick());

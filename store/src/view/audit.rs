@@ -1,12 +1,13 @@
 //! Reads the audit log in pages.
 
-use crate::command::Command;
+use crate::command::{Command, JobCommand, MineCommand, MinionCommand};
 use crate::error::StoreError;
 use crate::kv::Direction;
 use crate::machine::audit::describe;
 use crate::table::audit;
 use crate::tables::Tables;
 use saltern_wire::audit::{AuditEntry, AuditHead};
+use saltern_wire::{MinionId, Ordinal};
 use std::ops::ControlFlow;
 
 /// The maximum number of audit entries that are scanned for one page, so that a filter that matches
@@ -25,6 +26,31 @@ pub struct AuditScanPage {
 }
 
 impl Tables {
+    /// Returns the sorted ids of the minions whose returns, events, grains or mine values `command`
+    /// carries.
+    pub fn reporting_minions(&self, command: &Command) -> Vec<MinionId> {
+        let mut ordinals: Vec<Ordinal> = Vec::new();
+        if let Command::Job(JobCommand::Record { returns } | JobCommand::Deliver { returns, .. }) =
+            command
+        {
+            ordinals.extend(returns.iter().map(|(ordinal, ..)| *ordinal));
+        }
+        if let Command::Mine(MineCommand::Report { minion, .. }) = command {
+            ordinals.push(*minion);
+        }
+        if let Command::Minion(report) = command {
+            match report {
+                MinionCommand::Facts { minion, .. } => return vec![minion.clone()],
+                MinionCommand::Events { calls } => {
+                    ordinals.extend(calls.iter().map(|call| call.minion));
+                }
+                MinionCommand::ScheduledRun { minion, .. }
+                | MinionCommand::TemplateAnswers { minion, .. } => ordinals.push(*minion),
+            }
+        }
+        self.sorted_names(&ordinals.iter().map(|ordinal| ordinal.0).collect())
+    }
+
     /// Returns the action (such as `key.accept`) and the target under which `command` appears in
     /// the audit log.
     pub fn describe(&self, command: &Command) -> (String, String) {

@@ -4,7 +4,8 @@
 //! events. A reader holds only a [`Cursor`], which means the same at every master.
 //!
 //! **Invariant.** A reader that continues at the cursor of each page gets every event once and in
-//! order, or is told that retention has deleted some.
+//! order, or is told that it has missed some, because retention has deleted them or they need a
+//! bad row.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Table};
@@ -32,8 +33,8 @@ const MINION_BYTES: usize = 32;
 /// One page of events, in the order of the log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EventPage {
-    /// The id of the newest deleted event, if retention has deleted events that the reader has not
-    /// seen. They precede `events`.
+    /// The id of the newest event that the reader has missed, because retention has deleted it or
+    /// it needs a bad row. The missed events precede `events`.
     pub gap: Option<Cursor>,
     /// The wanted events. The list can be empty although more events follow.
     pub events: Vec<Event>,
@@ -84,7 +85,19 @@ impl Tables {
             }
 
             let mut reader = Reader::new(live, wanted);
-            let stopped_at = reader.read(start, Direction::Forward, entries_max)?;
+            let stopped_at = match reader.read(start, Direction::Forward, entries_max) {
+                // Rules and returners must get past a bad row. It ends this page, or else it is the
+                // page's gap.
+                Err(StoreError::BadRow(bad)) => {
+                    self.health().record_bad_row(&bad);
+                    let Some(last) = reader.events.last() else {
+                        let next = reader.current;
+                        return Ok(EventPage { gap: Some(next), events: Vec::new(), next });
+                    };
+                    Some(last.cursor())
+                }
+                stopped_at => stopped_at?,
+            };
             Ok(EventPage { gap, events: reader.events, next: stopped_at.unwrap_or(end) })
         })
     }
@@ -165,6 +178,8 @@ struct Reader<'a> {
     live: &'a LiveInstance,
     wanted: &'a dyn Fn(&str) -> bool,
     events: Vec<Event>,
+    /// The event that is being read, or the end of the row that is being decoded.
+    current: Cursor,
     /// The estimated number of bytes that were loaded for the page.
     bytes: usize,
     /// The job that was loaded last, because the returns of one job usually follow each other. The
@@ -174,7 +189,14 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn new(live: &'a LiveInstance, wanted: &'a dyn Fn(&str) -> bool) -> Self {
-        Self { live, wanted, events: Vec::new(), bytes: 0, last_job: None }
+        Self {
+            live,
+            wanted,
+            events: Vec::new(),
+            current: Cursor::default(),
+            bytes: 0,
+            last_job: None,
+        }
     }
 
     /// Reads the events beyond the cursor `start` in the order `direction`. Returns the cursor at
@@ -189,7 +211,8 @@ impl<'a> Reader<'a> {
         let mut last = start;
         for (key, value) in rows {
             let revision = event::log_index_of(&key)?;
-            let (header, row) = event::parse(&value)?;
+            self.current = Cursor::after_entry(revision);
+            let (header, row) = event::parse(&key, &value)?;
 
             let id_at = |position| Cursor { revision, position: cast::saturating::<u32>(position) };
             let mut unread: Vec<(Cursor, &StoredEvent)> =
@@ -203,6 +226,7 @@ impl<'a> Reader<'a> {
             }
 
             for (id, stored) in unread {
+                self.current = id;
                 self.push(id, header.time, stored)?;
                 last = id;
                 if self.bytes >= PAGE_BYTES_MAX {
@@ -442,9 +466,8 @@ impl<'a> Reader<'a> {
             let row = job::get(&self.live.kv, jid)?;
             self.bytes += row.as_ref().map_or(0, |row| row.job.len());
 
-            let job = row.map(|row| row.job.decode_unverified()).transpose();
-            let corrupt = |error| StoreError::corrupt(format!("the stored job {jid}"), error);
-            self.last_job = Some((jid, job.map_err(corrupt)?));
+            let job = row.map(|row| job::decode_job(jid, &row.job)).transpose()?;
+            self.last_job = Some((jid, job));
         }
         Ok(self.last_job.as_ref().and_then(|(_, job)| job.as_ref()))
     }

@@ -1,5 +1,6 @@
 //! Reads the freezes, which stop state runs on minions.
 
+use super::bad_rows::precautionary_freeze;
 use crate::error::StoreError;
 use crate::table::freeze::FreezeRow;
 use crate::tables::Tables;
@@ -14,7 +15,7 @@ impl Tables {
     pub fn freezes_of(&self, ordinal: Ordinal) -> Vec<Freeze> {
         let live = self.live();
         let rows = live.index.freezes.values().filter(|row| row.minions.contains(ordinal.0));
-        rows.map(|row| row.freeze.clone()).collect()
+        rows.map(|row| row.freeze.clone()).chain(precautionary_freeze(&live.index)).collect()
     }
 
     /// Returns the freezes that cover any of the minions `among`, oldest first. Each lists only
@@ -29,12 +30,17 @@ impl Tables {
                 minions: live.index.sorted_names(&ordinals),
             })
         };
-        live.index.freezes.values().filter_map(view).collect()
+        let precaution = precautionary_freeze(&live.index)
+            .map(|freeze| FreezeRow { freeze, minions: live.index.accepted.clone() });
+        live.index.freezes.values().chain(&precaution).filter_map(view).collect()
     }
 
     /// Returns the ordinals of all frozen minions.
     pub fn frozen(&self) -> RoaringBitmap {
         let live = self.live();
+        if precautionary_freeze(&live.index).is_some() {
+            return live.index.accepted.clone();
+        }
         live.index.freezes.values().fold(RoaringBitmap::new(), |all, row| all | &row.minions)
     }
 

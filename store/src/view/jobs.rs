@@ -355,8 +355,7 @@ impl Tables {
             let catalog = live.job_catalog.read();
             let mut rows = Vec::new();
             for jid in catalog.search(before, limit, search, &mut wants_kind) {
-                let missing =
-                    || StoreError::corrupt(format!("the stored job {jid}"), "its row is missing");
+                let missing = || job::bad_job(jid, "it is missing");
                 rows.push((jid, job::get(&live.kv, jid)?.ok_or_else(missing)?));
             }
 
@@ -483,12 +482,7 @@ fn return_record(
     ordinal: Ordinal,
     row: &returns::ReturnRow,
 ) -> Result<Unexpanded<ReturnRecord>, StoreError> {
-    let unnamed = || {
-        StoreError::corrupt(
-            format!("the stored return of minion number {ordinal} for job {jid}"),
-            "no minion id is stored for that number",
-        )
-    };
+    let unnamed = || returns::bad_return(jid, ordinal, "the id of its minion is unknown");
 
     let minion = index.names.get(&ordinal).ok_or_else(unnamed)?;
     returns::record(kv, jid, ordinal, minion, row)
@@ -511,12 +505,7 @@ fn summary(
         Some(open) => (open.returned, open.failed.clone(), None),
         None => match job::get_end(kv, jid)? {
             Some(end) => (end.returned, end.failed, Some(end.done)),
-            None => {
-                return Err(StoreError::corrupt(
-                    format!("the stored job {jid}"),
-                    "it is recorded as neither open nor finished",
-                ));
-            }
+            None => return Err(job::bad_job(jid, "the job is neither open nor finished")),
         },
     };
 

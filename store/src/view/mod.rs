@@ -7,6 +7,7 @@
 mod access;
 mod audit;
 mod automations;
+mod bad_rows;
 mod batch;
 mod cluster;
 mod enrolment;

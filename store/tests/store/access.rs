@@ -41,7 +41,7 @@ fn operator(functions: &[&str], targets: &[&str]) -> Grant {
 
 /// Returns an actor that uses the test API token derived from `number`. The actor claims the admin
 /// role, which the store must ignore in favour of the token's own permissions.
-fn bearer(number: u8, name: &str) -> Actor {
+pub fn bearer(number: u8, name: &str) -> Actor {
     Actor { name: name.into(), role: Role::Admin, token: Some(token(number).id) }
 }
 

@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 /// Creates a replica with keys, grains, a mine value, a join token and two jobs. Returns it with
 /// the jid of the finished job and the jid of the open one, for which two minions have not
 /// returned.
-fn populated_replica(storage: &TestStorage) -> (TestReplica, JobId, JobId) {
+pub fn populated_replica(storage: &TestStorage) -> (TestReplica, JobId, JobId) {
     let mut replica = TestReplica::new(storage);
     replica.run(bootstrap()).unwrap();
     replica.enrol(&["web1", "web2", "web3"]);

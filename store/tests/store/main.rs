@@ -12,6 +12,7 @@
 mod access;
 mod archives;
 mod automations;
+mod bad_rows;
 mod batch;
 mod binaries;
 mod chains;

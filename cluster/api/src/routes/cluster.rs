@@ -11,7 +11,9 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_fileserver::Survey;
 use saltern_members::bootstrap::grant;
 use saltern_node::background::PROBE_TIMEOUT;
+use saltern_store::bad_row::BadRow;
 use saltern_wire::MasterId;
+use saltern_wire::access::Role;
 use saltern_wire::api::{
     ApiErrorCode, ClusterStatus, GatewayPorts, JoinGrant, JoinRequest, JoinTokenRequest,
     JoinTokenView, MemberStatus,
@@ -32,10 +34,20 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 /// and of each member.
 ///
 /// Fails with `NoQuorum` if this master has not received the master list yet.
-pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterStatus> {
+pub async fn status(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<ClusterStatus> {
+    status_for(api, operator.actor().role).await
+}
+
+/// Returns the status of the cluster, with the warnings that the role `reader` may see.
+pub(crate) async fn status_for(api: Arc<Api>, reader: Role) -> ApiResult<ClusterStatus> {
     // `configured` holds the cluster settings from each master's configuration file. The survey
     // says which file revisions each master has.
-    let Probes { unresponsive, configured, remote_write, gateways } = probe_members(&api).await;
+    let Probes { unresponsive, configured, remote_write, gateways, bad_rows } =
+        probe_members(&api).await;
     let responsive =
         api.consensus.reachable().into_iter().filter(|id| !unresponsive.contains(id)).collect();
     let file_survey = api.files.survey_of(&responsive).await;
@@ -71,6 +83,7 @@ member_status(api, &raft, &file_survey, newest_log_index, record, gateway)})
             let name = master_name(Some(&master_list), *master);
             warnings.extend(super::remote_write::warnings(&name, status));
         }
+        warnings.extend(super::bad_rows::warnings(&master_list, &bad_rows, reader));
 
         let counts = tables.counts();
         Ok(ClusterStatus {
@@ -105,6 +118,8 @@ pub(super) struct Probes {
     remote_write: BTreeMap<MasterId, RemoteWriteStatus>,
     /// The status of the ports for stock minions on each of these masters that has them.
     pub(super) gateways: BTreeMap<MasterId, GatewayPorts>,
+    /// The bad rows that each of these masters has found.
+    bad_rows: BTreeMap<MasterId, Vec<BadRow>>,
 }
 
 /// Probes the masters that answered their last periodic probe, to check that they are still up.
@@ -131,13 +146,15 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
     let own_status = api.remote_write.status(api.io.clock.monotonic());
     let mut probes = Probes {
         unresponsive: Vec::new(),
+        bad_rows: [(api.consensus.id(), api.consensus.tables().bad_rows())].into(),
         configured: [(api.consensus.id(), api.configured_settings.clone())].into(),
         remote_write: own_status.map(|status| (api.consensus.id(), status)).into_iter().collect(),
         gateways: api.gateway.iter().map(|gateway| (api.consensus.id(), gateway.ports())).collect(),
     };
 
     for (id, response) in futures::future::join_all(requests).await {
-        if let Ok(Response::Probe { configured, remote_write, gateway, .. }) = response {
+        if let Ok(Response::Probe { configured, remote_write, gateway, bad_rows, .. }) = response {
+            probes.bad_rows.insert(id, bad_rows);
             probes.configured.insert(id, configured);
             probes.remote_write.extend(remote_write.map(|status| (id, *status)));
             probes.gateways.extend(gateway.map(|ports| (id, *ports)));

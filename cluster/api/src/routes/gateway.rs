@@ -34,7 +34,11 @@ pub async fn status(
     Extension(operator): Extension<Operator>,
     fresh: Fresh,
 ) -> ApiResult<GatewayView> {
-    let members = cluster::status(State(Arc::clone(&api)), fresh).await?.0.value.members;
+    let members = cluster::status(State(Arc::clone(&api)), Extension(operator.clone()), fresh)
+        .await?
+        .0
+        .value
+        .members;
     api.read_unpinned(move |api, tables| {
         Ok(GatewayView {
             key: tables.gateway_key()?.as_ref().map(key_view),

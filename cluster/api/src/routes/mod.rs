@@ -26,6 +26,7 @@ mod access;
 mod adoption;
 pub mod audit;
 pub mod automation;
+mod bad_rows;
 mod binaries;
 mod certificates;
 pub mod changes;

@@ -372,6 +372,11 @@ pub(super) fn routes() -> Vec<Route> {
             "Activate a feature level after an upgrade of all masters",
         ),
         Route::post(
+            "/v1/cluster/discard-row",
+            super::bad_rows::discard,
+            "Delete a stored row that cannot be used",
+        ),
+        Route::post(
             "/v1/cluster/rotate-secrets",
             member::rotate,
             "Rotate the cluster encryption key",

@@ -338,6 +338,9 @@ pub enum Response {
         /// The cluster settings that the master's configuration file specifies.
         #[serde(default)]
         configured: saltern_wire::settings::ConfiguredSettings,
+        /// The bad rows that the master has found.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        bad_rows: Vec<saltern_store::bad_row::BadRow>,
         /// The status of remote write, if the master uses it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         remote_write: Option<Box<saltern_wire::statistics::remote_write::RemoteWriteStatus>>,

@@ -155,7 +155,7 @@ fn last_log_id(
 }
 
 /// Calls `visit` for every log entry from index `from` on, and stops at the first error.
-fn for_each_entry(
+pub(super) fn for_each_entry(
     log: &Log<LogRecord>,
     from: u64,
     mut visit: impl FnMut(&Entry) -> Result<(), ForceNewClusterError>,
@@ -250,7 +250,7 @@ pub fn continue_as_sole_voter(
 }
 
 /// Starts `write` with a completion callback, and blocks this thread until the write is durable.
-fn write_durably(write: impl FnOnce(WriteCallback)) -> std::io::Result<()> {
+pub(super) fn write_durably(write: impl FnOnce(WriteCallback)) -> std::io::Result<()> {
     let (sender, receiver) = mpsc::sync_channel(1);
     write(Box::new(move |result| {
         // The send cannot fail, because this function waits on the receiver below.

@@ -308,21 +308,15 @@ pub(super) fn proposal_of(entry: &Entry) -> Option<&EncodedProposal> {
     }
 }
 
-/// Decodes log entries into the items for one call of [`Tables::apply`]. Only the last item gets a
-/// log position, because the tables store no other.
+/// Decodes log entries into the items for one call of [`Tables::apply`].
 pub(super) fn decode_entries(
     tables: &Tables,
     entries: &[Entry],
 ) -> io::Result<Vec<CommittedEntry>> {
-    let mut items =
-        entries.iter().map(|entry| decode_entry(tables, entry)).collect::<io::Result<Vec<_>>>()?;
-    if let Some((item, entry)) = items.last_mut().zip(entries.last()) {
-        item.position = pack(&entry.log_id);
-    }
-    Ok(items)
+    entries.iter().map(|entry| decode_entry(tables, entry)).collect()
 }
 
-/// Decodes a log entry into an item for the tables, without its log position.
+/// Decodes a log entry into an item for the tables.
 ///
 /// Fails if the entry's command cannot be decoded. The log has already verified the bytes, so such
 /// a command comes from a newer build, and this master stops until it is upgraded.
@@ -341,7 +335,7 @@ fn decode_entry(tables: &Tables, entry: &Entry) -> io::Result<CommittedEntry> {
             })?)
         }
     };
-    Ok(CommittedEntry { index, position: Vec::new(), payload })
+    Ok(CommittedEntry { index, position: pack(&entry.log_id), payload })
 }
 
 /// Splits the `ready` entries into batches of at most [`APPLY_BYTES_MAX`] bytes. A larger entry

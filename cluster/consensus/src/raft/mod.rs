@@ -32,6 +32,7 @@ mod piggyback;
 mod restart;
 pub mod runtime;
 pub mod service;
+pub mod skip;
 mod snapshot_transfer;
 pub mod subscribers;
 mod timers;

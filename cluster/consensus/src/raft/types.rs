@@ -118,6 +118,11 @@ impl EncodedProposal {
         }
     }
 
+    /// Returns the encoded proposal.
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0.bytes
+    }
+
     /// Returns the length of the encoded proposal in bytes.
     pub fn len(&self) -> usize {
         self.0.bytes.len()

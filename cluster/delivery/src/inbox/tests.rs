@@ -108,6 +108,7 @@ impl InboxFixture {
                 | Command::Freeze(_)
                 | Command::Saved(_)
                 | Command::Gateway(_)
+                | Command::Repair(_)
                 | Command::Automation(_)
                 | Command::Audit(_) => None,
             });

@@ -24,6 +24,7 @@ pub mod apply;
 pub mod plan;
 mod replay;
 pub mod revisions;
+pub mod skip;
 
 pub use apply::{Recovered, apply};
 pub use plan::{RecoveryPlan, SurvivorReport, report};
@@ -31,6 +32,7 @@ pub use plan::{RecoveryPlan, SurvivorReport, report};
 use saltern_consensus::pki::PkiError;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::raft::force_new_cluster::ForceNewClusterError;
+use saltern_consensus::raft::skip::SkipError;
 use saltern_store::StoreError;
 use saltern_wire::ClusterId;
 use std::path::PathBuf;
@@ -107,6 +109,9 @@ pub enum RecoverError {
         /// The error from parsing the text.
         cause: String,
     },
+    /// A log entry cannot be skipped.
+    #[error(transparent)]
+    Skip(#[from] SkipError),
     /// A file cannot be read or written.
     #[error("cannot recover: {path}: {source}; fix the cause, then run the same command again")]
     File {
@@ -129,6 +134,8 @@ impl RecoverError {
             Self::ForceNewCluster(
                 ForceNewClusterError::Store(_) | ForceNewClusterError::Unreadable { .. },
             ) => 65,
+            Self::Skip(SkipError::Differs { .. } | SkipError::Applied { .. }) => 64,
+            Self::Skip(SkipError::Store(_) | SkipError::Write(_)) => 74,
             Self::Pki(_) => 70,
             Self::OtherKey { .. } => 77,
             Self::Store(StoreError::Locked { .. }) => 75,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The name of the scratch directory inside the data directory. If a crash leaves it behind, the
 /// next run removes it.
-const SCRATCH_DIR: &str = "recover-scratch";
+pub(super) const SCRATCH_DIR: &str = "recover-scratch";
 
 /// Copies the tables to a scratch directory, applies the rest of the log to the copy, and returns
 /// the result of calling `read` on it. Removes the copy afterwards.

@@ -1,6 +1,7 @@
 //! Tests of the replicated log and its storage: quorum, snapshots, damaged and full disks, and
 //! regions.
 
+mod bad_records;
 mod consistent_lists;
 mod corruption;
 mod current_data;

@@ -4,6 +4,7 @@
 //! ```text
 //!   POST /v1/cluster/members           MemberRequest     → Answer<MemberAnswer>
 //!   POST /v1/cluster/transfer-leader   TransferRequest   → Answer<TransferAnswer>
+//!   POST /v1/cluster/discard-row       DiscardRow        → Answer<DiscardRow>
 //!   POST /v1/cluster/activate-level    LevelRequest      → Answer<LevelChange>
 //!   POST /v1/cluster/rotate-secrets    {}                → Answer<SecretsView>
 //!   GET  /v1/cluster/secrets                             → Answer<SecretsView>
@@ -139,6 +140,14 @@ pub struct LevelRequest {
     /// Whether to only check that the level can be activated.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// A stored row that cannot be used, as the request to discard it and as the response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiscardRow {
+    /// The name of the row, as `saltern doctor` shows it.
+    pub row: String,
 }
 
 /// The result of activating a feature level.

@@ -49,6 +49,8 @@ pub enum AuditTarget {
     WrongShare { dealer: MasterId, witness: MasterId },
     #[error("among the masters {masters}")]
     CaHolders { masters: String },
+    #[error("{entry} ({sender})")]
+    SkippedEntry { entry: String, sender: String },
     #[error("round {round}")]
     CaRound { round: u64 },
     #[error("{name} ({id}), {grant}")]

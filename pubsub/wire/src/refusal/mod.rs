@@ -21,6 +21,7 @@ mod job;
 mod key;
 mod master;
 mod minion;
+mod repair;
 mod rollout;
 mod secret;
 mod webhook;
@@ -33,6 +34,7 @@ pub use job::JobRefusal;
 pub use key::{EnrolmentQuantity, KeyRefusal};
 pub use master::MasterRefusal;
 pub use minion::MinionRefusal;
+pub use repair::RepairRefusal;
 pub use rollout::RolloutRefusal;
 pub use secret::SecretRefusal;
 pub use webhook::WebhookRefusal;
@@ -85,6 +87,8 @@ pub enum CommandError {
     Master(MasterRefusal),
     /// A refusal that concerns grains, labels, mine values or freezes.
     Minion(MinionRefusal),
+    /// A refusal that concerns a bad row or a skipped log entry.
+    Repair(RepairRefusal),
     /// A refusal that concerns rollouts.
     Rollout(RolloutRefusal),
     /// A refusal that concerns secrets or the CA's key.
@@ -112,6 +116,8 @@ pub enum RefusalKind {
     Denied,
     /// The caller has used the request id for a different request.
     RequestIdReused,
+    /// The command needs a stored row that cannot be used.
+    BadRow,
 }
 
 impl CommandError {
@@ -135,6 +141,7 @@ impl CommandError {
             Self::Key(refusal) => refusal.kind(),
             Self::Master(refusal) => refusal.kind(),
             Self::Minion(refusal) => refusal.kind(),
+            Self::Repair(refusal) => refusal.kind(),
             Self::Rollout(refusal) => refusal.kind(),
             Self::Secret(refusal) => refusal.kind(),
             Self::Webhook(refusal) => refusal.kind(),
@@ -170,6 +177,7 @@ impl fmt::Display for CommandError {
             Self::Key(refusal) => refusal.fmt(out),
             Self::Master(refusal) => refusal.fmt(out),
             Self::Minion(refusal) => refusal.fmt(out),
+            Self::Repair(refusal) => refusal.fmt(out),
             Self::Rollout(refusal) => refusal.fmt(out),
             Self::Secret(refusal) => refusal.fmt(out),
             Self::Webhook(refusal) => refusal.fmt(out),
@@ -201,6 +209,7 @@ wrap! {
     Key(KeyRefusal),
     Master(MasterRefusal),
     Minion(MinionRefusal),
+    Repair(RepairRefusal),
     Rollout(RolloutRefusal),
     Secret(SecretRefusal),
     Webhook(WebhookRefusal),
@@ -214,6 +223,7 @@ impl From<CommandError> for ApiError {
             RefusalKind::NoTargets => ApiErrorCode::NoMatch,
             RefusalKind::Conflict | RefusalKind::RequestIdReused => ApiErrorCode::Conflict,
             RefusalKind::Limit => ApiErrorCode::Busy,
+            RefusalKind::BadRow => ApiErrorCode::Internal,
             RefusalKind::Token => ApiErrorCode::Denied,
             RefusalKind::Denied => ApiErrorCode::Forbidden,
         };

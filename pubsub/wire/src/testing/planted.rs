@@ -25,6 +25,8 @@ compile_error!(
 /// A deliberate bug that a test can enable, to prove that the checkers detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Planted {
+    /// The state machine panics when it applies an operator's event with the tag `poison`.
+    PoisonousEvent,
     /// The Raft log reports a group of entries as durable once it is written, but syncs it only
     /// with the next group.
     AcknowledgeBeforeFsync,
@@ -134,7 +136,8 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 35] = [
+    pub const ALL: [(Planted, &str); 36] = [
+        (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),

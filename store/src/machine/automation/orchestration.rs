@@ -138,7 +138,7 @@ pub(super) fn use_current_revisions(
 ) -> Result<(), StoreError> {
     let Some(mut open) = workflow::find(tx.index, jid).cloned() else { return Ok(()) };
     let request = table::get::<OrchestrationRequest>(&tx.overlay, jid, 0)?;
-    let mut request = request.ok_or_else(|| missing(jid))?;
+    let mut request = request.ok_or_else(|| table::missing_record(jid))?;
     request.revisions = Revisions { chosen: Some(tx.time), ..files::current_revisions(tx.index) };
     table::put(&mut tx.overlay, jid, 0, &request);
 
@@ -403,7 +403,7 @@ fn end(
     }
 
     let request = table::get::<OrchestrationRequest>(&tx.overlay, jid, 0)?;
-    let request = request.ok_or_else(|| missing(jid))?;
+    let request = request.ok_or_else(|| table::missing_record(jid))?;
     table::delete_list::<OrchestrationRequest>(&mut tx.overlay, jid, 1);
     table::delete_list::<SealedPart>(&mut tx.overlay, jid, std::mem::take(&mut record.parts));
     table::delete_list::<String>(&mut tx.overlay, jid, std::mem::take(&mut record.journal_len));
@@ -469,14 +469,7 @@ fn children(tx: &Transaction<'_>, parent: &Workflow) -> Vec<Workflow> {
 
 /// Returns the record of the open orchestration `jid`.
 fn load(tx: &Transaction<'_>, jid: JobId) -> Result<OrchestrationRecord, StoreError> {
-    table::record(&tx.overlay, jid)?.ok_or_else(|| missing(jid))
-}
-
-fn missing(jid: JobId) -> StoreError {
-    StoreError::corrupt(
-        format!("open orchestration {jid}"),
-        "its record is missing from the cluster state",
-    )
+    table::record(&tx.overlay, jid)?.ok_or_else(|| table::missing_record(jid))
 }
 
 fn malformed(jid: JobId) -> ApplyError {

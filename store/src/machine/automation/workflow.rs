@@ -404,7 +404,9 @@ pub(in crate::machine) fn retain_jobs(
     let mut expired = Vec::with_capacity(due.len());
     for jid in due {
         // The signature does not matter here, because the job comes from the replicated state.
-        let stored = job::get(&tx.overlay, jid)?.and_then(|row| row.job.decode_unverified().ok());
+        // A job whose row is bad is of no use to any workflow.
+        let row = table::absent_if_bad(job::get(&tx.overlay, jid))?;
+        let stored = row.and_then(|row| row.job.decode_unverified().ok());
         let owner = stored.and_then(|job| job.cause?.workflow());
         if plans.contains(&jid) || owner.is_some_and(|(_, owner)| find(tx.index, owner).is_some()) {
             timeline::put(&mut tx.overlay, TimerKind::Retention, tx.time, &jid.to_bytes());

@@ -297,6 +297,14 @@ fn register_raft(registry: &mut Registry, api: &Api) {
                 and no copy had a majority. It is 0 if that has not happened";
     register_gauge(registry, "state_divergence_index", help, api.consensus.hash_split_index());
 
+    let help = "The number of stored rows that this master has found it cannot use, up to 16";
+    register_gauge(
+        registry,
+        "state_bad_rows",
+        help,
+        api.consensus.tables().bad_rows().len() as u64,
+    );
+
     // The membership.
     let voters = status.members.iter().filter(|member| member.voter).count();
     register_gauge(

@@ -2,6 +2,7 @@
 //! implements a group of related subcommands.
 
 mod activate_level;
+mod discard_row;
 mod forecast;
 pub(super) mod member;
 mod secret;
@@ -120,6 +121,21 @@ pub enum ClusterCommand {
         #[arg(short = 'y', long)]
         yes: bool,
     },
+    /// Delete a stored row that cannot be used, as `saltern doctor` reports it
+    ///
+    /// Such a row is the result of a bug. Its content is lost, so save a backup first. If the row
+    /// describes a job, the whole job is deleted. See runbook/bad-record.md in the documentation.
+    #[command(
+        name = "discard-row",
+        after_help = "Example:\n  saltern cluster discard-row keys/web-1"
+    )]
+    DiscardRow {
+        /// The name of the row
+        row: String,
+        /// Do not ask for confirmation
+        #[arg(short = 'y', long)]
+        yes: bool,
+    },
     /// Replace the cluster encryption key on every master, without downtime
     ///
     /// Unused join tokens become invalid, and users of the web UI have to sign in again.
@@ -164,6 +180,7 @@ pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, C
         ClusterCommand::ActivateLevel { level, yes } => {
             activate_level::run(level, yes, session).await
         }
+        ClusterCommand::DiscardRow { row, yes } => discard_row::run(row, yes, session).await,
         ClusterCommand::RotateSecrets { show, yes } => secret::run(show, yes, session).await,
     }
 }

@@ -1,0 +1,37 @@
+//! `saltern cluster discard-row ROW`: deletes a stored row that cannot be used.
+
+use super::{CliError, Session};
+use crate::output::table::Table;
+use crate::output::{Printable, document};
+use saltern_wire::Value;
+use saltern_wire::api::member::DiscardRow;
+
+/// Discards `row`, and returns the exit code 0. Unless `yes` is set, first asks the operator.
+pub(super) async fn run(row: String, yes: bool, session: &mut Session) -> Result<u8, CliError> {
+    if !yes {
+        session.confirm(&format!(
+            "This deletes row {row} on every master. Only a backup can bring its content back."
+        ))?;
+    }
+
+    let response = session.client.post("/v1/cluster/discard-row", &DiscardRow { row }).await?;
+    let discarded: DiscardRow = session.unwrap_response(response)?;
+    session.screen.show(&discarded)?;
+    Ok(0)
+}
+
+impl Printable for DiscardRow {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        format!("row {} is discarded\n", self.row)
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["DISCARDED"]);
+        table.row([self.row.clone()]);
+        table
+    }
+}

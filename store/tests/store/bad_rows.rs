@@ -1,0 +1,346 @@
+//! Tests of bad rows, which have the right checksum but do not decode, and of skipped log entries.
+
+use crate::access::{bearer, create_token};
+use crate::archives::{force_new_cluster, populated_replica};
+use crate::world::{
+    TestReplica, TestStorage, accept_job, bootstrap, cluster, deliver, digest, minion_id, outcome,
+    record_return, reject_key, report_grains, report_mine, return_parts, set_setting, submit_key,
+};
+use saltern_store::archive::{Export, Import};
+use saltern_store::bad_row::RowId;
+use saltern_store::command::{
+    Command, CommandError, EventCommand, FreezeAction, FreezeCommand, JobCommand, Proposal, Reply,
+};
+use saltern_store::kv::{Batch, Direction, KeyRange, Table};
+use saltern_store::repair::{EntryId, RepairCommand, replacement};
+use saltern_store::{Payload, Snapshots, StoreError, StoreHealth, Tables};
+use saltern_wire::access::{Grant, Role};
+use saltern_wire::event::Cursor;
+use saltern_wire::job::ReturnVerdict;
+use saltern_wire::refusal::RepairRefusal;
+use saltern_wire::{JobId, MasterId, Ordinal, RequestId};
+use serde_json::json;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// A value that decodes as no row. It is long enough for the header of a row of events.
+const GARBAGE: &[u8] = &[0xc1; 40];
+
+/// Returns the keys of the rows in `table`. The tables must be closed.
+fn keys(storage: &TestStorage, table: Table) -> Vec<Vec<u8>> {
+    let kv = storage.engine.open_state(&storage.dir("state/state-1")).unwrap();
+    let rows = kv.scan(table, &KeyRange::all(), Direction::Forward, usize::MAX).unwrap();
+    rows.into_iter().map(|(key, _)| key).collect()
+}
+
+/// Closes `replica`, replaces the value of the row that `choose` picks from the keys of `table`, and
+/// opens the replica again. Returns it with the name of the row.
+fn spoil(
+    replica: TestReplica,
+    storage: &TestStorage,
+    table: Table,
+    choose: impl FnOnce(Vec<Vec<u8>>) -> Vec<u8>,
+) -> Result<(TestReplica, RowId), StoreError> {
+    let TestReplica { tables, next_index, now } = replica;
+    tables.flush().unwrap();
+    drop(tables);
+
+    let key = choose(keys(storage, table));
+    let kv = storage.engine.open_state(&storage.dir("state/state-1")).unwrap();
+    let mut value = GARBAGE.to_vec();
+    if table == Table::Events {
+        value[..16].copy_from_slice(&kv.get(table, &key).unwrap().unwrap()[..16]);
+    }
+    let mut batch = Batch::default();
+    batch.put(table, key.clone(), value);
+    kv.write(batch).unwrap();
+    kv.flush().unwrap();
+    drop(kv);
+
+    let tables = Tables::open(storage.engine.clone(), &storage.dir("state"), StoreHealth::new())?;
+    let row = RowId { table: table.name().into(), subject: key[2..].to_vec() };
+    Ok((TestReplica { tables, next_index, now }, row))
+}
+
+fn last(mut keys: Vec<Vec<u8>>) -> Vec<u8> {
+    keys.pop().unwrap()
+}
+
+fn enrolled_replica(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["web1", "web2"]);
+    replica
+}
+
+fn known_rows(replica: &TestReplica) -> Vec<RowId> {
+    replica.tables.bad_rows().into_iter().map(|bad| bad.row).collect()
+}
+
+fn discard(replica: &mut TestReplica, row: &RowId) -> Result<Reply, CommandError> {
+    let command = replica.tables.discard_command(row).unwrap().expect("the row is bad");
+    replica.run(Command::Repair(command))
+}
+
+fn send_event(tag: &str) -> Command {
+    Command::Event(EventCommand::Send { tag: tag.into(), data: json!({}) })
+}
+
+/// Returns commands that touch most rows of a [`populated_replica`], whose open job is `open`.
+fn workload(open: JobId) -> Vec<Command> {
+    vec![
+        accept_job(open, 2),
+        record_return(1, return_parts(open, &outcome("one", true))),
+        record_return(3, return_parts(open, &outcome("again", true))),
+        report_grains("web1", 7, "alpine"),
+        report_mine(1, "network.ip_addrs", Some(json!(["10.0.0.3"])), (7, 4)),
+        submit_key("web4"),
+        reject_key("web3"),
+        Command::Tick,
+        set_setting("job_ttl_ms", json!(70_000)),
+    ]
+}
+
+/// Spoils each row of a populated replica in turn, on two replicas that group their entries
+/// differently.
+#[test]
+fn no_single_bad_row_stops_or_splits_the_replicas() {
+    let sample = TestStorage::memory();
+    populated_replica(&sample).0.tables.flush().unwrap();
+
+    let mut essential = Vec::new();
+    for table in Table::OF_STATE {
+        for key in keys(&sample, table) {
+            let storages = [TestStorage::memory(), TestStorage::memory()];
+            let spoilt = storages.each_ref().map(|storage| {
+                let (replica, _, open) = populated_replica(storage);
+                spoil(replica, storage, table, |_| key.clone()).map(|spoilt| (spoilt, open))
+            });
+            let [Ok(((mut single, row), open)), Ok(((mut grouped, _), _))] = spoilt else {
+                assert!(matches!(spoilt[0], Err(StoreError::BadRow(_))), "{table:?} {key:?}");
+                essential.push((table, key));
+                continue;
+            };
+
+            // The later ticks expire the open job and the tokens.
+            for (commands, seconds) in [(workload(open), 0), (vec![Command::Tick; 3], 3600)] {
+                single.advance_seconds(seconds);
+                grouped.advance_seconds(seconds);
+                let items: Vec<_> =
+                    commands.iter().map(|command| grouped.command_entry(command.clone())).collect();
+                let results = grouped.tables.apply(&items).unwrap();
+                for (command, result) in commands.into_iter().zip(results) {
+                    let is_tick = command == Command::Tick;
+                    assert_eq!(single.run(command), result.applied, "{row}");
+                    assert!(result.applied.is_ok() || !is_tick, "{row} stops the ticks");
+                }
+            }
+
+            assert_eq!(digest(&single.tables), digest(&grouped.tables), "{row}");
+            assert_eq!(single.tables.chain_head(), grouped.tables.chain_head(), "{row}");
+            single.run(submit_key("web5")).unwrap();
+            let restored = single.run(force_new_cluster(2, 8, &[cluster()], &[(9, "m9")]));
+            assert_eq!(restored, Ok(Reply::Done), "{row} prevents a restore");
+        }
+    }
+
+    // Only single values, such as the settings, keep a master from starting.
+    let is_single_value =
+        |(table, key): &(Table, Vec<u8>)| *table == Table::Meta || key.len() == "00h".len();
+    assert!(essential.iter().all(is_single_value), "{essential:?}");
+}
+
+#[test]
+fn a_bad_row_fails_only_the_reads_that_need_it() {
+    for storage in TestStorage::both() {
+        let mut replica = enrolled_replica(&storage);
+        let good = replica.open_job(1, &[1]);
+        let bad = replica.open_job(2, &[1]);
+        replica.run(deliver(bad, 1, 1)).unwrap();
+        let (mut replica, row) = spoil(replica, &storage, Table::Jobs, last).unwrap();
+
+        let error = replica.tables.signed_job(&bad).unwrap_err();
+        assert!(matches!(&error, StoreError::BadRow(bad) if bad.row == row), "{error}");
+        assert!(error.to_string().contains(&bad.to_string()), "{error}");
+        assert_eq!(known_rows(&replica), [row.clone()]);
+        assert!(replica.tables.signed_job(&good).unwrap().is_some());
+
+        discard(&mut replica, &row).unwrap();
+        assert_eq!(known_rows(&replica), []);
+        assert_eq!(replica.tables.jobs(None, 9, false).unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn a_return_for_a_bad_job_is_kept_and_spares_the_other_returns_of_its_entry() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let good = replica.open_job(1, &[1]);
+    let bad = replica.open_job(2, &[2]);
+    let (mut replica, _) = spoil(replica, &storage, Table::Jobs, last).unwrap();
+
+    let mut returns = Vec::new();
+    for (ordinal, jid) in [(2, bad), (1, good)] {
+        let command = record_return(ordinal, return_parts(jid, &outcome("true", true)));
+        let Command::Job(JobCommand::Record { returns: one }) = command else { unreachable!() };
+        returns.extend(one);
+    }
+    let reply = replica.run(Command::Job(JobCommand::Record { returns }));
+
+    assert_eq!(reply, Ok(Reply::Recorded(vec![ReturnVerdict::Orphan, ReturnVerdict::Committed])));
+}
+
+#[test]
+fn a_bad_token_grants_nothing() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    replica.run(create_token(1, "ci", Grant::from_role(Role::Admin), 60_000)).unwrap();
+    replica.run_as(bearer(1, "ci"), send_event("before")).unwrap();
+
+    let (mut replica, row) = spoil(replica, &storage, Table::Tokens, last).unwrap();
+
+    assert!(replica.run_as(bearer(1, "ci"), send_event("after")).is_err());
+    assert_eq!(known_rows(&replica), [row]);
+}
+
+#[test]
+fn a_bad_key_is_not_replaced_until_it_is_discarded() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    replica.run(reject_key("web2")).unwrap();
+    replica.run(set_setting("auto_accept", json!(true))).unwrap();
+    let (mut replica, row) = spoil(replica, &storage, Table::Keys, last).unwrap();
+    assert_eq!(row.to_string(), "keys/web2");
+
+    let refused = replica.run(submit_key("web2"));
+    assert_eq!(refused, Err(RepairRefusal::BadRow { table: "keys".into() }.into()));
+    assert_eq!(replica.tables.ordinal_of(&minion_id("web2")), None);
+
+    discard(&mut replica, &row).unwrap();
+    replica.run(submit_key("web2")).unwrap();
+    assert!(replica.tables.ordinal_of(&minion_id("web2")).is_some());
+}
+
+#[test]
+fn a_bad_freeze_freezes_every_minion() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let action = FreezeAction::Freeze { reason: "disk swap".into(), duration_ms: None };
+    let freeze = FreezeCommand { minions: [1].into(), target: "web1".into(), action };
+    replica.run(Command::Freeze(freeze)).unwrap();
+
+    let (mut replica, row) = spoil(replica, &storage, Table::Pillar, last).unwrap();
+
+    assert_eq!(replica.tables.frozen().len(), 2);
+    assert!(replica.tables.freezes_of(Ordinal(2))[0].reason.contains(&row.to_string()));
+    discard(&mut replica, &row).unwrap();
+    assert!(replica.tables.frozen().is_empty());
+}
+
+#[test]
+fn a_reader_of_events_is_told_of_a_bad_row_and_gets_past_it() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let mut cursor = Cursor::after_entry(replica.tables.applied_index());
+    for tag in ["first", "second", "third"] {
+        replica.run(send_event(tag)).unwrap();
+    }
+    let second = |keys: Vec<Vec<u8>>| keys[keys.len() - 2].clone();
+    let (replica, row) = spoil(replica, &storage, Table::Events, second).unwrap();
+
+    let mut read = Vec::new();
+    for _ in 0..4 {
+        let page = replica.tables.events_after(cursor, 100, &|_| true).unwrap();
+        read.extend(page.gap.map(|_| "a gap".to_owned()));
+        read.extend(page.events.into_iter().map(|event| event.tag));
+        cursor = page.next;
+    }
+
+    assert_eq!(read, ["first", "a gap", "third"]);
+    assert_eq!(known_rows(&replica), [row]);
+}
+
+#[test]
+fn snapshots_and_backups_carry_a_bad_row() {
+    let storage = TestStorage::memory();
+    let (replica, ..) = populated_replica(&storage);
+    let (replica, row) = spoil(replica, &storage, Table::Mine, last).unwrap();
+    let engine = || storage.engine.clone();
+
+    let health = StoreHealth::new();
+    let snapshots = Snapshots::open(engine(), &storage.dir("snapshots"), health.clone()).unwrap();
+    snapshots.create(&replica.tables).unwrap();
+    assert!(!health.has_fatal_error());
+
+    let export = Export::begin(engine(), &replica.tables, &storage.dir("export")).unwrap();
+    let mut import = Import::begin(engine(), &storage.dir("restored")).unwrap();
+    let mut add_row = |table, key: &[u8], value: &[u8]| {
+        import.add_row(table, key, value).unwrap();
+        ControlFlow::Continue(())
+    };
+    export.visit_rows(&mut add_row).unwrap();
+    assert_eq!(digest(&import.finish().unwrap()), digest(&replica.tables));
+    assert_eq!(known_rows(&replica), [row]);
+}
+
+#[test]
+fn a_replica_that_alone_has_a_bad_row_gets_another_hash() {
+    let [mut intact, spoilt] = [(); 2].map(|()| {
+        let storage = TestStorage::memory();
+        let mut replica = enrolled_replica(&storage);
+        replica.run(report_grains("web1", 7, "debian")).unwrap();
+        (replica, storage)
+    });
+    let (mut spoilt, _) = spoil(spoilt.0, &spoilt.1, Table::Keys, last).unwrap();
+
+    for replica in [&mut intact.0, &mut spoilt] {
+        replica.run(Command::Tick).unwrap();
+    }
+
+    assert_ne!(intact.0.tables.chain_head(), spoilt.tables.chain_head());
+}
+
+#[test]
+fn only_a_bad_row_that_is_unchanged_and_dispensable_is_discarded() {
+    let mut replica = enrolled_replica(&TestStorage::memory());
+    let good: RowId = "keys/web1".parse().unwrap();
+    assert_eq!(replica.tables.discard_command(&good).unwrap(), None);
+
+    let changed = RepairCommand::DiscardRow { row: good.clone(), digest: Some([0; 32]) };
+    assert_eq!(
+        replica.run(Command::Repair(changed)),
+        Err(RepairRefusal::RowChanged { row: good.to_string() }.into())
+    );
+
+    let row: RowId = "meta/settings".parse().unwrap();
+    let essential = RepairCommand::DiscardRow { row: row.clone(), digest: None };
+    assert_eq!(
+        replica.run(Command::Repair(essential)),
+        Err(RepairRefusal::EssentialRow { row: row.to_string() }.into())
+    );
+}
+
+#[test]
+fn a_skipped_entry_is_audited_and_its_retry_is_refused() {
+    let mut replica = enrolled_replica(&TestStorage::memory());
+    let poisonous = Proposal {
+        request: Some(RequestId::from_bytes([1; 16])),
+        by: MasterId(1),
+        stamp: replica.now,
+        command: send_event("poison"),
+        actor: Some(bearer(1, "ci")),
+    };
+    let bytes = saltern_wire::encode(&poisonous);
+    let entry = EntryId::of(replica.next_index, &bytes);
+
+    for proposal in [replacement(entry.index, &bytes), poisonous] {
+        let item = replica.entry(Payload::Proposal(Arc::new(proposal)));
+        let applied = replica.tables.apply(&[item]).unwrap().remove(0).applied;
+        assert_eq!(applied, Err(RepairRefusal::Skipped { index: entry.index }.into()));
+    }
+
+    let audited =
+        replica.tables.audit(Some(0), None, 99, &|_| true).unwrap().entries.pop().unwrap();
+    assert_eq!(audited.action, "log.skip");
+    assert_eq!(audited.target.to_string(), format!("{entry} (ci)"));
+}
