@@ -5,6 +5,7 @@
 //! named fields. Variants are identified by name, so their serialized names must never change.
 //! Fields may only be added, and need a default.
 
+use crate::repair::{EntryId, RepairCommand};
 use roaring::RoaringBitmap;
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
@@ -53,6 +54,37 @@ pub struct Proposal {
 
 impl Encoded for Proposal {
     const KIND: u8 = 60;
+}
+
+impl Proposal {
+    /// Returns the proposal that replaces the log entry `index`, whose encoded proposal is `bytes`.
+    ///
+    /// The result depends on nothing but the arguments, so every master writes the same replacement.
+    pub fn replacement(index: u64, bytes: &[u8]) -> Self {
+        let unknown =
+            Envelope { request: None, by: MasterId(0), stamp: LogicalTime::ZERO, actor: None };
+        let Envelope { request, by, stamp, actor } = saltern_wire::decode(bytes).unwrap_or(unknown);
+
+        let entry = EntryId::of(index, bytes);
+        let sender = actor.map(|actor| actor.name);
+        let command = Command::Repair(RepairCommand::Skipped { entry, sender });
+        Self { request, by, stamp, command, actor: None }
+    }
+}
+
+/// The fields of a [`Proposal`] other than its command, which may be what cannot be decoded.
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    #[serde(default)]
+    request: Option<RequestId>,
+    by: MasterId,
+    stamp: LogicalTime,
+    #[serde(default)]
+    actor: Option<Actor>,
+}
+
+impl Encoded for Envelope {
+    const KIND: u8 = Proposal::KIND;
 }
 
 /// A change to the replicated state.
@@ -106,7 +138,7 @@ pub enum Command {
     /// A change that concerns the gateway or stock minions.
     Gateway(crate::gateway::GatewayCommand),
     /// A repair of the replicated state after a bug.
-    Repair(crate::repair::RepairCommand),
+    Repair(RepairCommand),
 }
 
 /// A change to the saved commands.
@@ -915,4 +947,4 @@ pub enum Effect {
 }
 
 #[cfg(test)]
-saltern_formats::fixtures!(saltern_wire::codec, "store-proposal" => Proposal);
+saltern_formats::fixtures!(saltern_wire::codec, "store-proposal" => Proposal, "store-proposal-envelope" => Envelope);

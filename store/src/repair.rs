@@ -1,10 +1,6 @@
 //! The commands with which an operator gets past a bad row or a poisonous log entry (ADR 110).
 
 use crate::bad_row::RowId;
-use crate::command::{Command, Proposal};
-use saltern_wire::access::Actor;
-use saltern_wire::codec::Encoded;
-use saltern_wire::{LogicalTime, MasterId, RequestId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -71,33 +67,4 @@ impl FromStr for EntryId {
             digest: u64::from_str_radix(digest, 16).map_err(|_| InvalidEntryId)?,
         })
     }
-}
-
-/// The fields of a [`Proposal`] other than its command, which may be what cannot be decoded.
-#[derive(Serialize, Deserialize)]
-struct Envelope {
-    #[serde(default)]
-    request: Option<RequestId>,
-    by: MasterId,
-    stamp: LogicalTime,
-    #[serde(default)]
-    actor: Option<Actor>,
-}
-
-impl Encoded for Envelope {
-    const KIND: u8 = Proposal::KIND;
-}
-
-/// Returns the proposal that replaces the log entry `index`, whose encoded proposal is `bytes`.
-///
-/// The result depends on nothing but the arguments, so every master writes the same replacement.
-pub fn replacement(index: u64, bytes: &[u8]) -> Proposal {
-    let unknown =
-        Envelope { request: None, by: MasterId(0), stamp: LogicalTime::ZERO, actor: None };
-    let Envelope { request, by, stamp, actor } = saltern_wire::decode(bytes).unwrap_or(unknown);
-
-    let entry = EntryId::of(index, bytes);
-    let sender = actor.map(|actor| actor.name);
-    let command = Command::Repair(RepairCommand::Skipped { entry, sender });
-    Proposal { request, by, stamp, command, actor: None }
 }

@@ -10,6 +10,7 @@ use super::{ApplyError, Transaction, key, names};
 use crate::error::StoreError;
 use crate::table::enrolment as table;
 use crate::table::timeline::{self, TimerKind};
+use crate::table::usable::UsableRows;
 use saltern_wire::MinionId;
 use saltern_wire::access::TokenId;
 use saltern_wire::audit::AuditTarget;
@@ -106,7 +107,7 @@ pub(super) fn delete_enrolment(
 ///
 /// Fails if the secrets cannot be read.
 pub(super) fn delete_all_enrolments(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    for enrolment in table::all(&tx.overlay)? {
+    for enrolment in table::all(&UsableRows::new(&tx.overlay))? {
         delete_enrolment(tx, enrolment.id)?;
     }
     Ok(())

@@ -12,6 +12,7 @@ use super::{ApplyError, Transaction, job, master as masters};
 use crate::error::StoreError;
 use crate::table::master::{self, MasterRow};
 use crate::table::meta::{self, CaRow};
+use crate::table::usable::UsableRows;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
@@ -72,8 +73,8 @@ pub(super) fn apply(
         super::access::delete_all_tokens(tx);
     }
 
-    // Replace all masters with the new one.
-    for (id, _) in master::all(&tx.overlay)? {
+    // Replace all masters with the new one. A bad row grants nothing, so it need not stop a restore.
+    for (id, _) in master::all(&UsableRows::new(&tx.overlay))? {
         master::delete(&mut tx.overlay, id);
     }
 
@@ -130,7 +131,7 @@ fn cancel_jobs(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 
 /// Deletes all join tokens.
 fn delete_join_tokens(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
-    for (hash, expires) in master::all_tokens(&tx.overlay)? {
+    for (hash, expires) in master::all_tokens(&UsableRows::new(&tx.overlay))? {
         masters::delete_join_token(tx, expires, &hash);
     }
     Ok(())

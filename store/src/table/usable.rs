@@ -1,4 +1,5 @@
-//! A view of the tables without their bad rows, from which the in-memory index is loaded.
+//! A view of the tables without their bad rows, from which the in-memory index is loaded, for
+//! example.
 
 use crate::bad_row::RowId;
 use crate::error::StoreError;

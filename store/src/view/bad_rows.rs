@@ -41,7 +41,7 @@ impl Tables {
 }
 
 /// Returns a freeze for all minions if the index lacks a freeze, a hold or an environment, because
-/// nobody can tell then which state runs are safe.
+/// the master cannot tell then which state runs are safe.
 pub(super) fn precautionary_freeze(index: &Index) -> Option<Freeze> {
     let decides_state_runs = |row: &&RowId| {
         let is_restriction = freeze::is_subject(&row.subject) || hold::is_subject(&row.subject);

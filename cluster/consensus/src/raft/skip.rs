@@ -12,7 +12,7 @@ use super::types::{EncodedProposal, Entry, LogRecord};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use saltern_store::command::{Command, Proposal};
-use saltern_store::repair::{EntryId, RepairCommand, replacement};
+use saltern_store::repair::{EntryId, RepairCommand};
 use saltern_store::{Log, StoreError, Tables};
 
 /// The reason why a log entry cannot be skipped.
@@ -106,7 +106,7 @@ pub fn replace(log: &Log<LogRecord>, entry: EntryId) -> Result<(), SkipError> {
     let LogRecord(old) = record.ok_or(SkipError::Differs { entry })?;
     let poisonous = proposal_of(&old).ok_or(SkipError::Differs { entry })?;
 
-    let proposal = EncodedProposal::new(replacement(entry.index, poisonous.bytes()));
+    let proposal = EncodedProposal::new(Proposal::replacement(entry.index, poisonous.bytes()));
     let new = LogRecord(Entry::new(old.log_id, EntryPayload::Normal(proposal)));
     Ok(write_durably(|done| log.replace(new, done))?)
 }
