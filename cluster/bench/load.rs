@@ -53,7 +53,7 @@ pub fn mine_write(bench: &Bench, writer: u32) -> Command {
     let minion = Ordinal(1 + writer);
     let stamp = MineStamp { incarnation: bench.io.clock.wall_unix_micros(), counter };
     let value = Some(Value::String("x".repeat(PAYLOAD_BYTES)));
-    let reports = vec![MineReport { function: "bench".into(), value, stamp }];
+    let reports = vec![MineReport { function: "bench".into(), value, stamp }.into()];
     Command::Mine(MineCommand::Report { minion, reports })
 }
 

@@ -338,7 +338,7 @@ fn fuzz_mesh_message() {
         (
             "propose",
             encode_request(Request::Propose {
-                proposal: Box::new(proposal),
+                proposal: saltern_wire::opaque::Opaque::new(&proposal),
                 bulk: false,
                 deadline_ms: 1500,
             }),

@@ -15,7 +15,7 @@ use saltern_consensus::raft::service::RaftService;
 use saltern_consensus::raft::{Group, GroupConfig, GroupError, LeaderState};
 use saltern_consensus::space::SpaceMonitor;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
-use saltern_store::command::{Command, MineCommand, Proposal};
+use saltern_store::command::{Command, MineCommand, Proposal, SettingsCommand};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
 use saltern_wire::feature_level::LEVEL;
@@ -292,6 +292,22 @@ async fn commit_entry(group: &Group) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_that_does_not_decode_never_enters_the_log() {
+    let net = Arc::new(TestNetwork::default());
+    let tasks = TaskTracker::new();
+    let groups = start_three_voters(&net, &tasks).await;
+    let value = (0..200).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+    let command = Command::Settings(SettingsCommand::Set { name: "jinja_env".into(), value });
+    let stamp = LogicalTime::from_unix_micros(1);
+    let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+
+    let written = groups[0].write(proposal, false).await;
+
+    assert!(matches!(written, Err(GroupError::Unreadable(_))), "{written:?}");
+    commit_entry(&groups[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_on_request() {
     let net = Arc::new(TestNetwork::default());
     let tasks = TaskTracker::new();
@@ -450,7 +466,8 @@ async fn a_control_proposal_does_not_wait_for_a_flood_of_bulk_proposals() {
 
     // Flood the leader's bulk queue with large mine reports, and count those that have finished.
     let value = Some(Value::String("x".repeat(FLOOD_BYTES)));
-    let reports = vec![MineReport { function: "flood".into(), value, stamp: MineStamp::default() }];
+    let reports =
+        vec![MineReport { function: "flood".into(), value, stamp: MineStamp::default() }.into()];
 
     let command = Command::Mine(MineCommand::Report { minion: Ordinal(1), reports });
     let finished = Arc::new(AtomicUsize::new(0));

@@ -9,6 +9,7 @@ mod tidy {
     mod formats;
     mod locks;
     pub mod manifest;
+    mod opaque;
     mod paths;
     pub mod source;
     mod structure;

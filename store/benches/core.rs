@@ -127,7 +127,7 @@ fn record_returns(jid: JobId) -> Command {
     let outcome = world::outcome(&"x".repeat(PAYLOAD_BYTES), true);
     let parts: Vec<ReturnPart> = ReturnPart::split(jid, &outcome).expect("it is small");
     let returns = (1..=RETURNS)
-        .flat_map(|ordinal| parts.iter().map(move |part| (Ordinal(ordinal), part.clone())));
+        .flat_map(|ordinal| parts.iter().map(move |part| (Ordinal(ordinal), part.clone().into())));
     Command::Job(JobCommand::Record { returns: returns.collect() })
 }
 
@@ -140,6 +140,6 @@ fn mine_report(minion: Ordinal, counter: u64) -> Command {
     let stamp = MineStamp { incarnation: 1, counter };
     Command::Mine(MineCommand::Report {
         minion,
-        reports: vec![MineReport { function: "note".into(), value, stamp }],
+        reports: vec![MineReport { function: "note".into(), value, stamp }.into()],
     })
 }

@@ -4,8 +4,13 @@
 //! A [`Proposal`] is the payload of a log entry. It is encoded as `{version, kind, body}` with
 //! named fields. Variants are identified by name, so their serialized names must never change.
 //! Fields may only be added, and need a default.
+//!
+//! A value that a minion, a webhook or a caller chose freely is [`Opaque`], unless a permission
+//! depends on it. A command therefore decodes whatever such a value contains (ADR 109).
 
+use crate::grains::OpaqueGrains;
 use crate::repair::{EntryId, RepairCommand};
+use crate::returns::{OpaqueReturn, ProposedReturn};
 use roaring::RoaringBitmap;
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
@@ -21,15 +26,14 @@ use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
 pub use saltern_wire::environment::FilesCommand;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::freeze::{Freeze, FreezeChange};
-use saltern_wire::job::{Job, ReturnPart};
+use saltern_wire::job::Job;
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::NumberedEvent;
+use saltern_wire::opaque::Opaque;
 pub use saltern_wire::refusal::{CommandError, RefusalKind};
 use saltern_wire::settings::{ChangedSettings, Settings};
-use saltern_wire::{
-    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
-};
+use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, Ordinal, RequestId, Value};
 use serde::{Deserialize, Serialize};
 
 /// A command with its metadata, as stored in one entry of the replicated log.
@@ -226,7 +230,7 @@ pub enum MinionCommand {
         /// The version of the minion's program.
         version: String,
         /// The minion's complete grains.
-        facts: Map,
+        facts: OpaqueGrains,
     },
     /// Publishes events that minions have sent. Skips repeated events, events with a tag that their
     /// sender may not use, and those of minions that are not accepted.
@@ -251,7 +255,7 @@ pub enum MinionCommand {
         /// The minion that recorded the answers.
         minion: Ordinal,
         /// The complete record.
-        answers: Box<saltern_wire::template_answers::TemplateAnswers>,
+        answers: Opaque<saltern_wire::template_answers::TemplateAnswers>,
     },
 }
 
@@ -261,13 +265,38 @@ pub struct MinionEvents {
     /// The ordinal (dense number) of the minion.
     pub minion: Ordinal,
     /// The events, in the order of their numbers.
-    pub events: Vec<NumberedEvent>,
+    pub events: Vec<ProposedEvent>,
     /// Whether the minion has exceeded its rate limit with these events.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
     /// The identity of a stock minion's events. It takes the place of their numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<EventCopy>,
+}
+
+/// One event of a minion.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ProposedEvent {
+    /// The event's number. The event is skipped unless it is above that of the previous one.
+    pub number: u64,
+    /// The time for which the event has waited on the minion, in milliseconds.
+    pub age_ms: u64,
+    /// The event's tag.
+    pub tag: String,
+    /// The job that has sent the event, according to the minion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
+    /// The event's data, in the envelope that names its sender.
+    pub data: Opaque,
+}
+
+impl ProposedEvent {
+    /// Prepares an event that the minion `sender` has `sent` for the log.
+    pub fn new(sent: NumberedEvent, sender: &MinionId) -> Self {
+        let NumberedEvent { number, age_ms, event } = sent;
+        let data = event.envelope(sender).into();
+        Self { number, age_ms, tag: event.tag, job: event.job, data }
+    }
 }
 
 /// The identity of the events in a request of a stock minion, which sends a copy to each master.
@@ -307,7 +336,7 @@ pub enum JobCommand {
     /// Records returns, or parts of large returns, from one or more minions.
     Record {
         /// Each part of a return, with the ordinal (dense number) of the minion that sent it.
-        returns: Vec<(Ordinal, ReturnPart)>,
+        returns: Vec<(Ordinal, ProposedReturn)>,
     },
     /// Records that minions accepted jobs, and then records job returns, in a single log entry. The
     /// reply is [`Reply::Recorded`], with one outcome for each part of a return.
@@ -315,7 +344,7 @@ pub enum JobCommand {
         /// The acceptances, each as a job id and the minion's ordinal (its dense number).
         accepted: Vec<(JobId, Ordinal)>,
         /// Each part of a return, with the ordinal (dense number) of the minion that sent it.
-        returns: Vec<(Ordinal, ReturnPart)>,
+        returns: Vec<(Ordinal, ProposedReturn)>,
     },
     /// Opens a batch job, which runs on a limited number of minions at a time. The state machine
     /// decides which minions run it next.
@@ -357,7 +386,7 @@ pub enum MineCommand {
         /// The ordinal (dense number) of the reporting minion.
         minion: Ordinal,
         /// The reported mine values.
-        reports: Vec<MineReport>,
+        reports: Vec<MineReport<Opaque>>,
     },
     /// Advances the stamps (version numbers) of mine values that minions reported again without a
     /// change. This keeps an older value that is still in transit from replacing the newer one.
@@ -596,7 +625,7 @@ pub enum EventCommand {
         /// The event's tag.
         tag: String,
         /// The event's data, which must be a mapping.
-        data: Value,
+        data: Opaque,
     },
 }
 
@@ -857,8 +886,9 @@ pub enum Effect {
         jid: JobId,
         /// The minion's ordinal.
         ordinal: Ordinal,
-        /// The recorded return, or `None` for a packed state run, which is read from the tables.
-        record: Option<Box<saltern_wire::job::ReturnRecord>>,
+        /// The recorded return, or `None` if it is packed, has several parts or is unusable. Such a
+        /// return is read from the tables.
+        record: Option<Box<OpaqueReturn>>,
     },
     /// A minion's part in a job ended without a return, for example because the job expired.
     Settled {

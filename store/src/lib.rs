@@ -48,6 +48,7 @@ mod frame;
 #[cfg(test)]
 mod fuzz;
 pub mod gateway;
+pub mod grains;
 mod health;
 mod index;
 mod job_catalog;
@@ -58,6 +59,7 @@ mod mark;
 pub mod pillar;
 mod priority;
 pub mod repair;
+pub mod returns;
 pub mod secret;
 pub mod snapshot;
 mod table;

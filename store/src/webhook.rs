@@ -3,8 +3,8 @@
 //! A webhook's secret is encrypted before it is proposed, like a pillar secret.
 
 use crate::pillar::{SealedSecret, SealedValue};
-use saltern_wire::Value;
 use saltern_wire::codec::Encoded;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::pillar::{SecretReaders, SecretRecord};
 use saltern_wire::webhook::{Webhook, WebhookKind};
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ pub enum WebhookCommand {
         /// The text to append to the webhook's tag prefix, after a slash. It may be empty.
         suffix: String,
         /// The event's data.
-        data: Value,
+        data: Opaque,
     },
 }
 

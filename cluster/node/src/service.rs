@@ -5,7 +5,7 @@ use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::feature_level;
 use saltern_consensus::handle::{Consensus, Lane, RefusedJoiner};
-use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
+use saltern_consensus::mesh::message::{Granted, ProposeRefusal, Proposed, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, PeerRejection};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::keyring::SecretBytes;
@@ -213,7 +213,13 @@ impl MeshService for MasterService {
             Request::Raft(call) => self.raft.handle(from, call).await,
             // A follower forwards a write to this leader. Bulk and control writes are queued in
             // separate lanes.
-            Request::Propose { mut proposal, bulk, deadline_ms } => {
+            Request::Propose { proposal, bulk, deadline_ms } => {
+                let mut proposal = match proposal.decode_opaque() {
+                    Ok(proposal) => proposal,
+                    Err(error) => {
+                        return Response::Proposed(Err(ProposeRefusal::Unreadable(error.into())));
+                    }
+                };
                 if is_never_forwarded(&proposal.command) {
                     return refuse_forwarded(consensus, from, &proposal.command).await;
                 }
@@ -234,7 +240,7 @@ impl MeshService for MasterService {
                 proposal.by = from;
                 let lane = if bulk { Lane::Bulk } else { Lane::Control };
                 let timeout = Duration::from_millis(deadline_ms);
-                Response::Proposed(consensus.propose_as_leader(*proposal, lane, timeout).await)
+                Response::Proposed(consensus.propose_as_leader(proposal, lane, timeout).await)
             }
             Request::ReadIndex => Response::ReadIndex(consensus.read_index_as_leader().await),
             // A periodic health check. `room` is the disk space, and `runs` is the set of Raft

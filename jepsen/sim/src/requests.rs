@@ -304,7 +304,7 @@ async fn handle_request(
             commit(&node.consensus, Command::Automation(change), request).await
         }
         OperatorRequest::SendEvent { tag, request } => {
-            let send = EventCommand::Send { tag, data: serde_json::json!({}) };
+            let send = EventCommand::Send { tag, data: serde_json::json!({}).into() };
             commit(&node.consensus, Command::Event(send), request).await
         }
         OperatorRequest::PushFiles { files } => {
@@ -417,6 +417,7 @@ async fn propose(
 /// Converts a failed proposal to the error that the API would return.
 fn propose_error_to_api(error: ProposeError) -> ApiError {
     let code = match &error {
+        ProposeError::Unreadable(_) => ApiErrorCode::Invalid,
         ProposeError::NoQuorum => ApiErrorCode::NoQuorum,
         ProposeError::Unknown | ProposeError::Stopped => ApiErrorCode::Unknown,
         ProposeError::Busy | ProposeError::NoDiskSpace(_) => ApiErrorCode::Busy,

@@ -5,6 +5,7 @@
 
 use crate::id::{AutomationId, JobId, LogIndex, MinionId, WorkflowKind};
 use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
+use crate::opaque::{Opaque, UNREADABLE};
 use crate::reason::Message;
 use crate::text::truncate_bytes;
 use crate::time::LogicalTime;
@@ -282,7 +283,7 @@ pub struct SentEvent {
     /// The event's tag.
     pub tag: String,
     /// The event's data, without `_stamp`.
-    pub data: Value,
+    pub data: Opaque,
     /// The sender.
     #[serde(default, skip_serializing_if = "Origin::is_cluster")]
     pub origin: Origin,
@@ -301,13 +302,15 @@ pub struct SentEvent {
 
 impl SentEvent {
     /// Creates an event that has not waited, and whose data is complete.
-    pub fn new(tag: String, data: Value, origin: Origin, cause: Option<Cause>) -> Self {
+    pub fn new(tag: String, data: Opaque, origin: Origin, cause: Option<Cause>) -> Self {
         Self { tag, data, origin, cause, age_ms: 0, message: None }
     }
 
-    /// Returns the data as readers get it, with the text of the event's reason.
-    pub fn shown_data(&self) -> Value {
-        let mut data = self.data.clone();
+    /// Returns the data as readers get it, with the text of the event's reason. Readers expect a
+    /// mapping, so unreadable data becomes one with the key `error`.
+    pub fn decode_opaque_data(&self) -> Value {
+        let data = self.data.decode_opaque().ok().filter(Value::is_object);
+        let mut data = data.unwrap_or_else(|| serde_json::json!({ "error": UNREADABLE }));
         if let Some((pointer, message)) = &self.message
             && let Some(field) = data.pointer_mut(pointer)
         {
@@ -360,6 +363,17 @@ pub fn check_event(tag: &str, data: &Value) -> Result<(), EventError> {
         bytes if bytes > EVENT_BYTES_MAX => Err(EventError::Large(bytes)),
         _ => Ok(()),
     }
+}
+
+/// Checks the tag of an event and the size of its encoded data, as the state machine does. The
+/// master that proposes the event calls [`check_event`], which is stricter.
+///
+/// Fails if the tag is malformed or `data` is too large.
+pub fn check_opaque_event(tag: &str, data: &Opaque) -> Result<(), EventError> {
+    check_tag(tag)?;
+
+    // A fraction takes nine bytes here, and as few as four in a list of JSON.
+    if data.size() > 3 * EVENT_BYTES_MAX { Err(EventError::Large(data.size())) } else { Ok(()) }
 }
 
 /// Checks a tag that an operator, a webhook or a reaction file chose.

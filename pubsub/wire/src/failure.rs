@@ -41,7 +41,7 @@ pub fn reasons(value: &Value) -> Vec<String> {
 
 /// Returns the first of the [`reasons`] for the state run in `table`, without expanding the run.
 ///
-/// The state machine stores the result, so it must be the same as that of the expanded run.
+/// The result is the same as that of the expanded run.
 pub fn first_reason(table: &StateTable) -> String {
     let failed = table.shapes().enumerate().filter(|(_, (_, shape))| shape["result"] == false);
     let first = failed

@@ -106,6 +106,7 @@ pub mod mine;
 pub mod minion_event;
 pub mod minion_schedule;
 pub mod network;
+pub mod opaque;
 pub mod peer;
 pub mod pillar;
 pub mod plan;

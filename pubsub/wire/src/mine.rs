@@ -1,6 +1,7 @@
 //! Mine data: values that minions publish for each other.
 
 use crate::id::MinionId;
+use crate::opaque::Opaque;
 use crate::target::{Target, TargetKind};
 use crate::{Map, Value};
 use schemars::JsonSchema;
@@ -95,16 +96,26 @@ pub struct MineStamp {
     pub counter: u64,
 }
 
-/// A minion's update of the value of one of its mine functions.
+/// A minion's update of the value of one of its mine functions. In the log, `V` is [`Opaque`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MineReport {
+pub struct MineReport<V = Value> {
     /// The function name or alias under which other minions look up the value.
     pub function: String,
     /// The new value, or `None` to delete the value. A deletion leaves a tombstone with its stamp,
     /// so that an older report cannot restore the value.
-    pub value: Option<Value>,
+    pub value: Option<V>,
     /// The position of this report in the order of the minion's reports.
     pub stamp: MineStamp,
+}
+
+impl From<MineReport> for MineReport<Opaque> {
+    fn from(report: MineReport) -> Self {
+        Self {
+            function: report.function,
+            value: report.value.map(Opaque::from),
+            stamp: report.stamp,
+        }
+    }
 }
 
 /// The latest committed mine value of one minion for one function.

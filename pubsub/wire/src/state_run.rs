@@ -1,7 +1,7 @@
 //! Classifies the jobs that run states, and reads the outline of their returns.
 //!
-//! The state machine uses this module to track the health of hosts, so every function here must
-//! give the same result on every replica. A return comes from a minion and may have any shape.
+//! The health of hosts is derived with this module. A return comes from a minion and may have any
+//! shape.
 
 use crate::api::changes::StateStatus;
 use crate::catalog::{self, Flag};

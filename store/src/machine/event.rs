@@ -18,9 +18,10 @@ use crate::table::event::{self, EventsRow, KeyEvent, StoredEvent};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
 use saltern_wire::batch::EndReason;
-use saltern_wire::event::{Cause, Cursor, Origin, SentEvent, check_custom_tag, check_event};
+use saltern_wire::event::{Cause, Cursor, Origin, SentEvent, check_custom_tag, check_opaque_event};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, Value, cast};
 use serde_json::json;
@@ -36,7 +37,7 @@ pub(super) type EffectCauses = Vec<(Range<usize>, Cause)>;
 
 /// Sends an operator's event, and replies with its id.
 ///
-/// Fails if the tag is malformed or reserved, or if the data is not a small enough mapping.
+/// Fails if the tag is malformed or reserved, or if the data is too large.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &EventCommand,
@@ -58,16 +59,16 @@ pub(super) fn apply(
 
 /// Checks the form and the size of an event. It does not check who may use the tag.
 ///
-/// Fails with `Invalid` if the tag is malformed, or if the data is too large or too deep.
-pub(super) fn check(tag: &str, data: &Value) -> Result<(), CommandError> {
-    check_event(tag, data).map_err(CommandError::Event)
+/// Fails with `Invalid` if the tag is malformed, or if the data is too large.
+pub(super) fn check(tag: &str, data: &Opaque) -> Result<(), CommandError> {
+    check_opaque_event(tag, data).map_err(CommandError::Event)
 }
 
 /// Sends an event that is the only one of its log entry, and returns its id.
 pub(super) fn send_alone(
     tx: &mut Transaction<'_>,
     tag: String,
-    data: Value,
+    data: Opaque,
     origin: Origin,
 ) -> Cursor {
     tx.effects.push(Effect::Event(sent(tag, data, origin)));
@@ -156,12 +157,11 @@ fn delete_rows(
 
 /// Appends the events for one effect to `events`.
 fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
-    let of_cluster = |tag: String, data: Value| StoredEvent::Full(sent(tag, data, Origin::Cluster));
+    let of_cluster =
+        |tag: String, data: Value| StoredEvent::Full(sent(tag, data.into(), Origin::Cluster));
     match effect {
         Effect::JobOpened { jid, .. } => events.push(StoredEvent::Opened(*jid)),
-        Effect::Returned { record: Some(record), .. }
-            if record.outcome.kind == OutcomeKind::Refused =>
-        {
+        Effect::Returned { record: Some(record), .. } if record.kind == OutcomeKind::Refused => {
             events.push(StoredEvent::Refused(record.clone()));
         }
         Effect::Returned { jid, ordinal, .. } => {
@@ -259,9 +259,9 @@ fn batch_event(index: &Index, jid: JobId, ordinals: &RoaringBitmap) -> StoredEve
 }
 
 fn job_event(jid: JobId, action: &str, data: Value) -> StoredEvent {
-    StoredEvent::OfJob(jid, sent(format!("salt/job/{jid}/{action}"), data, Origin::Cluster))
+    StoredEvent::OfJob(jid, sent(format!("salt/job/{jid}/{action}"), data.into(), Origin::Cluster))
 }
 
-fn sent(tag: String, data: Value, origin: Origin) -> Box<SentEvent> {
+fn sent(tag: String, data: Opaque, origin: Origin) -> Box<SentEvent> {
     Box::new(SentEvent::new(tag, data, origin, None))
 }

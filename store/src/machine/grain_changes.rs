@@ -6,23 +6,23 @@
 
 use super::Transaction;
 use crate::error::StoreError;
-use crate::table::health;
-use saltern_wire::api::host::GrainChange;
-use saltern_wire::text::truncate_bytes;
-use saltern_wire::{LogicalTime, Map, Ordinal, Value};
+use crate::grains::{EXCERPT_BYTES_MAX, OpaqueGrains};
+use crate::table::health::{self, StoredGrainChange};
+use saltern_wire::opaque::Opaque;
+use saltern_wire::{LogicalTime, Ordinal};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 /// The maximum number of stored changes per minion. With the limits below, a row stays well under
 /// the size of the largest grains.
 const CHANGES_MAX: usize = 64;
 
-/// The maximum length of a grain's name, and of the name of an operating system, in characters.
+/// The maximum length of a grain's name, in characters.
 const NAME_CHARS_MAX: usize = 80;
 
-/// The maximum length of a stored value as JSON, in bytes. A longer value is shortened.
-const VALUE_BYTES_MAX: usize = 200;
+/// The maximum size of a stored value that has no excerpt, in bytes. A value can be more than twice
+/// as large as its JSON, by which the need for an excerpt is decided.
+const VALUE_BYTES_MAX: usize = 3 * EXCERPT_BYTES_MAX;
 
 /// Records that the minion `ordinal` has reported the grains `new` after the grains `old`. Either
 /// may be empty, which means that the grains are not known.
@@ -31,19 +31,17 @@ const VALUE_BYTES_MAX: usize = 200;
 pub(super) fn record(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
-    old: &Map,
-    new: &Map,
+    old: &OpaqueGrains,
+    new: &OpaqueGrains,
 ) -> Result<(), StoreError> {
     if new.is_empty() {
         return Ok(());
     }
 
     let mut row = health::get(&tx.overlay, ordinal)?;
-    let os = operating_system(new);
-    let address = main_address(new);
-    if row.os != os || row.address != address {
-        row.os = os;
-        row.address = address;
+    if row.os != new.os || row.address != new.main_address {
+        row.os.clone_from(&new.os);
+        row.address.clone_from(&new.main_address);
         health::put(&mut tx.overlay, ordinal, &row);
     }
 
@@ -60,32 +58,40 @@ pub(super) fn record(
 }
 
 /// Returns up to [`CHANGES_MAX`] differences, with the changed and removed grains first.
-fn differences(time: LogicalTime, old: &Map, new: &Map) -> Vec<GrainChange> {
-    let added = new.keys().filter(|name| !old.contains_key(*name));
+fn differences(
+    time: LogicalTime,
+    old: &OpaqueGrains,
+    new: &OpaqueGrains,
+) -> Vec<StoredGrainChange> {
+    let old_values = old.by_name();
+    let new_values = new.by_name();
+    let old_names = old.values.iter().map(|(name, _)| name.as_str());
+    let new_names = new.values.iter().map(|(name, _)| name.as_str());
+    let added = new_names.filter(|name| !old_values.contains_key(name));
 
     // Only operators set labels, so the minion's own grain of that name is never shown.
-    let names = old.keys().chain(added).filter(|name| *name != "labels");
-    let changed = names.filter(|name| old.get(*name) != new.get(*name));
-    let describe = |name: &String| GrainChange {
+    let names = old_names.chain(added).filter(|name| *name != "labels");
+    let changed = names.filter(|name| old_values.get(name) != new_values.get(name));
+    let describe = |name: &str| StoredGrainChange {
         time,
         grain: name.chars().take(NAME_CHARS_MAX).collect(),
-        old: old.get(name).map(shorten).unwrap_or_default(),
-        new: new.get(name).map(shorten).unwrap_or_default(),
+        old: old_values.get(name).map(|value| shorten(value, old.excerpts.get(name))),
+        new: new_values.get(name).map(|value| shorten(value, new.excerpts.get(name))),
     };
     changed.take(CHANGES_MAX).map(describe).collect()
 }
 
-fn shorten(value: &Value) -> Value {
-    let text = value.to_string();
-    if text.len() <= VALUE_BYTES_MAX {
-        return value.clone();
+fn shorten(value: &Opaque, excerpt: Option<&String>) -> Opaque {
+    match excerpt {
+        Some(excerpt) => Opaque::of(excerpt),
+        None if value.size() <= VALUE_BYTES_MAX => value.clone(),
+        None => Opaque::of(&"…"),
     }
-    truncate_bytes(&text, VALUE_BYTES_MAX).into()
 }
 
 /// Returns the position of the change to forget first: the oldest one of the grain that has the
 /// most. Among equals, a grain that was added or removed goes before one whose value has changed.
-fn least_valuable(changes: &[GrainChange]) -> usize {
+fn least_valuable(changes: &[StoredGrainChange]) -> usize {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for change in changes {
         *counts.entry(change.grain.as_str()).or_default() += 1;
@@ -93,29 +99,8 @@ fn least_valuable(changes: &[GrainChange]) -> usize {
 
     let rank = |position: &usize| {
         let change = &changes[*position];
-        let is_transient = change.old.is_null() || change.new.is_null();
+        let is_transient = change.old.is_none() || change.new.is_none();
         (counts[change.grain.as_str()], is_transient, Reverse(*position))
     };
     (0..changes.len()).max_by_key(rank).unwrap_or(0)
-}
-
-/// Returns the name and the release of the operating system, such as `Debian 12`.
-fn operating_system(grains: &Map) -> Option<String> {
-    let name = grains.get("os")?.as_str()?;
-    let release = grains.get("osrelease").and_then(Value::as_str).unwrap_or_default();
-    Some(format!("{name} {release}").trim().chars().take(NAME_CHARS_MAX).collect())
-}
-
-/// Returns the first address that is neither a loopback nor a link-local address. The addresses of
-/// the host's name come first, because others may belong to a bridge for containers.
-fn main_address(grains: &Map) -> Option<String> {
-    let is_routable = |address: &IpAddr| match address {
-        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
-        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
-    };
-
-    let lists = ["fqdn_ip4", "ipv4", "fqdn_ip6", "ipv6"].into_iter();
-    let listed = lists.filter_map(|name| grains.get(name)?.as_array()).flatten();
-    let mut addresses = listed.filter_map(|value| value.as_str()?.parse::<IpAddr>().ok());
-    addresses.find(is_routable).map(|address| address.to_string())
 }

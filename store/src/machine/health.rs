@@ -1,4 +1,4 @@
-//! Derives the health of a minion from the returns of its state runs and plans (ADR 89).
+//! Derives the health of a minion from the summaries of its state runs and plans (ADR 89).
 //!
 //! A failed run counts until one of these happens:
 //!
@@ -16,57 +16,56 @@
 
 use super::Transaction;
 use crate::error::StoreError;
+use crate::returns::{RunSummary, Summarized};
 use crate::table::health::{self, Failure, HealthRow, PlanFinding, StateSet};
 use crate::table::{job, meta};
-use saltern_wire::api::changes::StateStatus;
 use saltern_wire::api::host::StateRun;
-use saltern_wire::job::{Outcome, OutcomeKind, Unexpanded};
-use saltern_wire::state_run::{RunMode, Selection, StateCall, StateOutline, fingerprint};
-use saltern_wire::{JobId, LogicalTime, Ordinal, cast, failure};
-use std::collections::BTreeSet;
+use saltern_wire::job::OutcomeKind;
+use saltern_wire::state_run::{RunMode, Selection, StateCall};
+use saltern_wire::{JobId, Ordinal};
 
 /// The maximum number of unfixed failures per minion, and also that of plans. A minion rarely has
 /// more selections of states, and a list of hosts reads them all.
 const SELECTIONS_MAX: usize = 8;
 
-/// The maximum number of states that are tracked individually for one failure or plan.
-const TRACKED_STATES_MAX: usize = 128;
-
-/// The number of characters that are kept of a failed run's first error.
-const ERROR_CHARS_MAX: usize = 200;
-
-/// Updates the health of the minion `ordinal` with its `outcome` for the job `jid`. Does nothing if
-/// the job runs no states.
+/// Updates the health of the minion `ordinal` with the `summary` of its return for the job `jid`.
+/// Does nothing if the job runs no states.
 ///
 /// Fails only on a storage error.
 pub(super) fn record_return(
     tx: &mut Transaction<'_>,
     jid: JobId,
     ordinal: Ordinal,
-    outcome: &Unexpanded<Outcome>,
+    summary: &Summarized,
 ) -> Result<(), StoreError> {
     let Some(call) = state_call_of(tx, jid)? else { return Ok(()) };
 
     // The rows of a deleted minion must not come back with a late return.
-    if !tx.index.accepted.contains(ordinal.0) || outcome.was_not_attempted() {
+    if !tx.index.accepted.contains(ordinal.0) {
         return Ok(());
     }
 
-    // Without state results, only the failure of a real run says something about the host.
-    let success = outcome.head.success && outcome.head.kind == OutcomeKind::Finished;
-    let states = match outcome.outline() {
-        Some(states) => states,
-        None if call.mode == RunMode::Apply && !success => Vec::new(),
-        None => return Ok(()),
+    let unusable = RunSummary::default();
+    let (success, states) = match summary {
+        Ok(summary) => {
+            let Some(states) = summary.run.as_deref() else { return Ok(()) };
+            (summary.success && summary.kind == OutcomeKind::Finished, states)
+        }
+        Err(_) => (false, &unusable),
     };
+
+    // Without state results, only the failure of a real run says something about the host.
+    if states.states.is_none() && call.mode != RunMode::Apply {
+        return Ok(());
+    }
 
     let mut row = health::get(&tx.overlay, ordinal)?;
     row.forget_expired(tx.time);
-    remove_outdated_drift(&mut row, &states);
+    remove_outdated_drift(&mut row, states);
 
     match call.mode {
         RunMode::Plan { has_leftovers } => {
-            let drifted = state_set(states.iter().filter(|state| state.is_drift));
+            let drifted = states.drifted.clone();
             let selection = call.selection;
             add_plan(
                 &mut row,
@@ -74,9 +73,18 @@ pub(super) fn record_return(
             );
         }
         RunMode::Apply => {
-            let run = summarize(jid, tx.time, call, success, outcome, &states);
+            let run = StateRun {
+                jid,
+                time: tx.time,
+                function: call.function.to_owned(),
+                success: success && states.failed.is_empty(),
+                states: states.states.unwrap_or(0),
+                changed: states.changed,
+                failed: states.failed.count(),
+                error: states.error.clone(),
+            };
             meta::add_to_number(&mut tx.overlay, meta::FAILED_STATES, u64::from(run.failed))?;
-            add_run(&mut row, call.selection, &run, &states);
+            add_run(&mut row, call.selection, &run, states);
             health::put_run(&mut tx.overlay, ordinal, &mut row, run);
         }
         RunMode::DryRun => {}
@@ -98,53 +106,13 @@ fn state_call_of(tx: &Transaction<'_>, jid: JobId) -> Result<Option<StateCall>, 
     Ok(StateCall::of(&job.invocation()))
 }
 
-fn summarize(
-    jid: JobId,
-    time: LogicalTime,
-    call: StateCall,
-    success: bool,
-    outcome: &Unexpanded<Outcome>,
-    states: &[StateOutline<'_>],
-) -> StateRun {
-    let changed = states.iter().filter(|state| state.status == StateStatus::Changed).count();
-    let failed = states.iter().filter(|state| state.status.is_failure()).count();
-    let success = success && failed == 0;
-    let reason = match &outcome.states {
-        _ if success => None,
-        Some(table) => Some(failure::first_reason(table)),
-        None => failure::reasons(&outcome.head.value).into_iter().next(),
-    };
-
-    StateRun {
-        jid,
-        time,
-        function: call.function.to_owned(),
-        success,
-        states: cast::saturating::<u32>(states.len()),
-        changed: cast::saturating::<u32>(changed),
-        failed: cast::saturating::<u32>(failed),
-        error: reason.map(|reason| reason.chars().take(ERROR_CHARS_MAX).collect()),
-    }
-}
-
-fn state_set<'a, 'b: 'a>(mut states: impl Iterator<Item = &'a StateOutline<'b>>) -> StateSet {
-    let tracked = states.by_ref().take(TRACKED_STATES_MAX);
-    let fingerprints = tracked.map(|state| fingerprint(state.tag)).collect();
-    StateSet { fingerprints, untracked: cast::saturating::<u32>(states.count()) }
-}
-
 /// Removes from the earlier plans the states that `states` shows to be in order, or reports as
 /// drifted again.
-fn remove_outdated_drift(row: &mut HealthRow, states: &[StateOutline<'_>]) {
-    // Most hosts have no drift, and then no tag needs to be hashed.
-    if row.plans.iter().all(|plan| plan.drifted.count() == 0) {
-        return;
-    }
-
-    let newer = states.iter().filter(|state| state.is_drift || state.is_in_order());
-    let outdated: BTreeSet<u64> = newer.map(|state| fingerprint(state.tag)).collect();
+fn remove_outdated_drift(row: &mut HealthRow, states: &RunSummary) {
+    let is_outdated =
+        |state: &u64| states.in_order.contains(state) || states.drifted_again.contains(state);
     for plan in &mut row.plans {
-        plan.drifted.fingerprints.retain(|state| !outdated.contains(state));
+        plan.drifted.fingerprints.retain(|state| !is_outdated(state));
     }
 }
 
@@ -171,30 +139,29 @@ fn add_plan(row: &mut HealthRow, new: PlanFinding) {
 }
 
 /// Removes the failures and the drift that a real `run` has fixed, and adds its own failure.
-fn add_run(row: &mut HealthRow, selection: Selection, run: &StateRun, states: &[StateOutline<'_>]) {
+fn add_run(row: &mut HealthRow, selection: Selection, run: &StateRun, states: &RunSummary) {
     // A minion in test mode, or a state with `test: true`, only predicts its changes. Such a
     // success says nothing about the states that were not applied.
-    let has_predictions = states.iter().any(|state| state.status == StateStatus::WouldChange);
-    let is_inconclusive = run.success && has_predictions;
+    let predicted = &states.predicted;
+    let is_inconclusive = run.success && !predicted.is_empty();
     if run.success && !is_inconclusive {
         clear_drift(row, selection);
     }
 
-    if !row.failures.is_empty() {
-        let in_order = states.iter().filter(|state| state.is_in_order());
-        let in_order: BTreeSet<u64> = in_order.map(|state| fingerprint(state.tag)).collect();
-        let predicted = states.iter().filter(|state| state.status == StateStatus::WouldChange);
-        let predicted: BTreeSet<u64> = predicted.map(|state| fingerprint(state.tag)).collect();
-        row.failures.retain_mut(|failure| {
-            failure.states.fingerprints.retain(|state| !in_order.contains(state));
-            if failure.run.failed > 0 && failure.states.count() == 0 {
-                return false;
-            }
-            let may_be_unapplied = failure.states.untracked > 0
-                || failure.states.fingerprints.iter().any(|state| predicted.contains(state));
-            (is_inconclusive && may_be_unapplied) || !is_superseded(failure, selection, run.success)
-        });
-    }
+    row.failures.retain_mut(|failure| {
+        failure.states.fingerprints.retain(|state| !states.in_order.contains(state));
+        if failure.run.failed > 0 && failure.states.is_empty() {
+            return false;
+        }
+        let may_be_unapplied = failure.states.untracked > 0
+            || (predicted.untracked > 0 && !failure.states.is_empty())
+            || failure
+                .states
+                .fingerprints
+                .iter()
+                .any(|state| predicted.fingerprints.contains(state));
+        (is_inconclusive && may_be_unapplied) || !is_superseded(failure, selection, run.success)
+    });
 
     if !run.success {
         if row.failures.len() >= SELECTIONS_MAX {
@@ -202,7 +169,7 @@ fn add_run(row: &mut HealthRow, selection: Selection, run: &StateRun, states: &[
             let oldest_minor = row.failures.iter().position(is_minor);
             row.failures.remove(oldest_minor.unwrap_or(0));
         }
-        let states = state_set(states.iter().filter(|state| state.status.is_failure()));
+        let states = states.failed.clone();
         row.failures.push(Failure { selection, run: run.clone(), states });
     }
 }

@@ -9,6 +9,7 @@ use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
 use crate::table::mine;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::refusal::MinionRefusal;
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeSet;
@@ -55,7 +56,7 @@ fn affirm(tx: &mut Transaction<'_>, affirmed: &[MineAffirmation]) -> Result<Repl
 fn report(
     tx: &mut Transaction<'_>,
     ordinal: &Ordinal,
-    reports: &[MineReport],
+    reports: &[MineReport<Opaque>],
 ) -> Result<Reply, ApplyError> {
     let minion = require_accepted_minion(tx, *ordinal)?;
 

@@ -10,13 +10,15 @@
 
 use super::{ApplyError, Transaction, job};
 use crate::command::{Effect, MinionCommand, Reply};
+use crate::grains::OpaqueGrains;
 use crate::table::facts::{self, FactsRow};
 use crate::table::template_answers;
 use saltern_wire::key::KeyState;
-use saltern_wire::limits::FACTS_BYTES_MAX;
+use saltern_wire::limits::{FACTS_BYTES_MAX, TEMPLATE_ANSWERS_BYTES_MAX};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::refusal::{KeyRefusal, MinionRefusal};
 use saltern_wire::template_answers::TemplateAnswers;
-use saltern_wire::{Map, MinionId, Ordinal};
+use saltern_wire::{MinionId, Ordinal};
 
 /// The stored incarnation of a host that has switched to its other minion, until that one reports.
 const EXPECTED_INCARNATION: u64 = u64::MAX;
@@ -60,12 +62,14 @@ pub(super) fn apply(
 fn store_answers(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
-    answers: &TemplateAnswers,
+    answers: &Opaque<TemplateAnswers>,
 ) -> Result<Reply, ApplyError> {
     if !tx.index.accepted.contains(ordinal.0) {
         return Err(MinionRefusal::NoLongerAccepted { ordinal }.into());
     }
-    answers.check().map_err(|_| MinionRefusal::AnswersTooLarge { ordinal })?;
+    if answers.size() > TEMPLATE_ANSWERS_BYTES_MAX {
+        return Err(MinionRefusal::AnswersTooLarge { ordinal }.into());
+    }
 
     template_answers::put(&mut tx.overlay, ordinal, answers);
     Ok(Reply::Done)
@@ -80,7 +84,7 @@ fn store_facts(
     minion: &MinionId,
     incarnation: &u64,
     version: &str,
-    facts: &Map,
+    facts: &OpaqueGrains,
 ) -> Result<Reply, ApplyError> {
     // An accepted key has the minion's number (its ordinal) and the time of its acceptance.
     let key_record =
@@ -118,9 +122,8 @@ fn store_facts(
         history: None,
     };
 
-    let len = saltern_wire::encode(&row).len();
-
-    // The row is a little larger than the grains alone, so allow some bytes above the limit.
+    // The limit is meant for JSON, which can be a little shorter, so allow some bytes above it.
+    let len = row.facts.size() + version.len();
     if len > FACTS_BYTES_MAX + 1024 {
         return Err(MinionRefusal::GrainsTooLarge { minion: minion.clone(), bytes: len }.into());
     }
@@ -133,7 +136,7 @@ fn store_facts(
         row.history.insert(previous.history()).record(tx.time, &previous.facts, &row.facts);
     }
 
-    let no_grains = Map::new();
+    let no_grains = OpaqueGrains::default();
     let old_grains = previous.as_ref().map_or(&no_grains, |previous| &previous.facts);
     super::grain_changes::record(tx, ordinal, old_grains, &row.facts)?;
 

@@ -10,14 +10,14 @@
 //! The command is never refused, because one entry has the events of many minions.
 
 use super::{ApplyError, Transaction};
-use crate::command::{Effect, EventCopy, MinionEvents, Reply};
+use crate::command::{Effect, EventCopy, MinionEvents, ProposedEvent, Reply};
 use crate::error::StoreError;
 use crate::table::absent_if_bad;
 use crate::table::job;
 use crate::table::minion_events::{self, PublishedRequest, SenderRow};
 use roaring::RoaringBitmap;
 use saltern_wire::event::{Cause, Origin, SentEvent};
-use saltern_wire::minion_event::{NumberedEvent, check_tag_owner};
+use saltern_wire::minion_event::check_tag_owner;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime};
 use std::cell::OnceCell;
@@ -61,7 +61,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
             !record_copy(&mut sender, copy, masters, tx.time)
         });
 
-        for NumberedEvent { number, age_ms, event } in events {
+        for ProposedEvent { number, age_ms, tag, job: jid, data } in events {
             let is_repeated = is_repeated_copy.unwrap_or(*number <= sender.last_number);
             if is_repeated && !planted::is(Planted::EventNumberNotChecked) {
                 continue;
@@ -69,12 +69,12 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
 
             // A refused event uses up its number too, so that the minion does not send it again.
             sender.last_number = sender.last_number.max(*number);
-            if check_tag_owner(&event.tag, &minion, &tx.index.settings.minion_event_tags).is_err() {
+            if check_tag_owner(tag, &minion, &tx.index.settings.minion_event_tags).is_err() {
                 continue;
             }
 
             // A minion must not blame its event on a reaction that did not involve it.
-            let caused_job = match event.job.map(|jid| (jid, jobs.entry(jid))) {
+            let caused_job = match jid.map(|jid| (jid, jobs.entry(jid))) {
                 Some((_, Entry::Occupied(known))) => known.into_mut().as_ref(),
                 Some((jid, Entry::Vacant(new))) => {
                     new.insert(absent_if_bad(read_caused_job(tx, jid))?).as_ref()
@@ -86,8 +86,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
                 .map(|(cause, _)| cause.clone());
 
             tx.effects.push(Effect::Event(Box::new(SentEvent {
-                tag: event.tag.clone(),
-                data: event.envelope(&minion),
+                tag: tag.clone(),
+                data: data.clone(),
                 origin: Origin::Minion(minion.clone()),
                 cause,
                 age_ms: (*age_ms).min(AGE_MS_MAX),

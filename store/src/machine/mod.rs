@@ -17,6 +17,8 @@
 //! - A rejection is an ordinary result and is the same on every replica. A rejected command makes
 //!   none of its changes, because every command checks before it writes. The one exception is a
 //!   sign-in that no access rule allows, which revokes its user.
+//! - No value that a minion, a webhook or a caller chose freely is decoded here, except for the
+//!   arguments on which permissions depend. Commands bring summaries of such values (ADR 109).
 //! - The result does not depend on how commands are grouped into apply calls.
 //! - The work per command is bounded: by the constants in [`tick`] for a tick, and by the size of a
 //!   log entry for other commands.

@@ -50,14 +50,7 @@ pub(super) fn store_orphan(
         return Ok(ReturnVerdict::Orphan);
     }
 
-    let row = ReturnRow {
-        digest: part.digest,
-        parts: part.parts,
-        body: part.body.clone(),
-        via: tx.proposer,
-        recorded: tx.time,
-    };
-
+    let row = ReturnRow::of_part(part, tx.proposer, tx.time);
     returns::put_piece(&mut tx.overlay, Table::Orphans, &subject, &row);
     timeline::put(&mut tx.overlay, TimerKind::Orphan, tx.time, &subject);
     let cost = returns::orphan_cost(&tx.overlay, &subject)?;

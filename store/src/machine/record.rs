@@ -10,22 +10,21 @@
 //! then wins, whichever of the two arrives first. In a batch, a late refusal is ignored once the
 //! minion has claimed its slot, because it would free the slot while the job is running.
 //!
-//! A return that cannot be decoded or does not match its digest is recorded as a failure, with the
-//! reason as its value. Rejecting it would also reject the other minions' returns in the same log
-//! entry, and dropping it would leave the job open.
+//! No return is decoded here. Each comes with a summary, as [`crate::returns`] describes. One that
+//! is unusable is recorded as a failure, with its defect. Rejecting it would also reject the other
+//! minions' returns in the same log entry, and dropping it would leave the job open.
 
 use super::job::{self, Involvement};
 use super::{ApplyError, Transaction, health, orphan};
 use crate::command::{Effect, Reply};
 use crate::error::StoreError;
 use crate::kv::Table;
+use crate::returns::{OpaqueReturn, ProposedReturn, ReturnDefect, ReturnSummary, Summarized};
 use crate::table::returns::{self, AssemblyRow, ReturnRow};
-use saltern_wire::job::{
-    Outcome, OutcomeKind, Progress, ReturnPart, ReturnRecord, ReturnVerdict, Unexpanded,
-};
+use saltern_wire::job::{OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
-use saltern_wire::value::check_return_depth;
-use saltern_wire::{JobId, Ordinal, Value};
+use saltern_wire::opaque::Opaque;
+use saltern_wire::{JobId, Ordinal};
 
 /// The maximum number of parts of conflicting returns (those that differ from the first return)
 /// that are stored per job and minion. This is enough to see how the returns differ. A limit is
@@ -41,13 +40,22 @@ const PARTS_MAX: u16 = 4096;
 /// Fails only on a storage error.
 pub(super) fn record(
     tx: &mut Transaction<'_>,
-    parts: &[(Ordinal, ReturnPart)],
+    items: &[(Ordinal, ProposedReturn)],
 ) -> Result<Reply, ApplyError> {
-    let mut verdicts = Vec::with_capacity(parts.len());
-    for (ordinal, part) in parts {
+    let mut verdicts = Vec::with_capacity(items.len());
+    for (ordinal, item) in items {
+        let mut verdict = tx.part(|tx| match item {
+            ProposedReturn::Whole(part, summary) => record_part(tx, *ordinal, part, Some(summary)),
+            ProposedReturn::Part(part) => record_part(tx, *ordinal, part, None),
+            ProposedReturn::Assembled { jid, digest, summary } => {
+                record_assembled(tx, *jid, *ordinal, digest, summary)
+            }
+        })?;
+
         // A return that needs a bad row is kept like that of an unknown job.
-        let mut verdict = tx.part(|tx| record_part(tx, *ordinal, part))?;
-        if verdict.is_none() {
+        if verdict.is_none()
+            && let ProposedReturn::Whole(part, _) | ProposedReturn::Part(part) = item
+        {
             verdict = tx.part(|tx| orphan::store_orphan(tx, *ordinal, part))?;
         }
         verdicts.push(verdict.unwrap_or(ReturnVerdict::Orphan));
@@ -56,7 +64,8 @@ pub(super) fn record(
 }
 
 /// Records one part of a job return from the minion numbered `ordinal`, and returns the
-/// acknowledgement for that minion. A small return consists of a single part.
+/// acknowledgement for that minion. A small return consists of a single part, which has its
+/// `summary`.
 ///
 /// The minion is `Outstanding` while the job waits for its return, and `Settled` afterwards. An
 /// orphan is a return whose job is unknown.
@@ -64,7 +73,9 @@ fn record_part(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
+    summary: Option<&Summarized>,
 ) -> Result<ReturnVerdict, StoreError> {
+    let is_refusal = matches!(summary, Some(Ok(ReturnSummary { kind: OutcomeKind::Refused, .. })));
     match job::involvement_of(tx, part.jid, ordinal)? {
         Involvement::NoJob => return orphan::store_orphan(tx, ordinal, part),
         Involvement::Untargeted => return Ok(ReturnVerdict::Untargeted),
@@ -73,15 +84,13 @@ fn record_part(
             // free the batch slot of a running minion.
             let may_be_running =
                 tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
-            if may_be_running && is_refusal(part.parts, &part.body) {
+            if may_be_running && is_refusal {
                 return Ok(ReturnVerdict::Duplicate);
             }
         }
         Involvement::Settled => {
             if let Some(stored) = returns::get(&tx.overlay, part.jid, ordinal)? {
-                let stored_is_refusal = is_refusal(stored.parts, &stored.body);
-                let new_is_refusal = is_refusal(part.parts, &part.body);
-                match (stored_is_refusal, new_is_refusal) {
+                match (stored.is_refusal(), is_refusal) {
                     // The minion ran the job after all, so the result replaces the refusal.
                     (true, false) => {}
                     // A refusal never replaces a result.
@@ -95,78 +104,44 @@ fn record_part(
     }
 
     // A malformed part is recorded as a failure, so that the job does not wait forever.
-    if let Some(reason) = malformed_reason(tx, part) {
-        return record_complete_return(tx, ordinal, part, Err(reason));
+    if let Some(defect) = defect_of(tx, part, summary) {
+        return record_unusable(tx, ordinal, part, defect);
     }
-    if part.parts == 1 {
-        let outcome = decode_outcome(&part.body, part);
-        return record_complete_return(tx, ordinal, part, outcome);
-    }
+    let Some(summary) = summary else { return assemble(tx, ordinal, part) };
 
-    assemble(tx, ordinal, part)
+    // This return supersedes any incomplete multi-part return from the same minion.
+    drop_assembly(tx, part.jid, ordinal)?;
+    let row = ReturnRow::of_part(part, tx.proposer, tx.time);
+    record_complete_return(tx, part.jid, ordinal, row, summary)
 }
 
-/// Returns whether a return reports that the minion refused to run the job. `parts` is the return's
-/// number of parts. A refusal always has a single part, `body`, and is never packed.
-fn is_refusal(parts: u16, body: &[u8]) -> bool {
-    parts == 1
-        && matches!(
-            saltern_wire::decode::<Outcome>(body),
-            Ok(Outcome { kind: OutcomeKind::Refused, .. })
-        )
-}
-
-/// Returns the reason why a part of a return has invalid numbering or size, or `None` if it is
-/// valid.
-fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
-    if part.parts == 0 || part.part >= part.parts || part.parts > PARTS_MAX {
-        return Some(format!(
-            "invalid part number {} of {}, which is a bug in the minion",
-            part.part, part.parts
-        ));
+/// Returns the defect of a part that has invalid numbering or size, or `None` if it is valid.
+fn defect_of(
+    tx: &Transaction<'_>,
+    part: &ReturnPart,
+    summary: Option<&Summarized>,
+) -> Option<ReturnDefect> {
+    let is_whole = part.parts == 1;
+    if part.part >= part.parts || part.parts > PARTS_MAX || is_whole != summary.is_some() {
+        return Some(ReturnDefect::Numbering { part: part.part, parts: part.parts });
     }
 
+    let bytes = part.body.len() as u64;
     if part.body.len() > RETURN_PART_BYTES_MAX {
-        return Some(format!(
-            "one part has {} bytes, which exceeds the limit of {RETURN_PART_BYTES_MAX}",
-            part.body.len()
-        ));
+        return Some(ReturnDefect::LargePart(bytes));
     }
-    too_large_reason(tx, part.expanded_bytes() as u64)
+    let expanded = summary.and_then(|summary| summary.as_ref().ok()?.expanded);
+    excess_of(tx, expanded.unwrap_or(0).max(bytes))
 }
 
-/// Returns an error message if a return of this size exceeds the setting `return_bytes_max`.
-fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
+/// Returns the defect of a return of this size, if it exceeds the setting `return_bytes_max`.
+fn excess_of(tx: &Transaction<'_>, bytes: u64) -> Option<ReturnDefect> {
     let max = tx.index.settings.return_bytes_max;
-    let reason = || {
-        format!(
-            "it has at least {bytes} bytes, which exceeds the limit of {max}; return less data, or \
-             raise the setting return_bytes_max"
-        )
-    };
-    (bytes > max).then(reason)
+    (bytes > max).then_some(ReturnDefect::Large { bytes, max })
 }
 
-/// Decodes the complete return in `bytes`. Fails with the reason if the bytes do not match the
-/// digest of `part`, cannot be decoded or are nested too deeply.
-fn decode_outcome(bytes: &[u8], part: &ReturnPart) -> Result<Unexpanded<Outcome>, String> {
-    if *blake3::hash(bytes).as_bytes() != part.digest {
-        return Err("its checksum does not match its content".into());
-    }
-
-    // Only a single part may be packed, because only its expanded size has been counted.
-    let outcome = if part.parts == 1 {
-        Unexpanded::decode(bytes)
-    } else {
-        saltern_wire::decode(bytes).map(|head| Unexpanded { head, states: None })
-    };
-    let outcome = outcome.map_err(|error| error.to_string())?;
-    check_return_depth(&outcome.head.value).map_err(|error| error.to_string())?;
-    Ok(outcome)
-}
-
-/// Stores one part of a multi-part return, and records the return once all parts have arrived. A
-/// part of a different return discards the minion's earlier, incomplete one.
+/// Stores one part of a multi-part return. A part of a different return discards the minion's
+/// earlier, incomplete one.
 ///
 /// The assembly row lists the parts received so far. `set_partial` notes in memory whether the
 /// minion has such a row.
@@ -197,84 +172,99 @@ fn assemble(
     let Err(position) = row.have.binary_search(&part.part) else { return Ok(ReturnVerdict::Part) };
     row.have.insert(position, part.part);
     row.bytes += part.body.len() as u64;
-    if let Some(reason) = too_large_reason(tx, row.bytes) {
-        returns::clear_parts(&mut tx.overlay, jid, ordinal);
-        job::set_partial(tx, jid, ordinal, false);
-        return record_complete_return(tx, ordinal, part, Err(reason));
+    if let Some(defect) = excess_of(tx, row.bytes) {
+        return record_unusable(tx, ordinal, part, defect);
     }
 
     returns::put_part(&mut tx.overlay, jid, ordinal, part.part, &part.body);
-    if row.have.len() < usize::from(row.parts) {
-        returns::put_assembly(&mut tx.overlay, jid, ordinal, &row);
-        job::set_partial(tx, jid, ordinal, true);
-        return Ok(ReturnVerdict::Part);
-    }
-
-    // All parts have arrived, so join and decode them.
-    returns::delete_assembly(&mut tx.overlay, jid, ordinal);
-    job::set_partial(tx, jid, ordinal, false);
-    let joined = returns::join(&tx.overlay, jid, ordinal)?;
-    let outcome = decode_outcome(&joined, part);
-    if outcome.is_err() {
-        returns::clear_parts(&mut tx.overlay, jid, ordinal);
-    }
-
-    record_complete_return(tx, ordinal, part, outcome)
+    returns::put_assembly(&mut tx.overlay, jid, ordinal, &row);
+    job::set_partial(tx, jid, ordinal, true);
+    Ok(ReturnVerdict::Part)
 }
 
-/// Records a minion's complete return, updates its progress, and closes the job if it is done.
+/// Records the multi-part return with `digest`, of which a master has proposed the `summary`.
 ///
-/// `part` is the part that completed the return. If `outcome` is an error, the return is recorded
-/// as a failure with that reason.
-fn record_complete_return(
+/// Several masters may do so at once. If the parts have been discarded since, the verdict is
+/// `Part`, on which the minion sends them again.
+fn record_assembled(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    digest: &[u8; 32],
+    summary: &Summarized,
+) -> Result<ReturnVerdict, StoreError> {
+    let assembly = returns::assembly(&tx.overlay, jid, ordinal)?;
+    let Some(assembly) = assembly.filter(|row| row.digest == *digest && row.is_complete()) else {
+        let stored = returns::get(&tx.overlay, jid, ordinal)?;
+        let is_recorded = stored.is_some_and(|stored| stored.digest == *digest);
+        return Ok(if is_recorded { ReturnVerdict::Duplicate } else { ReturnVerdict::Part });
+    };
+
+    // The body of a usable return stays in the table of parts.
+    match summary {
+        Ok(_) => returns::delete_assembly(&mut tx.overlay, jid, ordinal),
+        Err(_) => returns::clear_parts(&mut tx.overlay, jid, ordinal),
+    }
+    job::set_partial(tx, jid, ordinal, false);
+
+    let row = ReturnRow::empty(*digest, assembly.parts, tx.proposer, tx.time);
+    record_complete_return(tx, jid, ordinal, row, summary)
+}
+
+/// Records the return to which `part` belongs as a failure because of `defect`.
+fn record_unusable(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
-    outcome: Result<Unexpanded<Outcome>, String>,
+    defect: ReturnDefect,
 ) -> Result<ReturnVerdict, StoreError> {
-    let jid = part.jid;
+    drop_assembly(tx, part.jid, ordinal)?;
+    let row = ReturnRow::empty(part.digest, part.parts, tx.proposer, tx.time);
+    record_complete_return(tx, part.jid, ordinal, row, &Err(defect))
+}
 
-    // The body of a valid multi-part return stays in the table of parts.
-    let (outcome, body) = match outcome {
-        Ok(outcome) => (outcome, if part.parts == 1 { part.body.clone() } else { Vec::new() }),
-        Err(reason) => {
-            let outcome = unusable_return_outcome(&reason);
-            let body = saltern_wire::encode(&outcome);
-            (Unexpanded { head: outcome, states: None }, body)
+/// Stores `row` as a minion's complete return, updates its progress, and closes the job if it is
+/// done. If `summary` is an error, the return is recorded as a failure with that defect.
+fn record_complete_return(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    mut row: ReturnRow,
+    summary: &Summarized,
+) -> Result<ReturnVerdict, StoreError> {
+    match summary {
+        Ok(summary) => {
+            row.unfinished = Some(summary.kind).filter(|kind| *kind != OutcomeKind::Finished);
+            row.driver_reply.clone_from(&summary.driver_reply);
         }
-    };
-
-    if part.parts == 1 {
-        // This return supersedes any incomplete multi-part return from the same minion.
-        drop_assembly(tx, jid, ordinal)?;
+        Err(defect) => {
+            row.defect = Some(*defect);
+            row.body.clear();
+        }
     }
 
     // If a return is already stored, it can only be an earlier refusal to run the job. That refusal
     // was counted as the minion's return, so only the result changes now.
     let had_refused =
         !job::awaits_return(tx, jid, ordinal) && returns::get(&tx.overlay, jid, ordinal)?.is_some();
-    let row = ReturnRow {
-        digest: part.digest,
-        parts: part.parts,
-        body,
-        via: tx.proposer,
-        recorded: tx.time,
-    };
     returns::put(&mut tx.overlay, jid, ordinal, &row);
-    tx.part(|tx| health::record_return(tx, jid, ordinal, &outcome))?;
+    tx.part(|tx| health::record_return(tx, jid, ordinal, summary))?;
 
-    let Unexpanded { head: outcome, states } = outcome;
     if had_refused {
-        job::replace_result(tx, jid, ordinal, progress_of(&outcome))?;
+        job::replace_result(tx, jid, ordinal, progress_of(summary))?;
     } else {
-        job::put_result(tx, jid, ordinal, progress_of(&outcome))?;
+        job::put_result(tx, jid, ordinal, progress_of(summary))?;
     }
 
     // Every targeted minion has an ordinal, and every ordinal has a minion id.
     if let Some(minion) = tx.minion_id(ordinal) {
-        let record =
-            ReturnRecord { jid, minion, ordinal, outcome, via: tx.proposer, recorded: tx.time };
-        let record = states.is_none().then(|| Box::new(record));
+        let ReturnRow { parts, body, via, recorded, .. } = row;
+        let plain =
+            summary.as_ref().ok().filter(|summary| parts == 1 && summary.expanded.is_none());
+        let record = plain.map(|&ReturnSummary { kind, .. }| {
+            let outcome = Opaque::from_bytes(body);
+            Box::new(OpaqueReturn { jid, minion, ordinal, kind, outcome, via, recorded })
+        });
         tx.effects.push(Effect::Returned { jid, ordinal, record });
     }
 
@@ -293,19 +283,9 @@ fn drop_assembly(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) -> Resu
     Ok(())
 }
 
-/// Returns the failed outcome that is recorded in place of an unusable return.
-fn unusable_return_outcome(reason: &str) -> Outcome {
-    Outcome {
-        kind: OutcomeKind::Finished,
-        success: false,
-        retcode: 1,
-        value: Value::String(format!("the cluster cannot store this minion's return: {reason}")),
-        duration_ms: 0,
-    }
-}
-
-fn progress_of(outcome: &Outcome) -> Progress {
-    match (outcome.kind, outcome.success) {
+fn progress_of(summary: &Summarized) -> Progress {
+    let Ok(summary) = summary else { return Progress::Failed };
+    match (summary.kind, summary.success) {
         (OutcomeKind::Finished, true) => Progress::Returned,
         (OutcomeKind::Finished, false) | (OutcomeKind::Refused, _) => Progress::Failed,
         (OutcomeKind::Interrupted, _) => Progress::Interrupted,
@@ -332,13 +312,7 @@ fn record_repeated_return(
     let conflict_count =
         returns::count_conflicts(&tx.overlay, part.jid, ordinal, CONFLICT_PIECES_MAX)?;
     if !is_stored && conflict_count < CONFLICT_PIECES_MAX {
-        let row = ReturnRow {
-            digest: part.digest,
-            parts: part.parts,
-            body: part.body.clone(),
-            via: tx.proposer,
-            recorded: tx.time,
-        };
+        let row = ReturnRow::of_part(part, tx.proposer, tx.time);
         returns::put_piece(&mut tx.overlay, Table::Conflicts, &subject, &row);
     }
 

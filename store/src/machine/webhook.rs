@@ -8,12 +8,11 @@ use super::{ApplyError, Transaction, event};
 use crate::command::{CommandError, Reply};
 use crate::table::{meta, webhook};
 use crate::webhook::{DeliveryDigest, StoredWebhook, WebhookCommand};
-use saltern_wire::Value;
 use saltern_wire::access::Actor;
 use saltern_wire::audit::AuditTarget;
 use saltern_wire::event::{Cursor, Origin, check_custom_tag};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::refusal::WebhookRefusal;
-use saltern_wire::value::check_depth;
 use saltern_wire::webhook::{
     WEBHOOKS_MAX, Webhook, check_name, check_tag_prefix, prefixes_overlap,
 };
@@ -129,12 +128,11 @@ fn deliver(
     mut row: StoredWebhook,
     delivery: Option<DeliveryDigest>,
     suffix: &str,
-    data: &Value,
+    data: &Opaque,
 ) -> Result<Reply, ApplyError> {
     let prefix = &row.webhook.tag_prefix;
     let tag = if suffix.is_empty() { prefix.clone() } else { format!("{prefix}/{suffix}") };
     check_custom_tag(&tag).map_err(CommandError::Event)?;
-    check_depth([data]).map_err(CommandError::TooDeep)?;
 
     if let Some(digest) = delivery {
         if let Some(revision) = webhook::delivery(&tx.overlay, &row.webhook.name, digest)? {

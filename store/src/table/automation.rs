@@ -23,7 +23,8 @@ use saltern_wire::automation::window::WindowState;
 use saltern_wire::automation::{Automation, AutomationId};
 use saltern_wire::codec::Encoded;
 use saltern_wire::event::Cursor;
-use saltern_wire::{JobId, LogicalTime, Map, Value};
+use saltern_wire::opaque::Opaque;
+use saltern_wire::{JobId, LogicalTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -89,7 +90,7 @@ impl Encoded for AutomationRow {
 }
 
 #[derive(Serialize, Deserialize)]
-struct MemoryRow(Value);
+struct MemoryRow(Opaque);
 
 impl Encoded for MemoryRow {
     const KIND: u8 = 152;
@@ -180,14 +181,17 @@ pub(crate) fn delete(
 }
 
 /// Returns the whole memory of an automation, sorted by key.
-pub(crate) fn memory(read: &impl Read, id: &AutomationId) -> Result<Map, StoreError> {
+pub(crate) fn memory(
+    read: &impl Read,
+    id: &AutomationId,
+) -> Result<Vec<(String, Opaque)>, StoreError> {
     let prefix = memory_key(id, "");
     let range = KeyRange::prefix(prefix.clone());
-    let mut memory = Map::new();
+    let mut memory = Vec::new();
     for (row_key, row) in read.scan(TABLE, &range, Direction::Forward, usize::MAX)? {
         let name = std::str::from_utf8(row_key.get(prefix.len()..).unwrap_or_default());
         let name = name.map_err(|_| bad_key(TABLE))?;
-        memory.insert(name.to_owned(), decode::<MemoryRow>(TABLE, &row_key, &row)?.0);
+        memory.push((name.to_owned(), decode::<MemoryRow>(TABLE, &row_key, &row)?.0));
     }
     Ok(memory)
 }
@@ -196,7 +200,7 @@ pub(crate) fn memory_value(
     read: &impl Read,
     id: &AutomationId,
     name: &str,
-) -> Result<Option<Value>, StoreError> {
+) -> Result<Option<Opaque>, StoreError> {
     Ok(super::get::<MemoryRow>(read, TABLE, &memory_key(id, name))?.map(|row| row.0))
 }
 
@@ -205,7 +209,7 @@ pub(crate) fn put_memory(
     overlay: &mut Overlay,
     id: &AutomationId,
     name: &str,
-    value: Option<&Value>,
+    value: Option<&Opaque>,
 ) {
     let row_key = memory_key(id, name);
     match value {

@@ -65,7 +65,7 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
             decode_value::<super::scheduled_runs::ReporterRow>(table, row).map(drop)
         }
         Table::Facts if super::template_answers::is_subject(key_subject) => {
-            decode_value::<saltern_wire::template_answers::TemplateAnswers>(table, row).map(drop)
+            decode_value::<super::template_answers::AnswersRow>(table, row).map(drop)
         }
         Table::Facts if super::gateway::is_subject(key_subject) => {
             decode_value::<super::gateway::ClaimsRow>(table, row).map(drop)

@@ -33,7 +33,7 @@ pub(crate) enum StoredEvent {
     Done(#[serde(with = "jid_bytes")] JobId),
     /// The minion refused the job. The refusal is copied, because a result can replace it.
     #[serde(rename = "x")]
-    Refused(Box<saltern_wire::job::ReturnRecord>),
+    Refused(Box<crate::returns::OpaqueReturn>),
     /// Any other event about the job. It has the job's cause.
     #[serde(rename = "j")]
     OfJob(#[serde(with = "jid_bytes")] JobId, Box<SentEvent>),

@@ -4,11 +4,12 @@
 //! starts without facts.
 
 use crate::error::StoreError;
+use crate::grains::OpaqueGrains;
 use crate::kv::{Key, Table};
 use crate::table::grain_history::GrainHistory;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
-use saltern_wire::{LogicalTime, Map, Ordinal};
+use saltern_wire::{LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
 /// The most recent grains, version and incarnation (a random id of the installation) that a minion
@@ -23,7 +24,7 @@ pub(crate) struct FactsRow {
     pub(crate) reported: LogicalTime,
     pub(crate) version: String,
     /// The minion's grains.
-    pub(crate) facts: Map,
+    pub(crate) facts: OpaqueGrains,
     /// The recent changes to the grains. `None` if this is the first report of grains since the
     /// minion was installed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -4,7 +4,11 @@
 //! The history is part of the minion's row of facts. Its size is limited because every grain target
 //! reads that row.
 
-use saltern_wire::{LogicalTime, Map};
+use crate::grains::OpaqueGrains;
+use foldhash::fast::FixedState;
+use indexmap::IndexMap;
+use saltern_wire::LogicalTime;
+use saltern_wire::opaque::Opaque;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of grain changes retained per minion. A state run changes grains a few times
@@ -29,7 +33,7 @@ pub(crate) struct GrainHistory {
 struct Change {
     at: LogicalTime,
     /// The former values of the grains that the report changed or removed.
-    former: Map,
+    former: Vec<(String, Opaque)>,
     /// The names of the grains that the report added.
     added: Vec<String>,
 }
@@ -42,11 +46,16 @@ impl GrainHistory {
 
     /// Records that the grains changed from `old` to `new` at the time `at`. Drops the oldest
     /// changes if the history exceeds its limits.
-    pub(crate) fn record(&mut self, at: LogicalTime, old: &Map, new: &Map) {
-        let changed = old.iter().filter(|(name, value)| new.get(*name) != Some(*value));
-        let former: Map = changed.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let added: Vec<String> =
-            new.keys().filter(|name| !old.contains_key(*name)).cloned().collect();
+    pub(crate) fn record(&mut self, at: LogicalTime, old: &OpaqueGrains, new: &OpaqueGrains) {
+        let new_values = new.by_name();
+        let is_changed =
+            |(name, value): &&(String, Opaque)| new_values.get(name.as_str()) != Some(&value);
+        let former: Vec<_> = old.values.iter().filter(is_changed).cloned().collect();
+
+        let old_values = old.by_name();
+        let names = new.values.iter().map(|(name, _)| name);
+        let added: Vec<_> =
+            names.filter(|name| !old_values.contains_key(name.as_str())).cloned().collect();
         if former.is_empty() && added.is_empty() {
             return;
         }
@@ -61,26 +70,30 @@ impl GrainHistory {
 
     /// Returns the grains at `time`, given the `current` ones. Returns `None` if the history does
     /// not reach back that far.
-    pub(crate) fn at(self, time: LogicalTime, current: Map) -> Option<Map> {
+    pub(crate) fn at(
+        self,
+        time: LogicalTime,
+        current: OpaqueGrains,
+    ) -> Option<Vec<(String, Opaque)>> {
         if time < self.since {
             return None;
         }
 
-        let mut grains = current;
+        let mut grains: IndexMap<String, Opaque, FixedState> = current.values.into_iter().collect();
         for change in self.changes.into_iter().rev().take_while(|change| change.at > time) {
             for name in &change.added {
                 grains.shift_remove(name);
             }
             grains.extend(change.former);
         }
-        Some(grains)
+        Some(grains.into_iter().collect())
     }
 }
 
 impl Change {
     /// Returns the approximate size of the change's names and values, in bytes.
     fn bytes(&self) -> usize {
-        let former = self.former.iter().map(|(name, value)| name.len() + value.to_string().len());
+        let former = self.former.iter().map(|(name, value)| name.len() + value.size());
         former.chain(self.added.iter().map(String::len)).sum()
     }
 }

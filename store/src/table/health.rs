@@ -11,11 +11,13 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
-use saltern_wire::api::host::{GrainChange, StateRun};
+use saltern_wire::api::host::StateRun;
 use saltern_wire::codec::Encoded;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::state_run::Selection;
 use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time for which state runs are reported. It equals the length of a host's statistics.
@@ -81,11 +83,22 @@ pub struct StateSet {
     pub untracked: u32,
 }
 
+/// A change to one grain. Long values are shortened.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoredGrainChange {
+    pub(crate) time: LogicalTime,
+    pub(crate) grain: String,
+    /// The former value, or `None` if the grain was added.
+    pub(crate) old: Option<Opaque>,
+    /// The new value, or `None` if the grain was removed.
+    pub(crate) new: Option<Opaque>,
+}
+
 #[derive(Serialize, Deserialize)]
 struct RunRow(StateRun);
 
 #[derive(Serialize, Deserialize)]
-struct GrainChangesRow(Vec<GrainChange>);
+struct GrainChangesRow(Vec<StoredGrainChange>);
 
 impl Encoded for HealthRow {
     const KIND: u8 = 240;
@@ -100,6 +113,13 @@ impl Encoded for GrainChangesRow {
 }
 
 impl HealthRow {
+    /// Returns the states that are individually known to have failed or drifted.
+    pub(crate) fn tracked_states(&self) -> BTreeSet<u64> {
+        let failed = self.failures.iter().map(|failure| &failure.states);
+        let drifted = self.plans.iter().map(|plan| &plan.drifted);
+        failed.chain(drifted).flat_map(|states| states.fingerprints.iter().copied()).collect()
+    }
+
     /// Forgets the failures and plans that are older than [`RETENTION`], except those of the
     /// highstate. Their SLS may have been deleted, so that no run can ever fix them.
     pub(crate) fn forget_expired(&mut self, now: LogicalTime) {
@@ -112,6 +132,11 @@ impl HealthRow {
 }
 
 impl StateSet {
+    /// Returns whether the set has no states.
+    pub fn is_empty(&self) -> bool {
+        self.count() == 0
+    }
+
     /// Returns the number of states.
     pub fn count(&self) -> u32 {
         cast::saturating::<u32>(self.fingerprints.len()).saturating_add(self.untracked)
@@ -191,13 +216,17 @@ pub(crate) fn runs(read: &impl Read, ordinal: Ordinal) -> Result<Vec<StateRun>, 
 pub(crate) fn grain_changes(
     read: &impl Read,
     ordinal: Ordinal,
-) -> Result<Vec<GrainChange>, StoreError> {
+) -> Result<Vec<StoredGrainChange>, StoreError> {
     let row: Option<GrainChangesRow> =
         super::get(read, Table::Facts, &key(ordinal, &[GRAIN_CHANGES]))?;
     Ok(row.map(|row| row.0).unwrap_or_default())
 }
 
-pub(crate) fn put_grain_changes(overlay: &mut Overlay, ordinal: Ordinal, all: Vec<GrainChange>) {
+pub(crate) fn put_grain_changes(
+    overlay: &mut Overlay,
+    ordinal: Ordinal,
+    all: Vec<StoredGrainChange>,
+) {
     let row = saltern_wire::encode(&GrainChangesRow(all));
     overlay.put(Table::Facts, key(ordinal, &[GRAIN_CHANGES]), row);
 }

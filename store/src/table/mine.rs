@@ -3,14 +3,15 @@
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_wire::Ordinal;
 use saltern_wire::codec::Encoded;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::{Ordinal, Value};
+use saltern_wire::opaque::Opaque;
 use serde::{Deserialize, Serialize};
 
 /// The newest mine value that a minion has reported for one function.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct MineRow<V = Value> {
+pub(crate) struct MineRow<V = Opaque> {
     pub(crate) stamp: MineStamp,
     /// The value, or `None` for a tombstone that marks a deleted value.
     pub(crate) value: Option<V>,
@@ -36,7 +37,7 @@ pub(crate) fn get(
 }
 
 /// Returns the stamp (the version assigned by the minion) of a minion's mine value for `function`,
-/// without decoding the value. Returns `None` if there is no row.
+/// without copying the value. Returns `None` if there is no row.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn stamp(
@@ -57,7 +58,7 @@ pub(crate) fn stamp(
 
 /// Encodes a mine row for [`put`] without cloning `value`. `None` gives a tombstone, which marks
 /// the value as deleted.
-pub(crate) fn encode(stamp: MineStamp, value: Option<&Value>) -> Vec<u8> {
+pub(crate) fn encode(stamp: MineStamp, value: Option<&Opaque>) -> Vec<u8> {
     saltern_wire::codec::encode_as::<MineRow>(&MineRow { stamp, value })
 }
 

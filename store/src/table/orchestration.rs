@@ -14,16 +14,16 @@ use super::{bad_key, decode, decode_value, key};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
+use saltern_wire::JobId;
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::{
     Form, OrchestrationRecord, OrchestrationRequest, OrchestrationStatus, OrchestrationSummary,
     OrchestrationTotals, SealedPart, StateEntry, StepRecord,
 };
 use saltern_wire::codec::{Encoded, encode_as};
-use saltern_wire::{JobId, Map, Value};
+use saltern_wire::opaque::Opaque;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 const TABLE: Table = Table::Automations;
 
@@ -226,18 +226,22 @@ pub(crate) fn delete(overlay: &mut Overlay, record: &OrchestrationRecord) {
 pub(crate) fn return_value(
     read: &impl Read,
     record: &OrchestrationRecord,
-) -> Result<Value, StoreError> {
-    let states: Value = if record.errors.is_empty() {
+) -> Result<Opaque, StoreError> {
+    let states = if record.errors.is_empty() {
         let results = all::<StateEntry>(read, record.summary.jid)?.into_iter();
-        results.map(|result| (result.tag, result.entry)).collect::<Map>().into()
+        Opaque::mapping(results.map(|result| (result.tag, result.entry)))
     } else {
-        record.errors.clone().into()
+        Opaque::of(&record.errors)
     };
-    let data = Value::from(Map::from_iter([(MASTER_ID.to_owned(), states)]));
+    let data = Opaque::mapping([(MASTER_ID, states)]);
 
     let retcode = u8::from(record.summary.status != OrchestrationStatus::Succeeded);
     Ok(match record.form {
-        Form::Sls => json!({ "data": data, "outputter": "highstate", "retcode": retcode }),
+        Form::Sls => Opaque::mapping([
+            ("data", data),
+            ("outputter", Opaque::of(&"highstate")),
+            ("retcode", Opaque::of(&retcode)),
+        ]),
         Form::Single | Form::High => data,
     })
 }

@@ -7,11 +7,12 @@
 use super::timeline::{self, TimerKind};
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
+use crate::returns::{DriverReply, ReturnDefect};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::codec::Encoded;
-use saltern_wire::job::{ReturnRecord, Unexpanded};
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
+use saltern_wire::job::{OutcomeKind, ReturnPart};
+use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ const ORPHAN_OVERHEAD: u64 = 256;
 
 /// A complete job return, or one part of a return that is stored separately because its job is
 /// unknown or it conflicts with an earlier return.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ReturnRow {
     /// The BLAKE3 hash of the complete return, as the minion sent it.
     #[serde(with = "serde_bytes")]
@@ -34,13 +35,53 @@ pub(crate) struct ReturnRow {
     /// The master that proposed the return.
     pub(crate) via: MasterId,
     pub(crate) recorded: LogicalTime,
+    /// The kind of a recorded return's outcome, unless the job has finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unfinished: Option<OutcomeKind>,
+    /// The reason why the return counts as a failure. Its bytes are then not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) defect: Option<ReturnDefect>,
+    /// The content of the return, if an operation on machines may read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) driver_reply: Option<Box<DriverReply>>,
+}
+
+impl ReturnRow {
+    /// Creates the row for `part`, which the master `via` has proposed, without a summary.
+    pub(crate) fn of_part(part: &ReturnPart, via: MasterId, recorded: LogicalTime) -> Self {
+        Self { body: part.body.clone(), ..Self::empty(part.digest, part.parts, via, recorded) }
+    }
+
+    /// Creates the row for a return of `parts` parts, without a body or a summary.
+    pub(crate) fn empty(
+        digest: [u8; 32],
+        parts: u16,
+        via: MasterId,
+        recorded: LogicalTime,
+    ) -> Self {
+        Self {
+            digest,
+            parts,
+            body: Vec::new(),
+            via,
+            recorded,
+            unfinished: None,
+            defect: None,
+            driver_reply: None,
+        }
+    }
+
+    /// Returns whether the minion refused to run the job. A refusal always has a single part.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.parts == 1 && self.unfinished == Some(OutcomeKind::Refused)
+    }
 }
 
 impl Encoded for ReturnRow {
     const KIND: u8 = 65;
 }
 
-/// The progress of a multi-part return whose parts have not all arrived.
+/// The progress of a multi-part return that waits for further parts, or for its summary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AssemblyRow {
     #[serde(with = "serde_bytes")]
@@ -50,6 +91,13 @@ pub(crate) struct AssemblyRow {
     pub(crate) have: Vec<u16>,
     /// The total length of the parts that have arrived, in bytes.
     pub(crate) bytes: u64,
+}
+
+impl AssemblyRow {
+    /// Returns whether all parts have arrived.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.have.len() == usize::from(self.parts)
+    }
 }
 
 impl Encoded for AssemblyRow {
@@ -107,40 +155,6 @@ pub(crate) fn page(
     rows.iter().map(parse).collect()
 }
 
-/// Decodes a stored return into a [`ReturnRecord`]. If the return has several parts, they are read
-/// and joined first.
-///
-/// Fails if the parts cannot be read or the return is corrupt.
-pub(crate) fn record(
-    read: &impl Read,
-    jid: JobId,
-    ordinal: Ordinal,
-    minion: &MinionId,
-    row: &ReturnRow,
-) -> Result<Unexpanded<ReturnRecord>, StoreError> {
-    let corrupt = |cause: &dyn ToString| bad_return(jid, ordinal, cause.to_string());
-
-    let joined;
-    let body = if row.body.is_empty() {
-        joined = join(read, jid, ordinal)?;
-        &joined
-    } else {
-        &row.body
-    };
-
-    let Unexpanded { head: outcome, states } =
-        Unexpanded::decode(body).map_err(|error| corrupt(&error))?;
-    let head = ReturnRecord {
-        jid,
-        minion: minion.clone(),
-        ordinal,
-        outcome,
-        via: row.via,
-        recorded: row.recorded,
-    };
-    Ok(Unexpanded { head, states })
-}
-
 /// Returns the progress of a minion's incomplete multi-part return for a job, if there is one.
 ///
 /// Fails if the row cannot be read or decoded.
@@ -178,7 +192,7 @@ pub(crate) fn put_assembly(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal, 
     overlay.put(Table::Parts, key(jid, ordinal), saltern_wire::encode(row));
 }
 
-/// Deletes the row that tracks a multi-part return's progress, once all parts have arrived. The
+/// Deletes the row that tracks a multi-part return's progress, once the return is recorded. The
 /// parts themselves stay.
 pub(crate) fn delete_assembly(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
     overlay.delete(Table::Parts, key(jid, ordinal));

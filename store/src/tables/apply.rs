@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::health::StoreHealth;
 use crate::index::Index;
 use crate::job_catalog::JobCatalog;
-use crate::kv::Batch;
+use crate::kv::{Batch, Op};
 use crate::machine::parts::Parts;
 use crate::machine::{self, Transaction};
 use crate::repair::RepairCommand;
@@ -120,6 +120,9 @@ impl LiveInstance {
         health: &StoreHealth,
     ) -> Result<Vec<AppliedEntry>, StoreError> {
         let Changes { results, batch, freed } = changes;
+        if cfg!(debug_assertions) {
+            assert_rows_decode(&batch);
+        }
         self.pending_reclaim.get_mut().add(freed);
         health.forget_bad_rows(|row| table::is_changed_by(row, &batch));
 
@@ -140,6 +143,17 @@ impl LiveInstance {
     pub(super) fn record_left_out_rows(&self, health: &StoreHealth) {
         for bad in self.index.bad_rows() {
             health.record_bad_row(&bad);
+        }
+    }
+}
+
+/// Panics if `batch` writes a row that cannot be read back. Tests and the simulation thus find such
+/// a row when it is written, whether they read it later or not.
+fn assert_rows_decode(batch: &Batch) {
+    for op in &batch.ops {
+        if let Op::Put(table, key, row) = op {
+            let checked = table::check(*table, key, row);
+            assert!(checked.is_ok(), "the state machine wrote an unreadable row: {checked:?}");
         }
     }
 }

@@ -48,7 +48,8 @@ impl Tables {
     ///
     /// Fails if the tables cannot be read.
     pub fn automation_memory(&self, id: &AutomationId) -> Result<Map, StoreError> {
-        self.read_checked(|live| automation::memory(&live.kv, id))
+        let memory = self.read_checked(|live| automation::memory(&live.kv, id))?;
+        Ok(memory.into_iter().map(|(key, value)| (key, value.decode_opaque_or_note())).collect())
     }
 
     /// Returns the value of `key` in the memory of the automation `id`, if it has one.
@@ -59,7 +60,8 @@ impl Tables {
         id: &AutomationId,
         key: &str,
     ) -> Result<Option<Value>, StoreError> {
-        self.read_checked(|live| automation::memory_value(&live.kv, id, key))
+        let value = self.read_checked(|live| automation::memory_value(&live.kv, id, key))?;
+        Ok(value.map(|value| value.decode_opaque_or_note()))
     }
 
     /// Returns the number of jobs that the automation `id` may open now.

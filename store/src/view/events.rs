@@ -306,7 +306,7 @@ impl<'a> Reader<'a> {
                 self.fill_return(&mut event, *jid, *ordinal, record)?;
             }
             StoredEvent::Refused(record) => {
-                let refusal = ReturnRecord::clone(record);
+                let refusal = record.decode_opaque();
                 self.fill_return(&mut event, record.jid, record.ordinal, Some(refusal))?;
             }
             StoredEvent::Done(jid) => {
@@ -314,7 +314,7 @@ impl<'a> Reader<'a> {
                 event.cause = self.cause_of(*jid)?;
             }
             StoredEvent::OfJob(jid, sent) => {
-                event.data = sent.data.clone();
+                event.data = sent.decode_opaque_data();
                 event.cause = self.cause_of(*jid)?;
             }
             StoredEvent::Refreshed(minion) => {
@@ -333,7 +333,7 @@ impl<'a> Reader<'a> {
                 let age_micros = sent.age_ms.saturating_mul(1000);
                 let sent_micros = time.unix_micros().saturating_sub(age_micros);
                 event.time = LogicalTime::from_unix_micros(sent_micros);
-                event.data = sent.shown_data();
+                event.data = sent.decode_opaque_data();
                 event.origin = sent.origin.clone();
                 event.cause = sent.cause.clone();
             }
@@ -448,12 +448,12 @@ impl<'a> Reader<'a> {
         ordinal: Ordinal,
     ) -> Result<Option<ReturnRecord>, StoreError> {
         let live = self.live;
-        let Some(minion) = live.index.names.get(&ordinal) else { return Ok(None) };
         let Some(row) = returns::get(&live.kv, jid, ordinal)? else { return Ok(None) };
 
         // A return with several parts has its body in another table, and fills the page.
         self.bytes += if row.body.is_empty() { PAGE_BYTES_MAX } else { expanded_bytes(&row.body) };
-        returns::record(&live.kv, jid, ordinal, minion, &row).map(|record| Some(record.expand()))
+        let record = super::jobs::return_record(&live.kv, &live.index, jid, ordinal, &row)?;
+        Ok(Some(record.expand()))
     }
 
     fn cause_of(&mut self, jid: JobId) -> Result<Option<Cause>, StoreError> {

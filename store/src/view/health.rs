@@ -6,6 +6,7 @@ use crate::table::meta;
 use crate::tables::Tables;
 use saltern_wire::Ordinal;
 use saltern_wire::api::host::{GrainChange, HostDrift, StateRun};
+use saltern_wire::opaque::Opaque;
 
 /// The data about one minion that a list of hosts needs. Reading it decodes no grains or returns.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,10 +52,10 @@ impl Tables {
             let mut row = health::get(&live.kv, ordinal)?;
             row.forget_expired(live.index.time);
             Ok(HealthRecord {
-                failed_run: row.failures.pop().map(|failure| failure.run),
+                failed_run: row.failures.pop().map(|failure| explain(failure.run)),
                 os: row.os,
                 address: row.address,
-                last_run: row.last_run,
+                last_run: row.last_run.map(explain),
                 plans: row.plans,
             })
         })
@@ -69,16 +70,24 @@ impl Tables {
         let mut runs = self.read_checked(|live| health::runs(&live.kv, ordinal))?;
         runs.retain(|run| now.since(run.time) < RETENTION);
         runs.sort_by_key(|run| (run.time, run.jid));
-        Ok(runs)
+        Ok(runs.into_iter().map(explain).collect())
     }
 
     /// Returns the stored changes to the grains of the minion `ordinal`, newest first.
     ///
     /// Fails if the tables cannot be read.
     pub fn grain_changes(&self, ordinal: Ordinal) -> Result<Vec<GrainChange>, StoreError> {
-        let mut changes = self.read_checked(|live| health::grain_changes(&live.kv, ordinal))?;
-        changes.reverse();
-        Ok(changes)
+        let stored = self.read_checked(|live| health::grain_changes(&live.kv, ordinal))?;
+        let decode = |value: Option<Opaque>| {
+            value.map(|value| value.decode_opaque_or_note()).unwrap_or_default()
+        };
+        let changes = stored.into_iter().rev().map(|change| GrainChange {
+            time: change.time,
+            grain: change.grain,
+            old: decode(change.old),
+            new: decode(change.new),
+        });
+        Ok(changes.collect())
     }
 
     /// Returns the numbers of failed jobs, returns and states.
@@ -93,4 +102,12 @@ impl Tables {
             })
         })
     }
+}
+
+/// Gives an error to a `run` that failed because its return was unusable.
+fn explain(mut run: StateRun) -> StateRun {
+    if !run.success && run.error.is_none() {
+        run.error = Some("the cluster cannot store the return; its job shows the reason".into());
+    }
+    run
 }

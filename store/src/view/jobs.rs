@@ -4,6 +4,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::job_catalog::{JobKind, JobSearch};
 use crate::kv::{Kv, Table};
+use crate::returns::{ReturnDefect, decode_opaque_body};
 use crate::table::{job, returns};
 use crate::tables::Tables;
 use crate::view::batch;
@@ -294,7 +295,7 @@ impl Tables {
             let stored_parts = returns::pieces(&live.kv, Table::Orphans, *jid, limit)?;
             let to_orphan = |(ordinal, part, row): (Ordinal, u16, returns::ReturnRow)| {
                 let minion = live.index.names.get(&ordinal)?.clone();
-                let returns::ReturnRow { digest, parts, body, via, recorded } = row;
+                let returns::ReturnRow { digest, parts, body, via, recorded, .. } = row;
                 Some(OrphanPart {
                     minion,
                     ordinal,
@@ -474,8 +475,9 @@ impl Tables {
     }
 }
 
-/// Builds the public record of a return from its stored `row`, adding the minion's id.
-fn return_record(
+/// Builds the public record of a return from its stored `row`, adding the minion's id. A return
+/// that is unusable or cannot be decoded becomes a failure that says so.
+pub(super) fn return_record(
     kv: &Arc<dyn Kv>,
     index: &Index,
     jid: JobId,
@@ -485,7 +487,25 @@ fn return_record(
     let unnamed = || returns::bad_return(jid, ordinal, "the id of its minion is unknown");
 
     let minion = index.names.get(&ordinal).ok_or_else(unnamed)?;
-    returns::record(kv, jid, ordinal, minion, row)
+    let decoded = match row.defect {
+        Some(defect) => Err(defect),
+        None if row.body.is_empty() => {
+            decode_opaque_body(&returns::join(kv, jid, ordinal)?, row.parts)
+        }
+        None => decode_opaque_body(&row.body, row.parts),
+    };
+    let failure = |defect: ReturnDefect| Unexpanded { head: defect.outcome(), states: None };
+    let Unexpanded { head: outcome, states } = decoded.unwrap_or_else(failure);
+
+    let head = ReturnRecord {
+        jid,
+        minion: minion.clone(),
+        ordinal,
+        outcome,
+        via: row.via,
+        recorded: row.recorded,
+    };
+    Ok(Unexpanded { head, states })
 }
 
 /// Returns the progress of a targeted minion that has no progress row yet.

@@ -1,16 +1,19 @@
 //! Reads the grains and mine data that minions have reported.
 
 use crate::error::StoreError;
+use crate::grains::decode_opaque_grains;
 use crate::machine::scheduled_runs::{has_room, verdict};
 use crate::table::overlay::Read;
 use crate::table::{facts, mine, minion_events, pillar, scheduled_runs, template_answers};
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
+use saltern_wire::opaque::{Opaque, UNREADABLE};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::run_report::RunVerdict;
+use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::template_answers::TemplateAnswers;
-use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value};
+use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal};
 
 /// The time for which a minion is reported after it has exceeded its rate limit for events: ten
 /// minutes, in microseconds.
@@ -41,7 +44,8 @@ pub struct FactsRecord {
 /// Grains are read through this function, so that no reader sees labels that a minion made up.
 fn read_with_labels(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, StoreError> {
     let Some(row) = facts::get(read, ordinal)? else { return Ok(None) };
-    let facts::FactsRow { incarnation, enrolled, reported, version, mut facts, history: _ } = row;
+    let facts::FactsRow { incarnation, enrolled, reported, version, facts, history: _ } = row;
+    let mut facts = decode_opaque_grains(facts.values);
     set_labels(&mut facts, &pillar::labels(read, ordinal)?);
     Ok(Some(FactsRecord { incarnation, enrolled, reported, version, facts }))
 }
@@ -99,7 +103,8 @@ impl Tables {
     }
 
     /// Returns the answers that `minion` gave to the templates of its last highstate, or `None` if
-    /// it has reported none. They may be sensitive, so only previews may use them.
+    /// it has reported none that can be decoded. They may be sensitive, so only previews may use
+    /// them.
     ///
     /// Fails if the tables cannot be read.
     pub fn template_answers(
@@ -107,7 +112,8 @@ impl Tables {
         minion: &MinionId,
     ) -> Result<Option<TemplateAnswers>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
-        self.read_checked(|live| template_answers::get(&live.kv, ordinal))
+        let answers = self.read_checked(|live| template_answers::get(&live.kv, ordinal))?;
+        Ok(answers.and_then(|answers| answers.decode_opaque().ok()))
     }
 
     /// Returns the latest mine values of `function` from the accepted minions among `minions`,
@@ -125,7 +131,7 @@ impl Tables {
                 let Some(minion) = live.index.names.get(&Ordinal(number)) else { continue };
                 let Some(row) = mine::get(&live.kv, Ordinal(number), function)? else { continue };
                 if let Some(value) = row.value {
-                    entries.push(mine_entry(minion, function.into(), value, row.stamp));
+                    entries.push(mine_entry(minion, function.into(), &value, row.stamp));
                 }
             }
 
@@ -142,14 +148,18 @@ impl Tables {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Vec::new()) };
         let rows = self.read_checked(|live| mine::all_of_minion(&live.kv, ordinal))?;
         let to_entry = |(function, row): (String, mine::MineRow)| {
-            Some(mine_entry(minion, function, row.value?, row.stamp))
+            Some(mine_entry(minion, function, &row.value?, row.stamp))
         };
         Ok(rows.into_iter().filter_map(to_entry).collect())
     }
 }
 
 /// Builds a mine entry, splitting the `stored` value into the data and its `allow_tgt`.
-fn mine_entry(minion: &MinionId, function: String, stored: Value, stamp: MineStamp) -> MineEntry {
-    let (value, readers) = saltern_wire::mine::unwrap_restricted(stored);
+fn mine_entry(minion: &MinionId, function: String, stored: &Opaque, stamp: MineStamp) -> MineEntry {
+    let (value, readers) = match stored.decode_opaque() {
+        Ok(stored) => saltern_wire::mine::unwrap_restricted(stored),
+        // Operators see the note. No minion may read it, so it never reaches a template.
+        Err(_) => (UNREADABLE.into(), Some(Target::new(TargetKind::List, String::new()))),
+    };
     MineEntry { minion: minion.clone(), function, value, stamp, readers }
 }

@@ -26,6 +26,7 @@ mod omitted;
 mod orchestrations;
 mod peers;
 mod pillar;
+mod return_summaries;
 mod rollouts;
 mod saved_commands;
 mod targets;

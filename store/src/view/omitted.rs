@@ -97,7 +97,8 @@ impl Tables {
             let record = table::record(&live.kv, jid)?;
             record.map(|record| table::return_value(&live.kv, &record)).transpose()
         })?;
-        let Some(mut child) = child else { return Ok(()) };
+        let Some(child) = child else { return Ok(()) };
+        let mut child = child.decode_opaque_or_note();
 
         if let Some(rest) = free_bytes.checked_sub(child.to_string().len()) {
             *free_bytes = rest;

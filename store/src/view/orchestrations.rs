@@ -161,7 +161,7 @@ impl Tables {
                 return Ok(Some(RunnerResponse { running: true, ..response }));
             }
 
-            response.value = table::return_value(&live.kv, &record)?;
+            response.value = table::return_value(&live.kv, &record)?.decode_opaque_or_note();
             response.retcode = u8::from(status != OrchestrationStatus::Succeeded);
             if matches!(status, OrchestrationStatus::Killed | OrchestrationStatus::Stopped) {
                 let reason =

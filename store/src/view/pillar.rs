@@ -1,6 +1,7 @@
 //! Reads the labels that operators set on minions, and the sealed (encrypted) pillar secrets.
 
 use crate::error::StoreError;
+use crate::grains::decode_opaque_grains;
 use crate::pillar::SealedSecret;
 use crate::table::{facts, pillar};
 use crate::tables::Tables;
@@ -49,7 +50,8 @@ impl Tables {
     ) -> Result<Option<Map>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         let row = self.read_checked(|live| facts::get(&live.kv, ordinal))?;
-        let mut grains = row.and_then(|row| row.history().at(time, row.facts));
+        let values = row.and_then(|row| row.history().at(time, row.facts));
+        let mut grains = values.map(decode_opaque_grains);
         if let Some(grains) = &mut grains {
             set_labels(grains, &Labels::new());
         }

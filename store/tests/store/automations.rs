@@ -18,6 +18,7 @@ use saltern_wire::feature_level::LEVEL;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::job::Job;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -89,12 +90,12 @@ fn sent_events(effects: &[Effect]) -> Vec<SentEvent> {
 /// Adds one row of each kind to the table of automations, without opening a job.
 pub fn add_every_kind_of_row(replica: &mut TestReplica) {
     replica.run(Command::Automation(push(&shop_with(&json!({})), None))).unwrap();
-    let work = RunnerWork::SendEvent { tag: "done".into(), data: json!({}) };
+    let work = RunnerWork::SendEvent { tag: "done".into(), data: json!({}).into() };
     let call = RunnerAction { jid: JobId::mint(replica.now, 9), call: RunnerCall::default(), work };
 
     let row = replica.tables.automation(&shop()).unwrap();
     let mut step = step_of(&row, vec![decision(1, vec![Action::Runner(Box::new(call))])]);
-    step.memory.insert("phase".into(), Some("calm".into()));
+    step.memory.insert("phase".into(), Some(Opaque::of(&"calm")));
     replica.run(Command::Automation(AutomationCommand::Step(step))).unwrap();
 }
 
@@ -184,7 +185,7 @@ impl World {
     /// Ends the runner call `jid` with `result`.
     fn finish(&mut self, jid: JobId, result: Result<Value, String>) {
         let runner = self.replica.tables.automation(&AutomationId::of_runner(jid)).unwrap();
-        let decisions = vec![decision(0, vec![Action::FinishRunner(result)])];
+        let decisions = vec![decision(0, vec![Action::FinishRunner(result.map(Opaque::from))])];
         self.run(AutomationCommand::Step(step_of(&runner, decisions))).unwrap();
     }
 
@@ -215,7 +216,7 @@ fn of_two_steps_from_the_same_row_only_one_acts() {
     let row = world.row();
     let [first, second] = ["first", "second"].map(|leader| {
         let mut step = step_of(&row, vec![decision(100, world.pings(1))]);
-        step.memory.insert("leader".into(), Some(leader.into()));
+        step.memory.insert("leader".into(), Some(Opaque::of(&leader)));
         AutomationCommand::Step(step)
     });
 
@@ -259,7 +260,7 @@ fn a_pause_an_edit_and_a_new_definition_each_void_a_step() {
 fn an_edit_keeps_the_cursor_and_a_deletion_forgets_the_memory() {
     let mut world = World::new(&json!({}));
     let mut step = step_of(&world.row(), vec![decision(100, Vec::new())]);
-    step.memory.extend((0..100).map(|n| (format!("web{n}"), Some(json!(n)))));
+    step.memory.extend((0..100).map(|n| (format!("web{n}"), Some(json!(n).into()))));
     world.run(AutomationCommand::Step(step)).unwrap();
     let before = world.row();
     let version = world.replica.tables.definitions_version();
@@ -298,7 +299,7 @@ fn a_paused_rule_stays_paused_when_it_gets_phases() {
 fn a_lasting_problem_fails_one_action_and_the_rule_goes_on() {
     let mut world = World::new(&json!({ "functions": "test.*", "targets": "web*" }));
     world.replica.run(submit_key("web2")).unwrap();
-    let forged = RunnerWork::SendEvent { tag: "salt/key".into(), data: json!({}) };
+    let forged = RunnerWork::SendEvent { tag: "salt/key".into(), data: json!({}).into() };
     let actions = vec![
         world.open_job("cmd.run", &[1]),
         world.open_job("test.ping", &[1, 2]),
@@ -306,7 +307,7 @@ fn a_lasting_problem_fails_one_action_and_the_rule_goes_on() {
         world.accept("web2"),
         Action::Runner(Box::new(world.query("https://example.com/"))),
         Action::Fail("a.sls:3: broken".into()),
-        Action::FinishRunner(Ok(Value::Null)),
+        Action::FinishRunner(Ok(Value::Null.into())),
         Action::Runner(Box::new(world.call("event.send", "salt/key", forged))),
         world.open_job("test.ping", &[1]),
     ];
@@ -423,7 +424,7 @@ fn a_wheel_call_changes_keys_and_sends_salts_events() {
     assert_eq!(new.tag, format!("salt/wheel/{jid}/new"));
     assert_eq!((&ret.origin, &ret.cause), (&Origin::Automation(shop()), &Some(cause(100))));
     assert_eq!(
-        ret.data,
+        ret.data.decode_opaque_or_note(),
         json!({
             "fun": "wheel.key.accept", "jid": jid, "user": "Reactor", "fun_args": ["web2"],
             "return": { "minions": ["web2"] }, "success": true,
@@ -454,7 +455,10 @@ fn a_started_runner_ends_once_and_its_rule_gets_the_result() {
     let applied = world.replica.apply(Command::Automation(finish.clone()));
 
     let [ret] = &sent_events(&applied.effects)[..] else { panic!("{applied:?}") };
-    assert_eq!((&ret.tag, &ret.data["success"]), (&format!("salt/run/{jid}/ret"), &json!(false)));
+    assert_eq!(
+        (&ret.tag, &ret.data.decode_opaque_or_note()["success"]),
+        (&format!("salt/run/{jid}/ret"), &json!(false))
+    );
     assert_refused(world.run(finish), "its step was discarded");
     assert_failed(&world.result(jid), "status 500");
     assert_failed(&world.outcomes(100)[0], "status 500");
@@ -526,7 +530,10 @@ fn a_rule_that_keeps_reacting_to_reactions_pauses_itself() {
     let mut react_to_250 = |world: &mut World| {
         let decisions = next_event.by_ref().take(250).map(|revision| Decision {
             cause: Cause { earlier_rules: vec![shop()], ..cause(revision) },
-            ..decision(revision, vec![Action::SendEvent { tag: "shop".into(), data: json!({}) }])
+            ..decision(
+                revision,
+                vec![Action::SendEvent { tag: "shop".into(), data: json!({}).into() }],
+            )
         });
         world.step(decisions.collect()).unwrap();
     };
@@ -596,7 +603,7 @@ fn the_history_is_read_in_pages_and_expires_with_the_events() {
 fn the_memory_of_an_automation_is_bounded() {
     let mut world = World::new(&json!({}));
     let mut step = step_of(&world.row(), Vec::new());
-    step.memory.extend((0..=200_000).map(|n| (n.to_string(), Some(Value::Null))));
+    step.memory.extend((0..=200_000).map(|n| (n.to_string(), Some(Value::Null.into()))));
 
     assert_refused(world.run(AutomationCommand::Step(step)), "values; shorten its once_within");
     assert!(world.replica.tables.automation_memory(&shop()).unwrap().is_empty());

@@ -83,7 +83,7 @@ fn discard(replica: &mut TestReplica, row: &RowId) -> Result<Reply, CommandError
 }
 
 fn send_event(tag: &str) -> Command {
-    Command::Event(EventCommand::Send { tag: tag.into(), data: json!({}) })
+    Command::Event(EventCommand::Send { tag: tag.into(), data: json!({}).into() })
 }
 
 /// Returns commands that touch most rows of a [`populated_replica`], whose open job is `open`.

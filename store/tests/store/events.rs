@@ -22,7 +22,7 @@ fn bootstrapped(storage: &TestStorage) -> TestReplica {
 }
 
 fn send(tag: &str, data: Value) -> Command {
-    Command::Event(EventCommand::Send { tag: tag.into(), data })
+    Command::Event(EventCommand::Send { tag: tag.into(), data: data.into() })
 }
 
 /// Returns the id of the event that a command has sent, and whether the command was a repetition.
@@ -69,7 +69,7 @@ fn deliver(version: u64, id: &str) -> Command {
         version,
         delivery: Some(DeliveryDigest::of(id.as_bytes())),
         suffix: "build".into(),
-        data: json!({}),
+        data: json!({}).into(),
     })
 }
 

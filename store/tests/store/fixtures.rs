@@ -10,6 +10,7 @@ use crate::world::{
     outcome, public_key, record_return, reject_key, report_grains, report_mine, return_parts,
     set_setting, sign, submit_key, test_data_path,
 };
+use saltern_store::command::ProposedEvent;
 use saltern_store::command::{
     AutomationCommand, Command, EventCommand, JobCommand, KeyCommand, MasterCommand, MinionCommand,
     MinionEvents, Proposal,
@@ -108,18 +109,22 @@ fn sample_commands() -> Vec<(&'static str, Command)> {
 fn sample_event_commands() -> [(&'static str, Command); 3] {
     let data = json!({ "version": "1.4" });
     let event = MinionEvent::new("deployed", data.clone());
-    let events = vec![NumberedEvent { number: 7, age_ms: 5, event }];
+    let events =
+        vec![ProposedEvent::new(NumberedEvent { number: 7, age_ms: 5, event }, &minion_id("web2"))];
     let calls = vec![MinionEvents { minion: Ordinal(2), events, throttled: false, copy: None }];
     let delivery = WebhookCommand::Deliver {
         name: "github".into(),
         version: 4,
         delivery: Some(DeliveryDigest::of(b"1")),
         suffix: "push".into(),
-        data: data.clone(),
+        data: data.clone().into(),
     };
 
     [
-        ("event_send", Command::Event(EventCommand::Send { tag: "deploy".into(), data })),
+        (
+            "event_send",
+            Command::Event(EventCommand::Send { tag: "deploy".into(), data: data.into() }),
+        ),
         ("minion_events", Command::Minion(MinionCommand::Events { calls })),
         ("webhook_deliver", Command::Webhook(delivery)),
     ]
@@ -203,15 +208,15 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
     let ping = Job { cause: Some(cause.clone()), ..job(opened, 4, &[2], 60_000) };
     let keys = vec![(minion_id("web3"), fingerprint("web3"))];
     let accept = RunnerWork::Keys { change: KeyChange::Accept, keys };
-    let send = RunnerWork::SendEvent { tag: "done".into(), data: json!({}) };
+    let send = RunnerWork::SendEvent { tag: "done".into(), data: json!({}).into() };
     let source = ActionSource { file: "a.sls".into(), id: Some("a".into()), function: None };
     let actions = Vec::from(
         [
             Action::OpenJob { job: sign(&ping), batch: None },
             Action::Runner(Box::new(call(5, "key.accept", accept))),
             Action::Runner(Box::new(call(6, "event.send", send))),
-            Action::SendEvent { tag: "salt/reactor/grow/phase".into(), data: json!({}) },
-            Action::FinishRunner(Ok(json!(true))),
+            Action::SendEvent { tag: "salt/reactor/grow/phase".into(), data: json!({}).into() },
+            Action::FinishRunner(Ok(json!(true).into())),
             Action::Fail("broken".into()),
         ]
         .map(|action| (source.clone(), action)),
@@ -221,7 +226,7 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         // This is the log index at which `populated` pushes the definitions.
         version: 25,
         cursor: event,
-        memory: [("web1".into(), Some(json!(7))), ("web2".into(), None)].into(),
+        memory: [("web1".into(), Some(json!(7).into())), ("web2".into(), None)].into(),
         workflow: None,
         decisions: vec![
             Decision {

@@ -22,7 +22,7 @@ fn report(replica: &mut TestReplica, incarnation: u64, grains: &Value) -> Logica
         minion: minion_id("web"),
         incarnation,
         version: "0.1.0".into(),
-        facts,
+        facts: facts.into(),
     };
     replica.run(Command::Minion(command)).unwrap();
     replica.advance_seconds(2);

@@ -58,7 +58,7 @@ fn open(replica: &mut TestReplica, line: &str, ordinals: &[u32]) -> JobId {
 /// Runs the command `line` on the minion `web`, which returns `outcome`.
 fn run(replica: &mut TestReplica, line: &str, outcome: &Outcome) -> JobId {
     let jid = open(replica, line, &[WEB.0]);
-    replica.run(record_return(WEB.0, return_parts(jid, outcome))).unwrap();
+    replica.record(WEB.0, return_parts(jid, outcome));
     jid
 }
 
@@ -77,7 +77,12 @@ fn drifted_states(replica: &TestReplica) -> u32 {
 fn report(replica: &mut TestReplica, grains: &Value) {
     let facts = grains.as_object().unwrap().clone();
     let minion = minion_id("web");
-    let command = MinionCommand::Facts { minion, incarnation: 1, version: "0.1.0".into(), facts };
+    let command = MinionCommand::Facts {
+        minion,
+        incarnation: 1,
+        version: "0.1.0".into(),
+        facts: facts.into(),
+    };
     replica.run(Command::Minion(command)).unwrap();
 }
 
@@ -106,6 +111,24 @@ fn only_a_run_that_fixes_a_failed_highstate_hides_it() {
     }
 
     run(&mut replica, "state.apply second", &states("b=changed"));
+    assert_eq!(failed_job(&replica), None);
+}
+
+#[test]
+fn a_long_run_of_other_states_fixes_the_states_that_have_failed_or_drifted() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    let long_run = |fixed: &str| {
+        let others: String = (0..40).map(|number| format!(" s{number}=ok")).collect();
+        states(&format!("{fixed}=changed{others}"))
+    };
+    let highstate = run(&mut replica, "state.apply", &states("a=failed"));
+    run(&mut replica, "state.plan", &states("b=drift"));
+
+    run(&mut replica, "state.apply first", &long_run("b"));
+    assert_eq!((failed_job(&replica), drifted_states(&replica)), (Some(highstate), 0));
+
+    run(&mut replica, "state.apply second", &long_run("a"));
     assert_eq!(failed_job(&replica), None);
 }
 
@@ -208,7 +231,7 @@ fn a_job_that_fails_twice_counts_as_one_failed_job() {
     // The second minion repeats its return.
     for ordinal in [1, 2, 2] {
         let parts = return_parts(jid, &states("a=failed b=failed"));
-        replica.run(record_return(ordinal, parts)).unwrap();
+        replica.record(ordinal, parts);
     }
     run(&mut replica, "state.apply test=True", &states("a=failed"));
     run(&mut replica, "test.ping", &outcome("pong", true));
@@ -300,7 +323,7 @@ fn a_packed_run_cannot_evade_return_bytes_max() {
     let piece = |part, body: &[u8]| ReturnPart { part, parts: 2, body: body.to_vec(), ..whole };
     let pieces = vec![piece(0, &whole.body[..1]), piece(1, &whole.body[1..])];
     for (ordinal, parts, reason) in [(1, vec![whole], "return_bytes_max"), (2, pieces, "kind 12")] {
-        replica.run(record_return(ordinal, parts)).unwrap();
+        replica.record(ordinal, parts);
         let stored = replica.tables.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap().outcome;
         assert!(!stored.success && stored.value.as_str().unwrap().contains(reason), "{stored:?}");
     }

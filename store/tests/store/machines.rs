@@ -2,7 +2,7 @@
 
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, job, master_list, minion_id, outcome,
-    public_key, record_return, return_parts, set_setting, sign, submit_key,
+    public_key, return_parts, set_setting, sign, submit_key,
 };
 use saltern_store::archive::{Export, Import};
 use saltern_store::command::{
@@ -225,7 +225,7 @@ impl World {
 
     fn answer(&mut self, job: JobId, value: Value) {
         let outcome = wire_job::Outcome { value, ..outcome("", true) };
-        self.replica.run(record_return(1, return_parts(job, &outcome))).unwrap();
+        self.replica.record(1, return_parts(job, &outcome));
     }
 
     fn inspect(&self, served: impl Iterator<Item = MachineId>) -> InspectReply {
@@ -441,8 +441,12 @@ fn each_kind_of_orphan_is_named_and_pruned() {
     // The later instance of c is the one that enrols.
     world.enrol("c", ids[2]).unwrap();
     let facts = json!({"ipv4": ["127.0.0.1", "192.0.2.8"]}).as_object().cloned().unwrap();
-    let report =
-        MinionCommand::Facts { minion: minion_id("c"), incarnation: 1, version: "1".into(), facts };
+    let report = MinionCommand::Facts {
+        minion: minion_id("c"),
+        incarnation: 1,
+        version: "1".into(),
+        facts: facts.into(),
+    };
     world.replica.run(Command::Minion(report)).unwrap();
 
     world.replica.advance_seconds(15 * 60);
@@ -595,7 +599,7 @@ fn a_cloud_minion_that_has_a_profile_without_its_provider_does_not_serve_it() {
     let machines = [(world.drive(jid).tasks[0].id, Err("no such provider".into()))].into();
     let value = json!(InspectReply { machines, providers: BTreeMap::new() });
     let outcome = wire_job::Outcome { value, ..outcome("", true) };
-    world.replica.run(record_return(2, return_parts(job, &outcome))).unwrap();
+    world.replica.record(2, return_parts(job, &outcome));
     assert_eq!(statuses(&world.drive(jid)), [Changed]);
 }
 

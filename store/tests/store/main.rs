@@ -34,6 +34,7 @@ mod logs;
 mod machines;
 mod marks;
 mod minion_events;
+mod opaque;
 mod orchestrations;
 mod properties;
 mod replaced_keys;

@@ -1,6 +1,7 @@
 //! Tests of how the state machine publishes the events of minions.
 
 use crate::world::{TestReplica, TestStorage, bootstrap, delete_key, job, minion_id, sign};
+use saltern_store::command::ProposedEvent;
 use saltern_store::command::{Command, Effect, JobCommand, MinionCommand, MinionEvents};
 use saltern_wire::event::{Cause, Cursor, Origin, SentEvent};
 use saltern_wire::job::Job;
@@ -25,7 +26,8 @@ fn send(
     job: Option<JobId>,
 ) -> Option<SentEvent> {
     let event = MinionEvent { job, ..MinionEvent::new("a", json!({})) };
-    let events = vec![NumberedEvent { number, age_ms: 5, event }];
+    let events =
+        vec![ProposedEvent::new(NumberedEvent { number, age_ms: 5, event }, &minion_id("web"))];
     let calls = vec![MinionEvents { minion, events, throttled: false, copy: None }];
 
     let applied = replica.apply(Command::Minion(MinionCommand::Events { calls }));

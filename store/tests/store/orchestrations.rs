@@ -9,7 +9,7 @@ use saltern_wire::access::{Actor, Role};
 use saltern_wire::automation::Step;
 use saltern_wire::automation::orchestration::{
     Ending, Form, OrchestrationChange, OrchestrationStart, OrchestrationStatus, OrchestrationStep,
-    SealedPart, StateEntry, StepRecord, StepStatus, StepUpdate, Wait,
+    SealedPart, StateEntry, StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
 };
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::automation::step::Action;
@@ -80,7 +80,8 @@ fn step_command(jid: JobId, version: u64, change: OrchestrationChange) -> Comman
 /// Returns samples of the commands of an orchestration, with the names of their fixture files.
 pub fn sample_commands(opened: LogicalTime) -> [(&'static str, Command); 2] {
     let jid = JobId::mint(opened, 8);
-    let result = StateEntry { tag: "a".into(), entry: json!({}), event: Some("done".into()) };
+    let event = StateEvent { tag: "done".into(), data: json!({}).into(), step: "a".into() };
+    let result = StateEntry { tag: "a".into(), entry: json!({}).into(), event: Some(event) };
     let change = OrchestrationChange {
         journal: vec!["{}".into()],
         results: vec![result],
@@ -129,7 +130,7 @@ pub fn add_every_kind_of_row(replica: &mut TestReplica) {
     let mut change = first_change(&job(replica.now, 1, &[1], 60_000));
     change.steps[0].actions.clear();
     change.journal.push("{}".into());
-    change.results.push(StateEntry { tag: "a".into(), entry: json!({}), event: None });
+    change.results.push(StateEntry { tag: "a".into(), entry: json!({}).into(), event: None });
     let version = replica.tables.workflows()[0].version;
     replica.run(step_command(jid, version, change)).unwrap();
 }

@@ -76,7 +76,7 @@ fn run_job(replica: &mut TestReplica, slot: u64) -> JobId {
     let make_return = |number: u32| {
         let word = noise(slot, number);
         let result = outcome(&format!("Linux web{number} 6.12.0 #1 SMP x86_64 {word}"), true);
-        (Ordinal(number), return_parts(new_job.jid, &result).remove(0))
+        (Ordinal(number), return_parts(new_job.jid, &result).remove(0).into())
     };
     let returns = ordinals.iter().map(|number| make_return(*number)).collect();
     let recording = replica.command_entry(Command::Job(JobCommand::Record { returns }));
@@ -230,7 +230,9 @@ fn a_retained_job_between_purged_ones_stays_intact() {
         for ordinal in [1, 2] {
             let part = return_parts(late, &outcome("late", true)).remove(0);
             replica
-                .run(Command::Job(JobCommand::Record { returns: vec![(Ordinal(ordinal), part)] }))
+                .run(Command::Job(JobCommand::Record {
+                    returns: vec![(Ordinal(ordinal), part.into())],
+                }))
                 .unwrap();
         }
 
@@ -275,7 +277,7 @@ fn a_job_is_purged_exactly_when_due_and_at_most_an_hour_late() {
     let jid = replica.open_job(1, &[1]);
     replica
         .run(Command::Job(JobCommand::Record {
-            returns: vec![(Ordinal(1), return_parts(jid, &outcome("x", true)).remove(0))],
+            returns: vec![(Ordinal(1), return_parts(jid, &outcome("x", true)).remove(0).into())],
         }))
         .unwrap();
     let due = replica.tables.next_due().unwrap().unwrap();

@@ -124,7 +124,7 @@ impl ScriptRunner {
                 format!("accepted {}", all.collect::<Vec<_>>().join(", "))
             }
             Effect::Returned { record, .. } => {
-                let record = record.as_ref().expect("scripts return no state runs");
+                let record = record.as_ref().expect("scripts return no state runs").decode_opaque();
                 format!(
                     "{} returned {} for {}",
                     record.minion,
@@ -594,7 +594,8 @@ impl ScriptRunner {
         let part: ReturnPart =
             return_parts(jid, &Outcome { kind, ..outcome(&value, success) }).remove(0);
         let names = remaining_args(args);
-        let returns = names.iter().map(|name| Ok((Ordinal(self.ordinal(name)?), part.clone())));
+        let returns =
+            names.iter().map(|name| Ok((Ordinal(self.ordinal(name)?), part.clone().into())));
         Ok(Command::Job(JobCommand::Record { returns: returns.collect::<Fallible<_>>()? }))
     }
 

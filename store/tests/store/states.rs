@@ -278,8 +278,7 @@ fn a_long_return_is_put_together_from_its_parts_in_any_order() {
         // The missing part completes the return, even after the tables were reopened.
         drop(replica.tables);
         replica.tables = storage.open_tables();
-        let done = replica.apply(record_return(1, vec![last.clone()]));
-        assert_eq!(done.applied, Ok(Reply::Recorded(vec![ReturnVerdict::Committed])));
+        assert_eq!(replica.record(1, vec![last.clone()]), [ReturnVerdict::Committed]);
         assert_eq!(
             replica.run(record_return(1, vec![last])).unwrap(),
             Reply::Recorded(vec![ReturnVerdict::Duplicate])
@@ -304,7 +303,7 @@ fn parts_of_two_returns_never_mix() {
     replica.run(record_return(1, one[2..].to_vec())).unwrap();
     assert_eq!(replica.tables.return_of(&jid, Ordinal(1)).unwrap(), None);
 
-    replica.run(record_return(1, two.clone())).unwrap();
+    replica.record(1, two.clone());
     let stored = replica.tables.return_of(&jid, Ordinal(1)).unwrap().unwrap();
     assert!(stored.outcome.value.as_str().unwrap().bytes().all(|byte| byte == b'2'));
 
@@ -327,14 +326,14 @@ fn incomplete_returns_are_handled_the_same_after_reopening() {
             replica.run(record_return(ordinal, large[..2].to_vec())).unwrap();
         }
 
-        replica.run(record_return(2, large.clone())).unwrap();
+        replica.record(2, large.clone());
         if reopened {
             drop(replica.tables);
             replica.tables = storage.open_tables();
         }
 
         replica.run(record_return(1, return_parts(jid, &outcome("short", true)))).unwrap();
-        replica.run(record_return(3, large[2..].to_vec())).unwrap();
+        replica.record(3, large[2..].to_vec());
         assert!(replica.tables.open_jobs().is_empty());
         digest(&replica.tables)
     };

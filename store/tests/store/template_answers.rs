@@ -6,6 +6,7 @@ use saltern_store::command::{Command, MinionCommand, RefusalKind};
 use saltern_store::kv::{Direction, KeyRange, Table};
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::TEMPLATE_ANSWERS_BYTES_MAX;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers};
 use saltern_wire::{Ordinal, Value, decode};
 
@@ -16,7 +17,7 @@ fn question() -> Invocation {
 /// Returns the command with which `minion` reports one `answer`.
 pub fn report(minion: Ordinal, answer: &str) -> Command {
     let calls = [(CallDigest::of(&question()), answer.into())].into();
-    let answers = Box::new(TemplateAnswers { calls, ..TemplateAnswers::default() });
+    let answers = Opaque::new(&TemplateAnswers { calls, ..TemplateAnswers::default() });
     Command::Minion(MinionCommand::TemplateAnswers { minion, answers })
 }
 

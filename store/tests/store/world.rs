@@ -3,17 +3,18 @@
 
 use saltern_store::command::{
     Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand,
-    MinionCommand, Proposal, SettingsCommand,
+    MinionCommand, Proposal, Reply, SettingsCommand,
 };
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::rocks::RocksEngine;
+use saltern_store::returns::ProposedReturn;
 use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Address;
-use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
+use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{
@@ -136,6 +137,27 @@ impl TestReplica {
         self.apply(command).applied
     }
 
+    /// Records `parts` of one return from the minion with the numeric id `ordinal` as a master
+    /// does, with their summary. Returns the verdict for each.
+    pub fn record(&mut self, ordinal: u32, parts: Vec<ReturnPart>) -> Vec<ReturnVerdict> {
+        let jid = parts[0].jid;
+        let items = self.tables.summarize_returns(Ordinal(ordinal), parts);
+        let mut verdicts = self.record_items(ordinal, items);
+        if let Some(summary) = self.tables.summarize_parts(jid, Ordinal(ordinal)).unwrap() {
+            verdicts.pop();
+            verdicts.extend(self.record_items(ordinal, vec![summary]));
+        }
+        verdicts
+    }
+
+    /// Applies one command with `items` from the minion with the numeric id `ordinal`.
+    pub fn record_items(&mut self, ordinal: u32, items: Vec<ProposedReturn>) -> Vec<ReturnVerdict> {
+        let returns = items.into_iter().map(|item| (Ordinal(ordinal), item)).collect();
+        let reply = self.run(Command::Job(JobCommand::Record { returns })).unwrap();
+        let Reply::Recorded(verdicts) = reply else { panic!("{reply:?}") };
+        verdicts
+    }
+
     /// Advances the clock that stamps the following proposals.
     pub fn advance_seconds(&mut self, seconds: u64) {
         self.now = self.now.plus(std::time::Duration::from_secs(seconds));
@@ -220,7 +242,7 @@ pub fn report_grains(name: &str, incarnation: u64, os: &str) -> Command {
         minion: minion_id(name),
         incarnation,
         version: "0.1.0".into(),
-        facts,
+        facts: facts.into(),
     })
 }
 
@@ -282,7 +304,7 @@ pub fn return_parts(jid: JobId, outcome: &Outcome) -> Vec<ReturnPart> {
 /// Builds the command that records `parts` of a return from the minion with the numeric id
 /// `ordinal`.
 pub fn record_return(ordinal: u32, parts: Vec<ReturnPart>) -> Command {
-    let returns = parts.into_iter().map(|part| (Ordinal(ordinal), part)).collect();
+    let returns = parts.into_iter().map(|part| (Ordinal(ordinal), part.into())).collect();
     Command::Job(JobCommand::Record { returns })
 }
 
@@ -297,7 +319,7 @@ pub fn accept_job(jid: JobId, ordinal: u32) -> Command {
 pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
     let returns = return_parts(jid, &outcome("true", true))
         .into_iter()
-        .map(|part| (Ordinal(returned), part))
+        .map(|part| (Ordinal(returned), part.into()))
         .collect();
     Command::Job(JobCommand::Deliver { accepted: vec![(jid, Ordinal(accepted))], returns })
 }
@@ -326,7 +348,7 @@ pub fn report_mine(
 ) -> Command {
     let stamp = saltern_wire::mine::MineStamp { incarnation: stamp.0, counter: stamp.1 };
     let report = saltern_wire::mine::MineReport { function: function.into(), value, stamp };
-    Command::Mine(MineCommand::Report { minion: Ordinal(ordinal), reports: vec![report] })
+    Command::Mine(MineCommand::Report { minion: Ordinal(ordinal), reports: vec![report.into()] })
 }
 
 pub fn cluster() -> ClusterId {

@@ -440,7 +440,7 @@ fn hide_results(record: &mut ReactionRecord, operator: &Operator) {
     }
     for action in &mut record.actions {
         match &mut action.outcome {
-            ActionOutcome::Returned { value, .. } => *value = Value::Null,
+            ActionOutcome::Returned { value, .. } => *value = Value::Null.into(),
             ActionOutcome::Failed(message) => *message = HIDDEN_FAILURE.into(),
             ActionOutcome::Opened(_) | ActionOutcome::Started(_) | ActionOutcome::Sent => {}
         }

@@ -135,13 +135,13 @@ pub async fn send(
 ) -> ApiResult<EventReceipt> {
     let request_id = request_id.bind(&api, &operator, "event.send", &request)?;
 
-    // The state machine checks this too, but an oversized event must not enter the log.
+    // The state machine does not look into the data, and an oversized event must not enter the log.
     let data = Value::Object(request.data);
     check_custom_tag(&request.tag)
         .and_then(|()| check_event(&request.tag, &data))
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
 
-    let command = Command::Event(EventCommand::Send { tag: request.tag, data });
+    let command = Command::Event(EventCommand::Send { tag: request.tag, data: data.into() });
     let reply = api.propose(&operator, command, request_id).await?.applied?;
     Ok(api.answer(receipt(reply)?))
 }

@@ -153,7 +153,8 @@ mod tests {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         for number in 0..10 {
             let tag = format!("shop/{}/{number}", number % 2);
-            consensus.apply(Command::Event(EventCommand::Send { tag, data: json!({}) }), None);
+            consensus
+                .apply(Command::Event(EventCommand::Send { tag, data: json!({}).into() }), None);
         }
 
         for (after, expected) in [(Some(Cursor::default()), "13579"), (None, "97531")] {
@@ -180,7 +181,10 @@ mod tests {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         let send = |tag: &str, bytes: usize| {
             let data = json!({ "text": "x".repeat(bytes) });
-            consensus.apply(Command::Event(EventCommand::Send { tag: tag.into(), data }), None);
+            consensus.apply(
+                Command::Event(EventCommand::Send { tag: tag.into(), data: data.into() }),
+                None,
+            );
         };
         let list = |glob: &str| {
             let query = HistoryQuery { tag: Some(glob.into()), ..HistoryQuery::default() };
@@ -205,7 +209,7 @@ mod tests {
     fn a_search_by_age_lists_the_recent_events_oldest_first() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         for tag in ["old", "new/1", "new/2"] {
-            let command = EventCommand::Send { tag: tag.into(), data: json!({}) };
+            let command = EventCommand::Send { tag: tag.into(), data: json!({}).into() };
             consensus.apply(Command::Event(command), None);
         }
         let replica = consensus.replica();

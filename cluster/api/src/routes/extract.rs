@@ -167,6 +167,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
                     ProposeError::Unknown
                     | ProposeError::NoQuorum
                     | ProposeError::Busy
+                    | ProposeError::Unreadable(_)
                     | ProposeError::NoDiskSpace(_),
                 ) => {
                     return Err(lagging_error(api, revision));
@@ -186,6 +187,7 @@ fn unconfirmed_error(error: ProposeError) -> HttpError {
         ProposeError::NoQuorum
         | ProposeError::Unknown
         | ProposeError::Busy
+        | ProposeError::Unreadable(_)
         | ProposeError::NoDiskSpace(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
             "no quorum: a majority of the masters did not confirm that this master's data is \

@@ -131,7 +131,7 @@ async fn deliver(api: &Api, client: Client, request: Request) -> Result<EventRec
         version: stored.version,
         delivery: delivery_id(stored.webhook.kind, &parts.headers).map(DeliveryDigest::of),
         suffix,
-        data,
+        data: data.into(),
     };
 
     // The request id keeps this master's own retries from doubling an event without a delivery id.
@@ -398,8 +398,13 @@ mod tests {
             // The state machine accepts the tag, and every master can decode the log entry.
             assert!(suffix.is_empty() || check_custom_tag(&format!("salt/ci/{suffix}")).is_ok());
             let name = String::from("ci");
-            let command =
-                WebhookCommand::Deliver { name, version: 1, delivery: None, suffix, data };
+            let command = WebhookCommand::Deliver {
+                name,
+                version: 1,
+                delivery: None,
+                suffix,
+                data: data.into(),
+            };
             let proposal = Proposal {
                 request: None,
                 by: saltern_wire::MasterId(1),

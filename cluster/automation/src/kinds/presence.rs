@@ -70,9 +70,9 @@ impl Kind for PresenceKind {
         let data = json!({ "new": new, "lost": lost });
 
         let mut step = step_from(row);
-        step.memory.extend(new.into_iter().map(|minion| (minion, Some(Value::Bool(true)))));
+        step.memory.extend(new.into_iter().map(|minion| (minion, Some(Value::Bool(true).into()))));
         step.memory.extend(lost.into_iter().map(|minion| (minion, None)));
-        let send = Action::SendEvent { tag: "salt/presence/change".into(), data };
+        let send = Action::SendEvent { tag: "salt/presence/change".into(), data: data.into() };
         step.decisions.push(without_event(row, send));
         Ok(Next::Step(step))
     }

@@ -380,7 +380,7 @@ impl Kind for ReturnerKind {
         }
 
         step.cursor = self.written_upto;
-        step.memory.insert(TOTALS.into(), Some(json!(round.totals)));
+        step.memory.insert(TOTALS.into(), Some(json!(round.totals).into()));
         self.report = has_report.then(|| step.clone());
         Ok(Next::Step(step))
     }

@@ -160,7 +160,7 @@ impl RuleKind {
             // A template that renders to nothing does not use up the sender's turn.
             if acts && self.rule.once_within_ms.is_some() {
                 let time = Value::from(now.unix_micros());
-                builder.step.memory.insert(sender_name(event), Some(time));
+                builder.step.memory.insert(sender_name(event), Some(time.into()));
             }
         }
         Ok(())

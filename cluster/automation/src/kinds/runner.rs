@@ -153,7 +153,7 @@ impl RunnerKind {
 
         let claim = Claim { number, start_by: context.replica.now().plus(START_WITHIN) };
         let mut step = step_from(row);
-        step.memory.insert(CLAIM_KEY.into(), serde_json::to_value(claim).ok());
+        step.memory.insert(CLAIM_KEY.into(), serde_json::to_value(claim).ok().map(Into::into));
         step
     }
 
@@ -277,7 +277,7 @@ fn final_step(
         metadata: None,
         step: None,
     };
-    actions.push((ActionSource::default(), Action::FinishRunner(storable(result))));
+    actions.push((ActionSource::default(), Action::FinishRunner(storable(result).map(Into::into))));
     let decision = Decision { cause, skipped: None, actions, occurrences: None };
     Step { decisions: vec![decision], ..step_from(row) }
 }

@@ -163,7 +163,7 @@ impl Kind for ScheduleKind {
         }
 
         position.stored_ms = now_ms;
-        builder.step.memory.insert(POSITION_KEY.into(), Some(json!(position)));
+        builder.step.memory.insert(POSITION_KEY.into(), Some(json!(position).into()));
         Ok(Next::Step(builder.step))
     }
 }

@@ -270,7 +270,9 @@ fn poll_runners(
         });
         let result = match (child, outcome) {
             (Some(child), _) => Ok(child.value),
-            (None, Some(ActionOutcome::Returned { value, .. })) => Ok(value),
+            (None, Some(ActionOutcome::Returned { value, .. })) => {
+                value.decode_opaque().map_err(|error| error.to_string())
+            }
             (None, Some(ActionOutcome::Failed(message))) => Err(message.to_string()),
             (None, _) => Err(RESULT_GONE.to_owned()),
         };

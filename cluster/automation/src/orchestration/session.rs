@@ -18,12 +18,12 @@ use saltern_wire::access::Grant;
 use saltern_wire::automation::MASTER_ID;
 use saltern_wire::automation::orchestration::{
     Ending, OrchestrationChange, OrchestrationRecord, OrchestrationStep, SealedPart, StateEntry,
-    StepRecord, StepStatus, StepUpdate, Wait,
+    StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
 };
 use saltern_wire::automation::step::{Action, STEP_ACTIONS_MAX};
 use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::event::Cursor;
+use saltern_wire::event::{Cursor, check_event};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::minion_event::shorten_tag;
 use saltern_wire::text::truncate;
@@ -471,10 +471,12 @@ impl Session {
         let event = fires_event.then(|| {
             let name = state.chunk.get("fire_event").and_then(|name| name.as_str());
             let name = name.or(entry["name"].as_str()).unwrap_or_default();
-            shorten_tag(&format!("salt/state_result/{}/{MASTER_ID}/{name}", round.workflow.jid))
+            let jid = round.workflow.jid;
+            let tag = shorten_tag(&format!("salt/state_result/{jid}/{MASTER_ID}/{name}"));
+            state_event(jid, tag, &entry)
         });
 
-        let result = StateEntry { tag: result_tag(state), entry, event };
+        let result = StateEntry { tag: result_tag(state), entry: entry.into(), event };
         draft.bytes += encoded_size(&result);
         draft.change.results.push(result);
         self.reported += 1;
@@ -594,6 +596,22 @@ fn result_entry(round: &Round<'_>, finished: &FinishedState, step: &Orchestratio
         entry["__commands__"] = json!([]);
     }
     entry
+}
+
+/// Builds the event with `tag` that reports a state's `entry` in the orchestration `jid`.
+fn state_event(jid: JobId, tag: String, entry: &Value) -> StateEvent {
+    let mut data = json!({ "id": MASTER_ID, "jid": jid, "tag": tag, "data": { "ret": entry } });
+    if check_event(&tag, &data).is_err() {
+        data["data"]["ret"] = json!({
+            "result": entry["result"],
+            "comment": "The details are too large for an event.",
+            "changes": {},
+            "__run_num__": entry["__run_num__"],
+        });
+    }
+
+    let step = format!("{:.200}", entry["__id__"].as_str().unwrap_or_default());
+    StateEvent { tag, data: data.into(), step }
 }
 
 /// Returns the comment and the warnings of a state's `entry`, for the list of steps.

@@ -45,7 +45,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::catalog::{Callee, RUNNERS, Read, Runner, Work, classify};
 use saltern_wire::automation::runner::{RunnerCall, RunnerWork};
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::event::check_custom_tag;
+use saltern_wire::event::{check_custom_tag, check_event};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Io;
 use saltern_wire::{MinionId, Value};
@@ -319,7 +319,9 @@ pub fn plan_call(
         Work::SendEvent => {
             let tag = arguments.text_or("tag", "")?;
             check_custom_tag(&tag).map_err(invalid)?;
-            Ok(RunnerWork::SendEvent { tag, data: arguments.map("data")?.into() })
+            let data = Value::Object(arguments.map("data")?);
+            check_event(&tag, &data).map_err(invalid)?;
+            Ok(RunnerWork::SendEvent { tag, data: data.into() })
         }
         // Wrong arguments are refused now, not after the call has been claimed.
         Work::Http | Work::Sleep => OutsideCall::of(call).map(|_| RunnerWork::Start),

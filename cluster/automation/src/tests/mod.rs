@@ -33,6 +33,7 @@ use saltern_wire::event::{Cursor, Event};
 use saltern_wire::io::{Entropy, Io};
 use saltern_wire::job::Job;
 use saltern_wire::lock::Mutex;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::settings::Settings;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
@@ -242,8 +243,16 @@ impl World {
 
     /// Sends an event as the operator `sender`, and returns its id.
     fn send_as(&self, sender: &str, tag: &str, data: Value) -> Cursor {
-        let command = Command::Event(EventCommand::Send { tag: tag.into(), data });
+        let command = Command::Event(EventCommand::Send { tag: tag.into(), data: data.into() });
         let committed = self.replica.apply_as(Some(admin(sender)), command, None);
+        committed.applied.unwrap();
+        Cursor { revision: committed.revision.0, position: 0 }
+    }
+
+    /// Sends an event whose data cannot be decoded, and returns its id.
+    fn send_undecodable(&self, tag: &str) -> Cursor {
+        let send = EventCommand::Send { tag: tag.into(), data: Opaque::from_bytes(vec![0xc1]) };
+        let committed = self.replica.apply(Command::Event(send), None);
         committed.applied.unwrap();
         Cursor { revision: committed.revision.0, position: 0 }
     }

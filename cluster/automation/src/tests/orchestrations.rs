@@ -174,7 +174,8 @@ impl Scene {
             duration_ms: 1,
         };
         let part = ReturnPart::split(job.jid, &outcome).unwrap().remove(0);
-        let returns = job.targets.iter().map(|ordinal| (Ordinal(ordinal), part.clone())).collect();
+        let returns =
+            job.targets.iter().map(|ordinal| (Ordinal(ordinal), part.clone().into())).collect();
         let record = Command::Job(JobCommand::Record { returns });
         self.world.replica.apply(record, None).applied.unwrap();
         pass(1).await;
@@ -437,7 +438,7 @@ async fn steps_keep_their_revisions_until_one_of_them_updates_the_files() {
     let child = scene.view(jid).steps[1].jids[0];
     let runner = AutomationId::of_runner(scene.view(child).steps[1].jids[0]);
     let row = scene.world.row(&runner.0);
-    let actions = vec![(ActionSource::default(), Action::FinishRunner(Ok(true.into())))];
+    let actions = vec![(ActionSource::default(), Action::FinishRunner(Ok(json!(true).into())))];
     let end = Decision { cause: Cause::of(runner), skipped: None, actions, occurrences: None };
     let step = Step { decisions: vec![end], ..crate::kinds::step_from(&row) };
     scene.world.apply(AutomationCommand::Step(step));

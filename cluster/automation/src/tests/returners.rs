@@ -109,6 +109,18 @@ async fn the_selected_events_are_written_in_order_in_batches_of_500() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_returner_goes_on_after_an_event_that_cannot_be_decoded() {
+    let world = World::new(&config());
+    let sent = [world.send_undecodable("shop/sale"), world.send("shop/sale")];
+
+    let memory = Memory::default();
+    let _driver = memory.start(&world);
+    pass(2).await;
+
+    assert_eq!(memory.ids(), sent);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_of_an_hour_is_shown_and_loses_nothing() {
     let world = World::new(&config());
     let memory = Memory::default();

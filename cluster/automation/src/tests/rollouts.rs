@@ -113,7 +113,7 @@ fn record(world: &World, jid: JobId, number: u32, success: bool, value: Value) {
     let retcode = i32::from(!success);
     let outcome = Outcome { kind: OutcomeKind::Finished, success, retcode, value, duration_ms: 1 };
     let parts = ReturnPart::split(jid, &outcome).unwrap();
-    let returns = parts.into_iter().map(|part| (Ordinal(number), part)).collect();
+    let returns = parts.into_iter().map(|part| (Ordinal(number), part.into())).collect();
     world.replica.apply(Command::Job(JobCommand::Record { returns }), None).applied.unwrap();
 }
 

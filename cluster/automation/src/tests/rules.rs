@@ -41,6 +41,17 @@ async fn each_event_opens_one_job_in_order_although_two_leaders_compete() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rule_goes_on_after_an_event_that_cannot_be_decoded() {
+    let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
+    let sent = [world.send_undecodable("shop/order"), world.send("shop/order")];
+
+    let _driver = world.start();
+    pass(1).await;
+
+    assert_eq!(world.causes(), sent);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rule_waits_out_passing_problems_and_loses_nothing() {
     let world = World::new(&shop("shop/*", json!({ "files": "job.sls" })));
     let driver = world.start();
@@ -414,7 +425,7 @@ async fn a_reaction_to_a_key_event_accepts_no_other_key() {
 async fn a_minion_that_is_gone_is_reported_once_across_leaders() {
     let world = World::new(&json!({ "presence_events": true }));
     let mut step = crate::kinds::step_from(&world.row("presence"));
-    step.memory.insert("web-1".into(), Some(true.into()));
+    step.memory.insert("web-1".into(), Some(json!(true).into()));
     world.apply(AutomationCommand::Step(step));
 
     let first = world.start();

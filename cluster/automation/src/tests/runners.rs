@@ -65,7 +65,7 @@ impl Scene {
     }
 
     fn returned(&self, value: Value) -> ActionOutcome {
-        ActionOutcome::Returned { jid: self.jid, value }
+        ActionOutcome::Returned { jid: self.jid, value: value.into() }
     }
 }
 

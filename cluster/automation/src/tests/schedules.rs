@@ -279,7 +279,7 @@ async fn a_reset_brings_back_a_schedule_that_is_ahead_of_the_clock() {
         position[key] = (position[key].as_u64().unwrap() + 86_400_000).into();
     }
     let mut step = step_from(&world.row("shop"));
-    step.memory.insert("position".into(), Some(position));
+    step.memory.insert("position".into(), Some(position.into()));
     world.apply(AutomationCommand::Step(step));
     pass(98).await;
     assert!(world.schedule_status(&driver).await.is_ahead);
@@ -337,7 +337,7 @@ async fn an_operator_can_run_a_disabled_schedule_once_for_each_request() {
 async fn a_schedule_with_an_unreadable_position_waits_and_says_so() {
     let world = World::new(&every_ten_seconds(&json!({})));
     let mut step = step_from(&world.row("shop"));
-    step.memory.insert("position".into(), Some(json!("damaged")));
+    step.memory.insert("position".into(), Some(json!("damaged").into()));
     world.apply(AutomationCommand::Step(step));
     let driver = world.start();
     pass(1).await;

@@ -13,6 +13,7 @@ use saltern_store::command::Proposal;
 use saltern_wire::MasterId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::cast;
+use saltern_wire::opaque::Opaque;
 use std::time::Duration;
 
 /// The parameters of the retry loop for one proposal.
@@ -66,6 +67,7 @@ impl ProposalAttempts<'_> {
 
             match attempt_result {
                 Ok(proposed) => return Ok(proposed),
+                Err(ProposeRefusal::Unreadable(error)) => return Err(error.into()),
                 Err(ProposeRefusal::Busy) if maybe_in_log => return Err(ProposeError::Unknown),
                 Err(ProposeRefusal::Busy) => return Err(ProposeError::Busy),
                 Err(ProposeRefusal::NoRoom(disk))
@@ -140,7 +142,7 @@ impl ProposalAttempts<'_> {
         // leader is frozen.
         let timeout = remaining.min(self.consensus.quorum_grace_period());
         let request = Request::Propose {
-            proposal: Box::new(proposal.clone()),
+            proposal: Opaque::new(proposal),
             bulk,
             deadline_ms: cast::millis(timeout),
         };
@@ -179,6 +181,9 @@ impl From<ProposeError> for ApiError {
                     ApiErrorCode::Busy,
                     format!("write refused: {disk}; nothing was written"),
                 );
+            }
+            ProposeError::Unreadable(error) => {
+                return Self::new(ApiErrorCode::Invalid, error.to_string());
             }
             ProposeError::NoQuorum => (
                 ApiErrorCode::NoQuorum,

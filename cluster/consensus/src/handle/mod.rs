@@ -41,6 +41,7 @@ use crate::mesh::message::{ProposeRefusal, Proposed};
 use crate::pki::keyring::Keyring;
 use crate::pki::signer::Signer;
 use crate::quarantine::PeerQuarantines;
+pub use crate::raft::types::UnreadableProposal;
 use crate::raft::{Group, GroupError, LeaderSummary};
 use crate::space::{DiskSpace, SpaceMonitor};
 use attempts::ProposalAttempts;
@@ -103,6 +104,9 @@ pub enum ProposeError {
     /// A master's disk is too full for this command. Nothing was written.
     #[error("{0}")]
     NoDiskSpace(Box<DiskSpace>),
+    /// The encoded command cannot be decoded again. Nothing was written.
+    #[error(transparent)]
+    Unreadable(#[from] UnreadableProposal),
     /// This master is stopping.
     #[error("this master is stopping")]
     Stopped,
@@ -253,8 +257,9 @@ impl Consensus {
     /// this master, by the leader, and again when the entry is applied.
     ///
     /// Fails if there is no quorum, the queue is full, a disk is full, the master is stopping, or
-    /// the timeout passes. After [`ProposeError::Unknown`] the command may have been committed;
-    /// propose it again with the same request id to find out.
+    /// the timeout passes. Also fails if the encoded command does not decode again. After
+    /// [`ProposeError::Unknown`] the command may have been committed; propose it again with the
+    /// same request id to find out.
     pub async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
         let ProposeRequest { command, lane, id, actor, timeout } = request;
 
@@ -361,6 +366,7 @@ impl Consensus {
                 None => Err(ProposeRefusal::Unknown),
             },
             Ok(Err(GroupError::NotLeader(leader))) => Err(ProposeRefusal::NotLeader(leader)),
+            Ok(Err(GroupError::Unreadable(error))) => Err(ProposeRefusal::Unreadable(error)),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "the outcome of a write is unknown: it may or may not have \
                                          been committed");

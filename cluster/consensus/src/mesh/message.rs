@@ -5,6 +5,7 @@ use crate::mesh::latency::Latency;
 use crate::mesh::presence::DispatchOutcome;
 use crate::pki::keyring::SecretBytes;
 use crate::pki::signer::{BeginSignatureReply, FinishSignatureRequest};
+use crate::raft::types::UnreadableProposal;
 use crate::space::DiskSpace;
 use bytes::Bytes;
 use saltern_store::command::{Applied, Proposal};
@@ -14,6 +15,7 @@ use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharin
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
 use saltern_wire::live::{OutputPage, OutputRequest};
 use saltern_wire::master::MasterList;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::profile::Profile;
 use saltern_wire::{LogIndex, LogicalTime, MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
@@ -97,8 +99,9 @@ pub enum Request {
     Raft(RaftCall),
     /// Forwards a proposal to the leader. The response is [`Response::Proposed`].
     Propose {
-        /// The proposal. The leader replaces its timestamp.
-        proposal: Box<Proposal>,
+        /// The proposal. The leader replaces its timestamp. It is encoded separately, so that the
+        /// leader can refuse one that does not decode, and keep the connection.
+        proposal: Opaque<Proposal>,
         /// Whether the proposal carries bulk data such as job returns, and so may wait behind
         /// urgent commands.
         bulk: bool,
@@ -429,6 +432,8 @@ pub enum ProposeRefusal {
     Busy,
     /// The given disk is too full for the command. Nothing was written.
     NoRoom(Box<DiskSpace>),
+    /// The proposal cannot be decoded. Nothing was written.
+    Unreadable(UnreadableProposal),
 }
 
 #[cfg(test)]

@@ -236,11 +236,17 @@ pub fn continue_as_sole_voter(
 
     // Append everything in one call, so that a crash leaves all new entries or none.
     let log_id_at = |offset| LogId::new(leader, extent.last + offset);
-    let proposals = force_new_cluster
-        .into_iter()
-        .map(|proposal| EntryPayload::Normal(EncodedProposal::new(proposal)));
-    let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(proposals);
+    let mut payloads = vec![EntryPayload::Membership(membership)];
+    for proposal in force_new_cluster {
+        let encoded =
+            EncodedProposal::new(&proposal).map_err(|error| ForceNewClusterError::Unreadable {
+                what: "the command that founds the new cluster".into(),
+                cause: error.to_string(),
+            })?;
+        payloads.push(EntryPayload::Normal(encoded));
+    }
     let entries: Vec<_> = payloads
+        .into_iter()
         .zip(1_u64..)
         .map(|(payload, offset)| LogRecord(Entry::new(log_id_at(offset), payload)))
         .collect();

@@ -14,6 +14,7 @@ use crate::raft::network::NetworkFactory;
 use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
 use crate::raft::timers;
+use crate::raft::types::UnreadableProposal;
 use crate::raft::types::{EncodedProposal, LogRecord, Raft, Written};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
@@ -117,6 +118,9 @@ pub enum GroupError {
     /// The membership cannot be changed now.
     #[error("cannot change the cluster's members now: {0}")]
     Membership(String),
+    /// The proposal cannot be decoded again. Nothing was written.
+    #[error(transparent)]
+    Unreadable(#[from] UnreadableProposal),
 }
 
 /// This master's current view of the Raft group: the leader, the membership and log progress.
@@ -272,7 +276,7 @@ impl Group {
         if planted::is(Planted::FanOutBeforeCommit) && self.leading().is_self {
             self.machine.announce_uncommitted_job(&proposal);
         }
-        self.batcher.write(EncodedProposal::new(proposal), bulk).await
+        self.batcher.write(EncodedProposal::new(&proposal)?, bulk).await
     }
 
     /// Checks that the Raft core responds, by sending it a request that does nothing.

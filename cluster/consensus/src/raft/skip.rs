@@ -8,7 +8,7 @@
 
 use super::force_new_cluster::{ForceNewClusterError, for_each_entry, write_durably};
 use super::machine::{decode_entries, proposal_of};
-use super::types::{EncodedProposal, Entry, LogRecord};
+use super::types::{EncodedProposal, Entry, LogRecord, UnreadableProposal};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use saltern_store::command::{Command, Proposal};
@@ -24,6 +24,9 @@ pub enum SkipError {
     /// The log cannot be written.
     #[error("cannot write to the Raft log: {0}; fix the disk, then run the command again")]
     Write(#[from] std::io::Error),
+    /// The entry's replacement does not decode, which is a bug.
+    #[error(transparent)]
+    Unreadable(#[from] UnreadableProposal),
     /// The log has another entry at that index.
     #[error(
         "this master's log has another entry than {entry} at that index, so nothing was skipped; \
@@ -106,7 +109,7 @@ pub fn replace(log: &Log<LogRecord>, entry: EntryId) -> Result<(), SkipError> {
     let LogRecord(old) = record.ok_or(SkipError::Differs { entry })?;
     let poisonous = proposal_of(&old).ok_or(SkipError::Differs { entry })?;
 
-    let proposal = EncodedProposal::new(Proposal::replacement(entry.index, poisonous.bytes()));
+    let proposal = EncodedProposal::new(&Proposal::replacement(entry.index, poisonous.bytes()))?;
     let new = LogRecord(Entry::new(old.log_id, EntryPayload::Normal(proposal)));
     Ok(write_durably(|done| log.replace(new, done))?)
 }

@@ -44,13 +44,28 @@ pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
 #[derive(Clone)]
 pub struct EncodedProposal(Arc<EncodedProposalInner>);
 
+/// The error for a proposal that the masters could not decode from the log. It holds the decoder's
+/// message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error(
+    "the masters could not read this write back from the log ({0}); nothing was written, so send \
+     smaller or less deeply nested data"
+)]
+pub struct UnreadableProposal(String);
+
+impl From<CodecError> for UnreadableProposal {
+    fn from(error: CodecError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// The channel on which the writer of a proposal waits for its result.
 pub(super) type WriteReplySender = oneshot::Sender<Result<Written, GroupError>>;
 
 #[derive(Default)]
 struct EncodedProposalInner {
     bytes: Vec<u8>,
-    /// The original proposal, which the leader retains until it is applied to avoid decoding it.
+    /// The decoded proposal, which the leader retains until it is applied, to decode it only once.
     /// The log caches entries much longer than that, but needs only their bytes.
     proposal: Mutex<Option<Arc<Proposal>>>,
     /// The sender to notify when the entry is on this master's disk, if a caller requested that.
@@ -61,22 +76,28 @@ struct EncodedProposalInner {
 }
 
 impl EncodedProposal {
-    /// Encodes `proposal`.
-    pub fn new(proposal: Proposal) -> Self {
-        let bytes = saltern_wire::encode(&proposal);
-        Self(Arc::new(EncodedProposalInner {
+    /// Encodes `proposal`, and decodes it again. Every proposal enters the log through this
+    /// function, because one that does not decode would stop all masters, again at every start.
+    ///
+    /// Fails if the encoded proposal cannot be decoded.
+    pub fn new(proposal: &Proposal) -> Result<Self, UnreadableProposal> {
+        let bytes = saltern_wire::encode(proposal);
+
+        // The leader applies the decoded copy, as the other masters do.
+        let decoded = saltern_wire::decode(&bytes)?;
+        Ok(Self(Arc::new(EncodedProposalInner {
             bytes,
-            proposal: Mutex::new(Some(Arc::new(proposal))),
+            proposal: Mutex::new(Some(Arc::new(decoded))),
             ..EncodedProposalInner::default()
-        }))
+        })))
     }
 
     pub(super) fn from_bytes(bytes: Vec<u8>) -> Self {
         Self(Arc::new(EncodedProposalInner { bytes, ..EncodedProposalInner::default() }))
     }
 
-    /// Returns the decoded proposal. On the leader, the first call takes the retained original
-    /// instead of decoding it.
+    /// Returns the decoded proposal. On the leader, the first call takes the retained copy
+    /// instead of decoding it again.
     ///
     /// Fails if the entry was written by a newer version, or if the log is corrupt.
     pub fn proposal(&self) -> Result<Arc<Proposal>, CodecError> {

@@ -8,6 +8,7 @@ use crate::ca::CaSigningError;
 use crate::handle::{Committed, ProposeError, ProposeRequest, Quorum};
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Observer, Subscribers};
+use crate::raft::types::EncodedProposal;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
@@ -384,7 +385,7 @@ impl Replica for MemoryReplica {
 
 impl MemoryReplica {
     /// Records `command` as proposed and waits while proposals are stalled. Then applies the
-    /// command, or returns the injected failure.
+    /// command, or returns the injected failure. Like a leader, it refuses an unreadable command.
     async fn write(
         &self,
         actor: Option<Actor>,
@@ -401,7 +402,11 @@ impl MemoryReplica {
         stalled.wait_for(|stalled| !stalled).await.expect("the sender lives as long as the log");
         match fail {
             Some(error) => Err(error),
-            None => Ok(self.apply_as(actor, command, request)),
+            None => {
+                let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
+                EncodedProposal::new(&proposal)?;
+                Ok(self.apply_as(proposal.actor, proposal.command, request))
+            }
         }
     }
 }

@@ -7,7 +7,8 @@ use saltern_store::Tables;
 use saltern_store::command::{
     Command, JobCommand, MineAffirmation, MineCommand, MinionCommand, MinionEvents, Reply,
 };
-use saltern_wire::job::{ReturnPart, ReturnVerdict};
+use saltern_store::returns::ProposedReturn;
+use saltern_wire::job::ReturnVerdict;
 use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};
 use std::collections::BTreeSet;
@@ -58,8 +59,8 @@ pub(super) enum Deliveries {}
 pub(super) enum Delivery {
     /// The minion has stored the job on its disk.
     Accepted(JobId, Ordinal),
-    /// The minion sent one part of a return.
-    Part(Ordinal, ReturnPart),
+    /// The minion sent one part of a return, or this master has summarized all its parts.
+    Part(Ordinal, ProposedReturn),
 }
 
 /// The result of writing a job acceptance or a part of a return to the log.
@@ -113,7 +114,7 @@ impl BatchKind for Deliveries {
     fn linger(item: &Delivery, tables: &Tables) -> Option<Duration> {
         let (jid, linger) = match item {
             Delivery::Accepted(jid, _) => (jid, ACCEPT_LINGER),
-            Delivery::Part(_, part) if part.parts == 1 => (&part.jid, RETURN_LINGER),
+            Delivery::Part(_, ProposedReturn::Whole(part, _)) => (&part.jid, RETURN_LINGER),
             // The minion may be waiting to send its next part.
             Delivery::Part(..) => return None,
         };
@@ -133,8 +134,8 @@ impl BatchKind for Deliveries {
             match item {
                 Delivery::Accepted(jid, ordinal) => accepted.push((jid, ordinal)),
                 Delivery::Part(ordinal, part) => {
-                    if part.parts == 1 {
-                        fully_returned.insert((part.jid, ordinal));
+                    if matches!(part, ProposedReturn::Whole(..)) {
+                        fully_returned.insert((part.jid(), ordinal));
                     }
                     returns.push((ordinal, part));
                 }

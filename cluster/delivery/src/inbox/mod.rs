@@ -11,6 +11,9 @@
 //! [`saltern_consensus::admission::budget`] limits the bytes held in memory, [`batch_queue`]
 //! decides the order of the items, and [`kind`] defines the kinds of items that are batched.
 //!
+//! The inbox decodes each return, and proposes it with a summary, because the state machine decodes
+//! none ([`saltern_store::returns`]).
+//!
 //! Items are proposed as soon as the log has room (ADR 5). Only the reports of a state run on many
 //! minions *linger*: they wait briefly for each other, because they arrive one by one (ADR 100).
 //!
@@ -33,13 +36,15 @@ use kind::{Affirms, BatchKind, Delivered, Deliveries, Delivery, Events};
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
+use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::handle::{Committed, ProposeError, ProposeRequest};
 use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
-use saltern_store::StoreError;
 use saltern_store::command::{
     Command, MineAffirmation, MineCommand, MinionEvents, RefusalKind, Reply,
 };
+use saltern_store::returns::ProposedReturn;
+use saltern_store::{StoreError, Tables};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
@@ -47,6 +52,7 @@ use saltern_wire::mine::MineReport;
 use saltern_wire::session::CallError;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogIndex, Ordinal};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -86,6 +92,10 @@ const DISK_FULL_RETRY_AFTER_MS: u64 = 5_000;
 /// value is written.
 const AFFIRM_ATTEMPTS: u32 = 3;
 
+/// The size in bytes up to which the returns of a call are decoded in the caller's task. That takes
+/// about as long as handing them to another thread.
+const INLINE_BYTES_MAX: usize = 8 * 1024;
+
 /// A handle for writing minions' returns, job acceptances and mine values to the log in batches. It
 /// is cheap to clone.
 #[derive(Clone)]
@@ -98,6 +108,11 @@ pub struct Inbox {
     events: mpsc::Sender<QueuedItem<Events>>,
     /// The permits that limit concurrent proposals of changed mine values.
     reports: Arc<Semaphore>,
+    /// The threads that decode large returns.
+    workers: FairWorkers,
+    /// The permit to decode a return of several parts. There is one, because that takes much
+    /// memory.
+    assembling: Arc<Semaphore>,
     /// The memory budget for queued items, shared fairly among minions, which are identified by
     /// number.
     budget: FairBudget<u32>,
@@ -131,6 +146,8 @@ impl Inbox {
 
         let reports = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
         Self {
+            workers: FairWorkers::new(replica.blocking_runtime()),
+            assembling: Arc::new(Semaphore::new(1)),
             replica,
             clock,
             rejections,
@@ -171,7 +188,86 @@ impl Inbox {
     ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
         let weight = parts.iter().map(|part| part.weight() + ITEM_OVERHEAD_BYTES).sum();
         let reservation = self.reserve(caller, weight)?;
-        let items = parts.into_iter().map(|part| Delivery::Part(caller.ordinal, part));
+
+        let ordinal = caller.ordinal;
+        let jids: Vec<JobId> = parts.iter().map(|part| part.jid).collect();
+        let whole_returns = parts.iter().filter(|part| part.parts == 1);
+        let items = if whole_returns.map(ReturnPart::expanded_bytes).sum::<usize>()
+            > INLINE_BYTES_MAX
+        {
+            self.on_worker(caller, move |tables| tables.summarize_returns(ordinal, parts)).await?
+        } else {
+            self.replica.tables().summarize_returns(ordinal, parts)
+        };
+        let (mut verdicts, mut revision) =
+            self.write_returns(caller, Arc::clone(&reservation), items).await?;
+
+        // The last part of a return is acknowledged only when the return is recorded.
+        let mut last_parts = BTreeMap::new();
+        for (position, jid) in jids.into_iter().enumerate() {
+            if verdicts[position] == ReturnVerdict::Part {
+                last_parts.insert(jid, position);
+            }
+        }
+        for (jid, position) in last_parts {
+            let Some(summary) = self.summarize_parts(caller, jid).await? else { continue };
+            let (verdict, recorded_at) =
+                self.write_returns(caller, Arc::clone(&reservation), vec![summary]).await?;
+            verdicts[position] = verdict.first().copied().ok_or(CallError::Unknown)?;
+            revision = revision.max(recorded_at);
+        }
+        Ok((verdicts, revision))
+    }
+
+    /// Returns the item that completes the caller's return for the job `jid`, or `None` unless all
+    /// of its parts are stored.
+    async fn summarize_parts(
+        &self,
+        caller: InboxCaller,
+        jid: JobId,
+    ) -> Result<Option<ProposedReturn>, CallError> {
+        let ordinal = caller.ordinal;
+        let has_all_parts = self.replica.tables().has_all_parts(jid, ordinal);
+        if !has_all_parts.map_err(|error| unreadable_table_error(&error))? {
+            return Ok(None);
+        }
+
+        let permit = Arc::clone(&self.assembling).acquire_owned();
+        let permit = tokio::time::timeout(self.time_left(caller), permit).await;
+        let Ok(Ok(permit)) = permit else { return Err(CallError::Unknown) };
+        let summary = self.on_worker(caller, move |tables| {
+            let _permit = permit;
+            tables.summarize_parts(jid, ordinal)
+        });
+        summary.await?.map_err(|error| unreadable_table_error(&error))
+    }
+
+    /// Runs `work` on a blocking thread, in the caller's turn.
+    ///
+    /// Fails with `Busy` if too much work is waiting or the caller's deadline passes.
+    async fn on_worker<T: Send + 'static>(
+        &self,
+        caller: InboxCaller,
+        work: impl FnOnce(&Tables) -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        let tables = Arc::clone(self.replica.tables());
+        let name = caller.ordinal.to_string();
+        let result = self.workers.run(&name, move || work(&tables));
+        match tokio::time::timeout(self.time_left(caller), result).await {
+            Ok(Ok(result)) => Ok(result),
+            Ok(Err(_)) => Err(CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
+            Err(_) => Err(deadline_expired(&self.rejections)),
+        }
+    }
+
+    /// Queues `items`, and returns one verdict for each and a log index at which all are applied.
+    async fn write_returns(
+        &self,
+        caller: InboxCaller,
+        reservation: Arc<Reservation<u32>>,
+        items: Vec<ProposedReturn>,
+    ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
+        let items = items.into_iter().map(|item| Delivery::Part(caller.ordinal, item));
         let (verdicts, revision) =
             self.enqueue_and_wait(&self.deliveries, caller, reservation, items).await?;
         let recorded = verdicts.into_iter().filter_map(|verdict| match verdict {
@@ -299,6 +395,7 @@ impl Inbox {
             };
 
             let _permit = permit.map_err(|_| CallError::Unknown)?;
+            let reports = reports.into_iter().map(Into::into).collect();
             let command = Command::Mine(MineCommand::Report { minion: caller.ordinal, reports });
             let proposed = self
                 .replica
@@ -654,7 +751,8 @@ impl Proposer {
 /// index.
 ///
 /// Fails with `NotAccepted` if the minion's key was not found, and with `Invalid` if the command
-/// was rejected for another reason. A failed proposal becomes `NoQuorum`, `Unknown` or `Busy`.
+/// was rejected for another reason. A failed proposal becomes `NoQuorum`, `Unknown` or `Busy`,
+/// or `Invalid` if it cannot be read back.
 pub fn to_call_result(
     outcome: Result<Committed, ProposeError>,
 ) -> Result<(Reply, LogIndex), CallError> {
@@ -679,6 +777,7 @@ pub fn unreadable_table_error(error: &StoreError) -> CallError {
 pub fn to_call_error(error: &ProposeError) -> CallError {
     match error {
         ProposeError::NoQuorum => CallError::NoQuorum,
+        ProposeError::Unreadable(error) => CallError::Invalid(error.to_string()),
         ProposeError::Unknown | ProposeError::Stopped => CallError::Unknown,
         ProposeError::Busy => CallError::Busy { retry_after_ms: RETRY_AFTER_MS },
         ProposeError::NoDiskSpace(_) => {

@@ -3,16 +3,16 @@
 
 use super::*;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
-use saltern_store::command::JobCommand;
+use saltern_store::command::{JobCommand, ProposedEvent, SettingsCommand};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
-use saltern_wire::limits::RETURNS_PER_ENTRY_MAX;
+use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::mine::MineStamp;
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
 use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MasterId, MinionId, RequestId, Value};
 
-/// An inbox that writes to an in-memory cluster of one master.
+/// An inbox that writes to one master of an in-memory cluster.
 struct InboxFixture {
     master: MemoryReplica,
     inbox: Inbox,
@@ -21,7 +21,10 @@ struct InboxFixture {
 }
 
 fn start_inbox() -> InboxFixture {
-    let master = MemoryReplica::bootstrap(1).remove(0);
+    start_inbox_on(MemoryReplica::bootstrap(1).remove(0))
+}
+
+fn start_inbox_on(master: MemoryReplica) -> InboxFixture {
     let stop = CancellationToken::new();
     let clock: Arc<dyn Clock> = Arc::new(master.clock());
     let rejections = RejectionLog::new(Arc::clone(&clock));
@@ -114,7 +117,7 @@ impl InboxFixture {
             });
 
         returns
-            .map(|returns| (returns.len(), returns.iter().map(|(_, part)| part.body.len()).sum()))
+            .map(|returns| (returns.len(), returns.iter().map(|(_, part)| part.weight()).sum()))
             .collect()
     }
 }
@@ -186,7 +189,9 @@ async fn the_start_events_of_ten_thousand_minions_share_a_few_log_entries() {
     let start = |number| {
         let event = MinionEvent::new("start", Value::Null);
         let bytes = event.bytes();
-        let events = vec![NumberedEvent { number: 1, age_ms: 0, event }];
+        let sender = MinionId::new("web").expect("an id");
+        let events =
+            vec![ProposedEvent::new(NumberedEvent { number: 1, age_ms: 0, event }, &sender)];
         let call = MinionEvents { minion: Ordinal(number), events, throttled: false, copy: None };
         let inbox = fixture.inbox.clone();
         tokio::spawn(async move { inbox.publish(caller(Ordinal(number)), call, bytes).await })
@@ -227,8 +232,7 @@ async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
         }
     }
 
-    let mut verdicts: std::collections::BTreeMap<(Ordinal, JobId), Vec<ReturnVerdict>> =
-        Default::default();
+    let mut verdicts: BTreeMap<(Ordinal, JobId), Vec<ReturnVerdict>> = Default::default();
 
     // Submit 80 returns at a time, which fit within the inbox's capacity.
     for batch in submissions.chunks(80) {
@@ -676,4 +680,82 @@ fn count_deliveries(command: &Command) -> Option<(usize, usize)> {
         | JobCommand::Pause { .. }
         | JobCommand::End { .. } => None,
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_parts_of_one_return_may_pass_through_different_masters() {
+    let masters: Vec<_> = MemoryReplica::bootstrap(2).into_iter().map(start_inbox_on).collect();
+    let minion = masters[0].enrol(1);
+    let jid = masters[0].open_job(1, &[minion]);
+    let text = "x".repeat(RETURN_PART_BYTES_MAX);
+
+    let mut verdicts = Vec::new();
+    for (master, part) in masters.iter().zip(return_parts(jid, &text)) {
+        verdicts.extend(master.inbox.record(caller(minion), vec![part]).await.expect("written").0);
+    }
+
+    assert_eq!(verdicts, [ReturnVerdict::Part, ReturnVerdict::Committed]);
+    let stored = masters[0].master.tables().return_of(&jid, minion).expect("readable");
+    assert_eq!(stored.expect("recorded").outcome.value, text);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_part_completes_a_return_whose_master_failed_before_the_summary() {
+    let fixture = start_inbox();
+    let minion = fixture.enrol(1);
+    let jid = fixture.open_job(1, &[minion]);
+    let parts = return_parts(jid, &"x".repeat(RETURN_PART_BYTES_MAX));
+    let returns = parts.iter().map(|part| (minion, part.clone().into())).collect();
+    fixture.master.apply(Command::Job(JobCommand::Record { returns }), None);
+
+    let repeated = fixture.inbox.record(caller(minion), parts[1..].to_vec()).await;
+
+    assert_eq!(repeated.expect("written").0, [ReturnVerdict::Committed]);
+}
+
+/// A kind of batch whose command embeds its items, so that a deep one makes it unreadable.
+enum Embedded {}
+
+impl BatchKind for Embedded {
+    type Item = Value;
+    type Verdict = ();
+    const BOUNDS: BatchLimits = Events::BOUNDS;
+
+    fn weight(_: &Value) -> usize {
+        1
+    }
+
+    fn command(items: Vec<Value>) -> Command {
+        if items.iter().all(Value::is_null) {
+            return Command::Tick;
+        }
+        Command::Settings(SettingsCommand::Set { name: "any".into(), value: items.into() })
+    }
+
+    fn verdicts(_: Reply, has_own_verdict: &[bool]) -> Option<Vec<()>> {
+        Some(vec![(); has_own_verdict.len()])
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_makes_its_batch_unreadable_fails_alone() {
+    let fixture = start_inbox();
+    let inbox = &fixture.inbox;
+    let (queue, waiting) = mpsc::channel(QUEUE_MAX);
+    let proposer = Proposer { replica: fixture.master.replica(), clock: Arc::clone(&inbox.clock) };
+    let send = |number, item| {
+        let caller = caller(Ordinal(number));
+        let reservation = inbox.reserve(caller, 1).expect("room");
+        inbox.enqueue_and_wait::<Embedded>(&queue, caller, reservation, std::iter::once(item))
+    };
+    let deep = (0..200).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+
+    tokio::spawn(run::<Embedded>(proposer, waiting, CancellationToken::new()));
+    let (bad, good) = tokio::join!(send(1, deep), send(2, Value::Null));
+
+    assert!(
+        matches!(&bad, Err(CallError::Invalid(cause)) if cause.contains("read this write back"))
+    );
+    assert!(good.is_ok(), "{good:?}");
+    assert_eq!(fixture.master.proposed_commands().len(), 3, "the batch, and then each item");
 }

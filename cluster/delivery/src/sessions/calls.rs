@@ -15,6 +15,7 @@ use saltern_wire::limits::{
     RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX,
 };
 use saltern_wire::mine::MineReport;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::pillar::{LABELS_GRAIN, PillarPart};
 use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::template_answers::TemplateAnswers;
@@ -387,7 +388,7 @@ pub(crate) async fn report_facts(
         minion: caller.minion.clone(),
         incarnation: caller.incarnation,
         version: caller.version.to_owned(),
-        facts,
+        facts: facts.into(),
     });
     propose_report(shared, caller, command).await
 }
@@ -410,6 +411,7 @@ async fn report_answers(
         return Ok(revision);
     }
 
+    let answers = Opaque::new(&*answers);
     let command = MinionCommand::TemplateAnswers { minion: caller.ordinal, answers };
     propose_report(shared, caller, Command::Minion(command)).await
 }

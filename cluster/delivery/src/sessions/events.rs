@@ -9,7 +9,7 @@ use super::{Sessions, SessionsState};
 use crate::inbox::{InboxCaller, to_call_error, unreadable_table_error};
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
-use saltern_store::command::{EventCopy, MinionEvents};
+use saltern_store::command::{EventCopy, MinionEvents, ProposedEvent};
 use saltern_wire::lock::Mutex;
 use saltern_wire::minion_event::{
     CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent, check_tag_owner,
@@ -179,6 +179,7 @@ async fn commit(
         let within = CONFIRM_TIMEOUT.min(caller.deadline.saturating_sub(now));
         shared.replica.confirm(within).await.map_err(|error| to_call_error(&error))
     } else {
+        let events = events.into_iter().map(|sent| ProposedEvent::new(sent, minion)).collect();
         let call = MinionEvents { minion: caller.ordinal, events, throttled, copy };
         shared.inbox.publish(caller, call, bytes).await
     }

@@ -681,6 +681,7 @@ pub fn propose_error_to_api(error: ProposeError) -> ApiError {
         ProposeError::NoDiskSpace(shortage) => {
             return ApiError::new(ApiErrorCode::Busy, format!("{shortage}; nothing was written"));
         }
+        ProposeError::Unreadable(_) => return error.into(),
         ProposeError::NoQuorum => (
             ApiErrorCode::NoQuorum,
             "no quorum: a majority of the masters is unreachable, so nothing was written; check \

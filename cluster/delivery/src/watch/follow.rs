@@ -10,9 +10,10 @@ use crate::watch::view::{master_list_of, missing, return_view};
 use futures::Stream;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
+use saltern_store::returns::OpaqueReturn;
 use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::api::JobEvent;
-use saltern_wire::job::{Progress, ReturnRecord, Unexpanded};
+use saltern_wire::job::{Progress, Unexpanded};
 use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId, Ordinal};
 use std::collections::btree_map::Entry;
@@ -215,14 +216,14 @@ impl JobFollower {
         snapshot_installed
     }
 
-    fn handle_return(&mut self, ordinal: Ordinal, record: Option<&ReturnRecord>) {
+    fn handle_return(&mut self, ordinal: Ordinal, record: Option<&OpaqueReturn>) {
         if self.reported.insert(ordinal, Sent::Returned) == Some(Sent::Returned) {
             return;
         }
 
         self.queue.push_back(match record {
             Some(record) => {
-                let (minion, view) = return_view(record.clone(), self.master_list.as_ref());
+                let (minion, view) = return_view(record.decode_opaque(), self.master_list.as_ref());
                 QueuedItem::Event(JobEvent::Return { minion, view })
             }
             None => QueuedItem::Recorded(ordinal),

@@ -135,7 +135,7 @@ impl RecoverError {
                 ForceNewClusterError::Store(_) | ForceNewClusterError::Unreadable { .. },
             ) => 65,
             Self::Skip(SkipError::Differs { .. } | SkipError::Applied { .. }) => 64,
-            Self::Skip(SkipError::Store(_) | SkipError::Write(_)) => 74,
+            Self::Skip(SkipError::Store(_) | SkipError::Write(_) | SkipError::Unreadable(_)) => 74,
             Self::Pki(_) => 70,
             Self::OtherKey { .. } => 77,
             Self::Store(StoreError::Locked { .. }) => 75,

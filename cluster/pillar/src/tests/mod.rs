@@ -81,7 +81,7 @@ impl Fixture {
             minion: self.minion.clone(),
             incarnation: 1,
             version: "1.0.0".into(),
-            facts: grains.as_object().unwrap().clone(),
+            facts: grains.as_object().unwrap().clone().into(),
         };
         self.apply(Command::Minion(facts)).await;
     }

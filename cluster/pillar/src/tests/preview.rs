@@ -7,6 +7,7 @@ use saltern_consensus::admission::rate::Buckets;
 use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::preview::{Preview, PreviewProgress};
 use saltern_wire::function::Invocation;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers, default_options};
 use tokio::sync::watch;
 
@@ -28,7 +29,8 @@ impl Fixture {
             fixture.cluster.master.accept(&minion).await;
             let facts = json!({"os": os}).as_object().unwrap().clone();
             let version = "1.0.0".into();
-            let facts = MinionCommand::Facts { minion, incarnation: 1, version, facts };
+            let facts =
+                MinionCommand::Facts { minion, incarnation: 1, version, facts: facts.into() };
             fixture.apply(Command::Minion(facts)).await;
         }
         fixture
@@ -82,7 +84,8 @@ impl Fixture {
         let mut options = default_options(&self.minion);
         options.insert("password".into(), answer.into());
         let calls = [(CallDigest::of(&call.into_indirect()), answer.into())].into();
-        let answers = Box::new(TemplateAnswers { options, calls, ..TemplateAnswers::default() });
+        let answers =
+            Opaque::new(&TemplateAnswers { options, calls, ..TemplateAnswers::default() });
         let record = MinionCommand::TemplateAnswers { minion: self.ordinal, answers };
         self.apply(Command::Minion(record)).await;
     }

@@ -16,6 +16,7 @@ use saltern_store::command::{
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::AuditPage;
 use saltern_wire::crypto::threshold::Share;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::{LogicalTime, MasterId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +87,7 @@ async fn forward_as(
     let mesh = Mesh::new(Arc::new(TlsMesh::from_credentials(hostile)?));
     mesh.update_addresses(&hostile.master_list.decode_unverified()?);
 
-    let proposal = Box::new(Proposal {
+    let proposal = Opaque::new(&Proposal {
         request: None,
         by: MasterId(1),
         stamp: LogicalTime::ZERO,

@@ -28,6 +28,7 @@ use saltern_wire::crypto::threshold::{DealerCommitment, Share, Sharing};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::files::TreeKind;
 use saltern_wire::io::Link;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::{LogicalTime, MasterId, Ordinal, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -219,7 +220,7 @@ fn load_credentials(test_cluster: &RealCluster, number: usize) -> Result<Credent
 fn propose(command: Command) -> Request {
     let proposal =
         Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None };
-    Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 10_000 }
+    Request::Propose { proposal: Opaque::new(&proposal), bulk: false, deadline_ms: 10_000 }
 }
 
 /// Builds a request that makes a master store a key of the thief's choice as version `epoch` of the

@@ -44,7 +44,9 @@ impl RunnerResponse {
     /// Creates the response of a call that went through the log.
     pub fn from_outcome(outcome: ActionOutcome) -> Self {
         match outcome {
-            ActionOutcome::Returned { jid, value } => Self { jid: Some(jid), ..value.into() },
+            ActionOutcome::Returned { jid, value } => {
+                Self { jid: Some(jid), ..value.decode_opaque_or_note().into() }
+            }
             ActionOutcome::Started(jid) | ActionOutcome::Opened(jid) => {
                 Self { jid: Some(jid), running: true, ..Self::default() }
             }

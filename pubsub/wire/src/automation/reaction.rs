@@ -4,9 +4,10 @@ use super::AutomationId;
 use super::runner::RunnerCall;
 use super::schedule::Occurrences;
 use crate::event::Cursor;
+use crate::opaque::Opaque;
 use crate::reason::Message;
 use crate::submission::SubmitJobRequest;
-use crate::{JobId, LogicalTime, Value};
+use crate::{JobId, LogicalTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -128,7 +129,7 @@ pub enum ActionOutcome {
         /// The id of the call.
         jid: JobId,
         /// The function's return value.
-        value: Value,
+        value: Opaque,
     },
     /// An event was sent.
     Sent,

@@ -6,6 +6,7 @@ use crate::cloud::MachineRequest;
 use crate::crypto::Fingerprint;
 use crate::event::Cause;
 use crate::key::KeyState;
+use crate::opaque::Opaque;
 use crate::{JobId, Map, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -64,7 +65,7 @@ pub enum RunnerWork {
         /// The event's tag.
         tag: String,
         /// The event's data.
-        data: Value,
+        data: Opaque,
     },
     /// Starts an automation that runs the function, so that the caller does not wait for it.
     Start,

@@ -5,11 +5,11 @@ use super::reaction::{ActionSource, SkipReason};
 use super::runner::RunnerAction;
 use super::schedule::Occurrences;
 use super::workflow::WorkflowChange;
-use crate::Value;
 use crate::batch::BatchPolicy;
 use crate::crypto::Signed;
 use crate::event::{Cause, Cursor};
 use crate::job::Job;
+use crate::opaque::Opaque;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,11 +30,11 @@ pub struct Step {
     pub cursor: Cursor,
     /// The changes to the automation's memory. `None` deletes a key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub memory: BTreeMap<String, Option<Value>>,
+    pub memory: BTreeMap<String, Option<Opaque>>,
     /// The decisions about the matching events up to `cursor`, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<Decision>,
-    /// The progress that the step makes, if the automation is an orchestration or a rollout.
+    /// The progress that the step makes, if the state machine has to understand it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workflow: Option<Box<WorkflowChange>>,
 }
@@ -69,13 +69,13 @@ pub enum Action {
     /// Runs or starts a runner or wheel function.
     Runner(Box<RunnerAction>),
     /// Reports the result of the automation's own runner call, and deletes the automation.
-    FinishRunner(Result<Value, String>),
+    FinishRunner(Result<Opaque, String>),
     /// Sends one of the cluster's own events, such as `salt/presence/change`.
     SendEvent {
         /// The event's tag.
         tag: String,
         /// The event's data.
-        data: Value,
+        data: Opaque,
     },
     /// Records that a file or an action failed before it could be proposed, with the error message.
     Fail(String),

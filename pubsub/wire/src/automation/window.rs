@@ -8,12 +8,12 @@
 //! Each start opens the window for its length. Openings that overlap or touch count as one. The
 //! leader computes them with a [`WindowCalendar`], and stores the result as a [`WindowState`].
 
+use super::workflow::WorkflowChange;
 use super::{AutomationId, Step};
 use crate::schedule::{Calendar, TimeZone, Timing};
 use crate::{LogicalTime, Map, Value, duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::fmt;
 use std::time::Duration;
 
@@ -30,9 +30,6 @@ const LENGTH_MS_MAX: u64 = 366 * 86_400_000;
 /// The maximum number of starts that one search examines. It bounds the work for a window that
 /// never closes. With a start in every minute, the search still looks 16 hours ahead.
 const STARTS_MAX: usize = 1000;
-
-/// The key of the [`WindowState`] in the memory of a window's step.
-const STATE_KEY: &str = "state";
 
 /// The definition of a maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -202,12 +199,16 @@ impl WindowCalendar {
 impl WindowState {
     /// Returns the state that a window's `step` stores, or `None` if it stores none.
     pub fn of_step(step: &Step) -> Option<Self> {
-        Self::deserialize(step.memory.get(STATE_KEY)?.as_ref()?).ok()
+        if let WorkflowChange::Window(state) = step.workflow.as_deref()? {
+            Some(*state)
+        } else {
+            None
+        }
     }
 
     /// Makes a window's `step` store this state.
     pub fn store_in(self, step: &mut Step) {
-        step.memory.insert(STATE_KEY.into(), Some(json!(self)));
+        step.workflow = Some(Box::new(WorkflowChange::Window(self)));
     }
 
     /// Returns whether the window is open at the cluster time `now`.
@@ -286,6 +287,7 @@ fn wall_time(unix_ms: u64) -> LogicalTime {
 mod tests {
     use super::super::{parse, to_config};
     use super::*;
+    use serde_json::json;
 
     fn calendar(entry: &Value) -> WindowCalendar {
         let window = Window::parse(entry.as_object().expect("a map")).expect("a window");

@@ -114,7 +114,7 @@ impl Starter {
     }
 }
 
-/// The part of a fenced step that advances a workflow or an operation on machines.
+/// The part of a fenced step that advances a workflow, an operation on machines or a window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum WorkflowChange {
     /// The progress of an orchestration.
@@ -123,6 +123,8 @@ pub enum WorkflowChange {
     Rollout(RolloutAction),
     /// The next job of an operation on machines, signed by the leader.
     MachineJob(Signed<Job>),
+    /// The new state of a maintenance window.
+    Window(super::window::WindowState),
 }
 
 /// The reason why a workflow ends before it has done its work.

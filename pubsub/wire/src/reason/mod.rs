@@ -68,8 +68,6 @@ pub enum Reason {
          minions before you start it again"
     )]
     OrchestrationRestored,
-    #[error("The details are too large for an event.")]
-    DetailsTooLarge,
     #[error("its failure budget is used up")]
     BudgetUsed,
     #[error("a minion failed after it had passed its checks")]

@@ -12,7 +12,8 @@ use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::{Automation, LastError};
 use saltern_wire::cloud::Operation;
 use saltern_wire::event::Cursor;
-use saltern_wire::{JobId, LogicalTime, Value};
+use saltern_wire::opaque::Opaque;
+use saltern_wire::{JobId, LogicalTime};
 
 /// The size beyond which the oldest history is deleted early, as a divisor of `keep_events_bytes`.
 /// By default, that is enough for about a million reactions that open one job each.
@@ -25,7 +26,7 @@ const EVICTIONS_MAX: usize = 1024;
 /// The maximum length of a stored error message, in characters.
 const MESSAGE_CHARS_MAX: usize = 2000;
 
-/// The maximum size of a return value in a record, in bytes of JSON. The full value is in the
+/// The maximum size of a return value in a record, in bytes. The full value is in the
 /// result of its runner call.
 const RECORDED_VALUE_BYTES_MAX: usize = 4096;
 
@@ -109,10 +110,10 @@ pub(super) fn shorten(outcome: ActionOutcome) -> ActionOutcome {
     }
 }
 
-/// Returns `value`, or a note in its place if it has more than `bytes_max` bytes as JSON.
-pub(super) fn omit_if_larger(value: Value, bytes_max: usize) -> Value {
-    match value.to_string().len() {
-        bytes if bytes > bytes_max => names::omitted(bytes as u64),
+/// Returns `value`, or a note in its place if it has more than `bytes_max` bytes.
+pub(super) fn omit_if_larger(value: Opaque, bytes_max: usize) -> Opaque {
+    match value.size() {
+        bytes if bytes > bytes_max => names::omitted(bytes as u64).into(),
         _ => value,
     }
 }

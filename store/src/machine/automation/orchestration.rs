@@ -21,18 +21,17 @@ use saltern_wire::JobId;
 use saltern_wire::automation::orchestration::{
     DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
     OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
-    StepRecord, StepStatus, StepUpdate,
+    StateEvent, StepRecord, StepStatus, StepUpdate,
 };
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::StartedRunner;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
-use saltern_wire::event::{Cursor, Origin, SentEvent, check_event};
+use saltern_wire::event::{Cursor, Origin, SentEvent};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::ObjectId;
 use saltern_wire::reason::{Message, Reason};
 use saltern_wire::refusal::AutomationRefusal;
-use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The maximum number of running steps that a summary names.
@@ -242,33 +241,15 @@ fn store_result(
     record: &mut OrchestrationRecord,
     result: &StateEntry,
 ) {
-    table::put(&mut tx.overlay, workflow.jid, record.results, result);
+    let mut result = result.clone();
+    let event = result.event.take();
+    table::put(&mut tx.overlay, workflow.jid, record.results, &result);
     record.results += 1;
-    record.result_bytes += result.entry.to_string().len() as u64;
+    record.result_bytes += result.entry.size() as u64;
 
-    let Some(tag) = &result.event else { return };
-    let mut data = json!({
-        "id": saltern_wire::automation::MASTER_ID,
-        "jid": workflow.jid,
-        "tag": tag,
-        "data": { "ret": result.entry },
-    });
-    let mut message = None;
-    if check_event(tag, &data).is_err() {
-        message = Some(("/data/ret/comment".to_owned(), Reason::DetailsTooLarge.into()));
-        let entry = &result.entry;
-        data["data"]["ret"] = json!({
-            "result": entry["result"],
-            "comment": null,
-            "changes": {},
-            "__run_num__": entry["__run_num__"],
-        });
-    }
-
-    let step_name = format!("{:.200}", result.entry["__id__"].as_str().unwrap_or_default());
+    let Some(StateEvent { tag, data, step }) = event else { return };
     let origin = Origin::Automation(workflow.id());
-    let cause = Some(workflow.cause(&step_name));
-    let event = SentEvent { tag: tag.clone(), data, origin, cause, age_ms: 0, message };
+    let event = SentEvent::new(tag, data, origin, Some(workflow.cause(&step)));
     tx.effects.push(Effect::Event(Box::new(event)));
 }
 
@@ -422,7 +403,7 @@ fn end(
 
     // The record has the whole result. An event and the history of a rule get it only if it fits.
     let returned = if record.result_bytes > runner::EVENT_VALUE_BYTES_MAX as u64 {
-        names::omitted(record.result_bytes)
+        names::omitted(record.result_bytes).into()
     } else {
         table::return_value(&tx.overlay, &record)?
     };

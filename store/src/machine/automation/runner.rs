@@ -21,6 +21,7 @@ use saltern_wire::automation::runner::{
 use saltern_wire::automation::{Automation, AutomationId, Definition, DefinitionKind};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::event::{Cause, Origin, SentEvent, check_custom_tag};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::reason::{Message, Reason};
 use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -29,7 +30,7 @@ use std::collections::BTreeMap;
 /// The runner that needs a permission for its URL instead of its name.
 const HTTP_QUERY: &str = "http.query";
 
-/// The maximum size of a runner call's arguments in its events, in bytes of JSON. The return value
+/// The maximum size of a runner call's arguments in its events, in bytes. The return value
 /// has the same limit, so that an event with both stays below the maximum size of an event.
 pub(super) const EVENT_VALUE_BYTES_MAX: usize = 30 * 1024;
 
@@ -156,7 +157,7 @@ pub(super) fn run(
         RunnerWork::Start => {}
     }
 
-    send(tx, &started, tag_of(&started, "new"), event_data(&started).into());
+    send(tx, &started, tag_of(&started, "new"), Opaque::mapping(event_fields(&started)));
 
     let value = match &action.work {
         RunnerWork::Keys { change, keys } => {
@@ -166,11 +167,11 @@ pub(super) fn run(
             if let Some(cause) = &started.cause {
                 tx.effect_causes.push((first_effect..tx.effects.len(), cause.clone()));
             }
-            lists
+            lists.into()
         }
         RunnerWork::SendEvent { tag, data } => {
             send(tx, &started, tag.clone(), data.clone());
-            Value::Bool(true)
+            Opaque::of(&true)
         }
         RunnerWork::Start | RunnerWork::Machines(_) => {
             let definition = Definition {
@@ -194,7 +195,7 @@ pub(super) fn run(
 pub(super) fn finish(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    result: Result<Value, Message>,
+    result: Result<Opaque, Message>,
 ) -> Result<(), StoreError> {
     super::delete(tx, &AutomationId::of_runner(started.jid))?;
 
@@ -220,7 +221,7 @@ pub(super) fn finish(
 pub(super) fn conclude(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    returned: Result<Value, Message>,
+    returned: Result<Opaque, Message>,
     outcome: ActionOutcome,
 ) -> Result<(), StoreError> {
     report(tx, started, returned, &outcome)?;
@@ -385,37 +386,39 @@ fn change_keys(
 fn report(
     tx: &mut Transaction<'_>,
     started: &StartedRunner,
-    returned: Result<Value, Message>,
+    returned: Result<Opaque, Message>,
     outcome: &ActionOutcome,
 ) -> Result<(), StoreError> {
     // The text of a coded reason is put into the data only when the event is read.
     let (returned, message) = match returned {
         Ok(value) => (value, None),
         Err(message) => match message.as_log_text() {
-            Some(text) => (text.into(), None),
-            None => (Value::Null, Some(message.shortened(EVENT_VALUE_BYTES_MAX))),
+            Some(text) => (Opaque::of(&text), None),
+            None => (Value::Null.into(), Some(message.shortened(EVENT_VALUE_BYTES_MAX))),
         },
     };
 
-    let mut data = event_data(started);
-    data.insert("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX));
-    data.insert("success".into(), (!matches!(outcome, ActionOutcome::Failed(_))).into());
-    data.extend(started.cause.iter().flat_map(Cause::schedule_fields));
-    let mut event = event_of(started, tag_of(started, "ret"), data.into());
+    let success = !matches!(outcome, ActionOutcome::Failed(_));
+    let mut fields = event_fields(started);
+    fields.push(("return".into(), history::omit_if_larger(returned, EVENT_VALUE_BYTES_MAX)));
+    fields.push(("success".into(), Opaque::of(&success)));
+    let of_schedule = started.cause.iter().flat_map(Cause::schedule_fields);
+    fields.extend(of_schedule.map(|(name, value)| (name, value.into())));
+    let mut event = event_of(started, tag_of(started, "ret"), Opaque::mapping(fields));
     event.message = message.map(|message| ("/return".to_owned(), message));
     tx.effects.push(Effect::Event(Box::new(event)));
     history::put_result(tx, started.jid, outcome)
 }
 
 /// Returns the fields that both events of a call have, as in Salt.
-fn event_data(started: &StartedRunner) -> Map {
-    let arguments = started.call.public_arguments();
-    Map::from_iter([
-        ("fun".to_owned(), started.call.name().into()),
-        ("jid".to_owned(), started.jid.to_string().into()),
-        ("user".to_owned(), started.user().into()),
-        ("fun_args".to_owned(), history::omit_if_larger(arguments.into(), EVENT_VALUE_BYTES_MAX)),
-    ])
+fn event_fields(started: &StartedRunner) -> Vec<(String, Opaque)> {
+    let arguments = Opaque::of(&started.call.public_arguments());
+    vec![
+        ("fun".into(), Opaque::of(&started.call.name())),
+        ("jid".into(), Opaque::of(&started.jid.to_string())),
+        ("user".into(), Opaque::of(&started.user())),
+        ("fun_args".into(), history::omit_if_larger(arguments, EVENT_VALUE_BYTES_MAX)),
+    ]
 }
 
 fn tag_of(started: &StartedRunner, suffix: &str) -> String {
@@ -426,12 +429,12 @@ fn tag_of(started: &StartedRunner, suffix: &str) -> String {
 }
 
 /// Sends an event on behalf of the operator or rule that made the call.
-fn send(tx: &mut Transaction<'_>, started: &StartedRunner, tag: String, data: Value) {
+fn send(tx: &mut Transaction<'_>, started: &StartedRunner, tag: String, data: Opaque) {
     tx.effects.push(Effect::Event(Box::new(event_of(started, tag, data))));
 }
 
 /// Returns an event with the origin and the cause of the call `started`.
-fn event_of(started: &StartedRunner, tag: String, data: Value) -> SentEvent {
+fn event_of(started: &StartedRunner, tag: String, data: Opaque) -> SentEvent {
     let origin = match &started.cause {
         Some(cause) => Origin::Automation(cause.rule.clone()),
         None => Origin::User(started.user().to_owned()),

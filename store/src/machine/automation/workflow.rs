@@ -133,7 +133,7 @@ pub(super) fn step(
     match step.workflow.as_deref() {
         Some(WorkflowChange::Orchestration(change)) => orchestration::step(tx, workflow, change)?,
         Some(WorkflowChange::Rollout(action)) => rollout::step(tx, workflow, action)?,
-        Some(WorkflowChange::MachineJob(_)) | None => {}
+        Some(WorkflowChange::MachineJob(_) | WorkflowChange::Window(_)) | None => {}
     }
     touch(tx, workflow);
     Ok(())

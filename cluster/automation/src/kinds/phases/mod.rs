@@ -22,6 +22,7 @@ use saltern_wire::automation::reaction::ActionSource;
 use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::{Automation, AutomationId, Definition, Step};
 use saltern_wire::event::{Cursor, Event, Origin};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -287,7 +288,7 @@ impl PhasesKind {
         let action = match (check.due, check.error) {
             (Some(index), _) => Some(Action::SendEvent {
                 tag: due_tag(&row.definition.id),
-                data: position.due_data(&self.rule, index),
+                data: position.due_data(&self.rule, index).into(),
             }),
             (None, Some(error)) if now >= self.report_error_at => {
                 self.report_error_at = now.plus(ERROR_INTERVAL);
@@ -336,7 +337,7 @@ impl Exit<'_> {
         let mut actions = reaction::plan(context, definition, self.event, calls).await?;
         let announcement = Action::SendEvent {
             tag: format!("salt/reactor/{}/phase", definition.id),
-            data: json!({ "from": self.from, "to": self.transition.to }),
+            data: json!({ "from": self.from, "to": self.transition.to }).into(),
         };
         let change = format!("change of phase from {} to {}", self.from, self.transition.to);
         let source = ActionSource { function: Some(change), ..ActionSource::default() };
@@ -350,6 +351,6 @@ impl Exit<'_> {
 
 /// Makes `step` begin a stay in `phase` at the time `now`.
 fn enter(step: &mut Step, phase: &str, now: LogicalTime) {
-    step.memory.insert(PHASE.into(), Some(phase.into()));
-    step.memory.insert(SINCE.into(), Some(now.unix_micros().into()));
+    step.memory.insert(PHASE.into(), Some(Opaque::of(&phase)));
+    step.memory.insert(SINCE.into(), Some(Opaque::of(&now.unix_micros())));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
-use saltern_store::command::{Command, MinionCommand, MinionEvents};
+use saltern_store::command::{Command, MinionCommand, MinionEvents, ProposedEvent};
 use saltern_wire::event::{Cursor, Origin};
 use saltern_wire::minion_event::{CALL_EVENTS_MAX, MinionEvent, NumberedEvent};
 use serde_json::json;
@@ -42,6 +42,7 @@ async fn a_lagging_master_names_the_current_number_without_a_log_entry() {
     let lagging = &cluster.masters[1].consensus;
     let ordinal = lagging.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
     let event = NumberedEvent { number: 2, age_ms: 0, event: MinionEvent::new("a", json!(2)) };
+    let event = ProposedEvent::new(event, &id("web-1"));
     let calls =
         vec![MinionEvents { minion: ordinal, events: vec![event], throttled: false, copy: None }];
     lagging.start_lagging();

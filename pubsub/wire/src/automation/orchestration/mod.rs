@@ -7,7 +7,7 @@ mod record;
 
 pub use record::{
     Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest, OrchestrationStart,
-    SealedPart, StateEntry, StepRecord, StepUpdate, Wait,
+    SealedPart, StateEntry, StateEvent, StepRecord, StepUpdate, Wait,
 };
 
 use crate::access::{ReadScope, TokenId};

@@ -9,6 +9,7 @@ use crate::automation::step::Action;
 use crate::crypto::PublicKey;
 use crate::event::Cursor;
 use crate::fetch::Revisions;
+use crate::opaque::Opaque;
 use crate::reason::Message;
 use crate::{JobId, LogicalTime, Value};
 use serde::{Deserialize, Serialize};
@@ -67,7 +68,7 @@ pub struct OrchestrationRecord {
     pub journal_len: u32,
     /// The number of stored results of states.
     pub results: u32,
-    /// The total size of those results, in bytes of JSON.
+    /// The total size of those results, in bytes.
     pub result_bytes: u64,
     /// The positions of the running steps.
     pub running: BTreeSet<u32>,
@@ -187,10 +188,21 @@ pub struct StateEntry {
     /// The state's key in Salt's return value.
     pub tag: String,
     /// The state's entry in Salt's return value.
-    pub entry: Value,
-    /// The tag of the event that the state's `fire_event` asks for.
+    pub entry: Opaque,
+    /// The event that the state's `fire_event` asks for. It is sent, but not stored here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub event: Option<String>,
+    pub event: Option<StateEvent>,
+}
+
+/// The event that reports the result of one state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StateEvent {
+    /// The event's tag.
+    pub tag: String,
+    /// The event's data.
+    pub data: Opaque,
+    /// The ID of the state, for the event's cause.
+    pub step: String,
 }
 
 /// The way in which the leader ends an orchestration.

@@ -10,6 +10,7 @@ use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine::{ApplyError, Transaction, batch, job};
+use crate::returns::DriverReply;
 use crate::table::cloud::{Attempts, DriverJob, OpenOperation};
 use crate::table::returns;
 use roaring::RoaringBitmap;
@@ -124,18 +125,17 @@ pub(super) fn reply<T: Reply>(
         return Ok(Err(NoReply { reason, is_error: false }));
     };
 
-    let outcome = returns::record(&tx.overlay, jid, ordinal, minion, &row)?.expand().outcome;
-    let checked = match T::deserialize(&outcome.value) {
-        Ok(reply) => reply.check_limits().map(|()| reply).map_err(Reason::from),
-        Err(_) => match outcome.value.as_str() {
-            Some(error) => Err(Reason::Text(shorten(error))),
+    let checked = match row.driver_reply.map(|reply| *reply) {
+        Some(DriverReply::Error(error)) => Err(Reason::Text(shorten(&error))),
+        reply => match reply.and_then(T::of) {
+            Some(reply) => reply.check_limits().map(|()| reply).map_err(Reason::from),
             None => Err(CloudReason::UnknownFormat.into()),
         },
     };
     Ok(checked.map_err(|error| NoReply {
         reason: CloudReason::JobFailed { jid, minion: minion.clone(), reason: Box::new(error) }
             .into(),
-        is_error: outcome.kind != OutcomeKind::Interrupted,
+        is_error: row.unfinished != Some(OutcomeKind::Interrupted),
     }))
 }
 

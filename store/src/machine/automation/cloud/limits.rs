@@ -3,10 +3,10 @@
 //! Every master copies parts of a reply into each row, task and event. Without these limits, one
 //! return could exhaust the memory of all masters, and do so again when they replay the log.
 
+use crate::returns::DriverReply;
 use saltern_wire::cloud::driver::{ChangeReply, InspectReply, Outcome};
 use saltern_wire::cloud::{Instance, MachineId};
 use saltern_wire::reason::CloudReason;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -24,12 +24,19 @@ const NAME_BYTES_MAX: usize = 255;
 const INSTANCES_BYTES_MAX: usize = 32 * 1024;
 
 /// The reply of a cloud minion to one of its two jobs.
-pub(super) trait Reply: DeserializeOwned {
+pub(super) trait Reply: Sized {
+    /// Returns the content of `reply`, or `None` if it is not a reply to this kind of job.
+    fn of(reply: DriverReply) -> Option<Self>;
+
     /// Fails with a message for the operator if a part of the reply is too large to store.
     fn check_limits(&self) -> Result<(), CloudReason>;
 }
 
 impl Reply for InspectReply {
+    fn of(reply: DriverReply) -> Option<Self> {
+        if let DriverReply::Inspect(reply) = reply { Some(reply) } else { None }
+    }
+
     fn check_limits(&self) -> Result<(), CloudReason> {
         let profiles: usize = self.providers.values().map(|report| report.profiles.len()).sum();
         if self.providers.len() > PROVIDERS_MAX || profiles > PROFILES_MAX {
@@ -53,6 +60,10 @@ impl Reply for InspectReply {
 }
 
 impl Reply for ChangeReply {
+    fn of(reply: DriverReply) -> Option<Self> {
+        if let DriverReply::Change(reply) = reply { Some(reply) } else { None }
+    }
+
     fn check_limits(&self) -> Result<(), CloudReason> {
         for (id, outcome) in self {
             if let Outcome::Done(instances) = outcome {

@@ -251,7 +251,7 @@ fn store(tx: &mut Transaction<'_>, open: OpenOperation) -> Result<(), StoreError
     {
         tx.index.automations.cloud.delete_operation(&mut tx.overlay, jid);
         history::put_machine_operation(tx, &open.operation)?;
-        return runner::finish(tx, started, open.operation.runner_result());
+        return runner::finish(tx, started, open.operation.runner_result().map(Into::into));
     }
 
     tx.index.automations.cloud.put_operation(&mut tx.overlay, open);

@@ -8,6 +8,7 @@ use crate::index::Index;
 use crate::machine::Transaction;
 use crate::table::cloud::{ListingsRow, MachineRow, OpenOperation};
 use crate::table::facts;
+use saltern_wire::LogicalTime;
 use saltern_wire::cloud::driver::Change;
 use saltern_wire::cloud::operation::{TaskStatus, parse_name};
 use saltern_wire::cloud::{
@@ -17,7 +18,6 @@ use saltern_wire::cloud::{
 use saltern_wire::reason::{CloudReason, Reason};
 use saltern_wire::refusal::CloudRefusal;
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::{LogicalTime, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the orphans at the cluster time `now`, according to the last listings.
@@ -159,13 +159,11 @@ fn pruning_change(
 
     let ordinal = tx.index.keys.get(&orphan.name).and_then(|key| key.ordinal);
     let report = ordinal.map(|ordinal| facts::get(&tx.overlay, ordinal)).transpose()?.flatten();
-    let grains = report.map(|report| report.facts).unwrap_or_default();
-    let lists = ["ipv4", "ipv6"].into_iter().filter_map(|grain| grains.get(grain)?.as_array());
-    let addresses: BTreeSet<&str> = lists.flatten().filter_map(Value::as_str).collect();
+    let addresses = report.map(|report| report.facts.addresses).unwrap_or_default();
 
     let runs_minion = |instance: &Instance| {
         let mut own = instance.private_ips.iter().chain(&instance.public_ips);
-        own.any(|address| addresses.contains(address.as_str()))
+        own.any(|address| addresses.contains(address))
     };
     let spare = orphan.instances.iter().filter(|instance| !runs_minion(instance));
     let spare: BTreeSet<String> = spare.map(|instance| instance.id.clone()).collect();

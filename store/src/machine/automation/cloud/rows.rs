@@ -178,7 +178,7 @@ pub(super) fn send_event(
     });
 
     let tag = format!("salt/cloud/{}/{stage}", machine.name);
-    let event = SentEvent::new(tag, data, Origin::Cluster, cause);
+    let event = SentEvent::new(tag, data.into(), Origin::Cluster, cause);
     tx.effects.push(Effect::Event(Box::new(event)));
 }
 

@@ -374,6 +374,6 @@ fn announce(tx: &mut Transaction<'_>, rollout: &Rollout, change: &str, by: Optio
     let tag = format!("saltern/rollout/{id}/{change}");
     let reason = rollout.stop.as_ref().map(|stop| Reason::from(&stop.reason));
     let message = reason.map(|reason| ("/reason".to_owned(), reason.into()));
-    let event = SentEvent { message, ..SentEvent::new(tag, data, Origin::Cluster, None) };
+    let event = SentEvent { message, ..SentEvent::new(tag, data.into(), Origin::Cluster, None) };
     tx.effects.push(Effect::Event(Box::new(event)));
 }

@@ -1,0 +1,103 @@
+//! Prepares returns for the log, as [`crate::returns`] describes.
+//!
+//! A return is decoded without holding the tables. That takes time in proportion to its size, so a
+//! large one must not be prepared on the threads of an async runtime.
+
+use crate::error::StoreError;
+use crate::index::Index;
+use crate::returns::{ProposedReturn, SummaryNeeds, decode_opaque_summary};
+use crate::table::{health, returns};
+use crate::tables::Tables;
+use saltern_wire::job::ReturnPart;
+use saltern_wire::{JobId, Ordinal};
+use std::collections::BTreeSet;
+
+impl Tables {
+    /// Prepares `parts` from the minion `ordinal` for the log, with one item for each. Every whole
+    /// return gets its summary.
+    pub fn summarize_returns(
+        &self,
+        ordinal: Ordinal,
+        parts: Vec<ReturnPart>,
+    ) -> Vec<ProposedReturn> {
+        // A minion that was offline sends several runs at once, and one may fix an earlier one.
+        let mut found = BTreeSet::new();
+        let mut items = Vec::with_capacity(parts.len());
+        for part in parts {
+            let mut needs = self.summary_needs(part.jid, ordinal);
+            if let Some(watched) = &mut needs.watched {
+                watched.extend(&found);
+            }
+
+            let item = ProposedReturn::decode_opaque_part(part, &needs);
+            if let ProposedReturn::Whole(_, Ok(summary)) = &item
+                && let Some(run) = &summary.run
+            {
+                found.extend(run.failed.fingerprints.iter().chain(&run.drifted.fingerprints));
+            }
+            items.push(item);
+        }
+        items
+    }
+
+    /// Returns whether all parts of a return of the minion `ordinal` for the job `jid` are stored,
+    /// and wait for their summary.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn has_all_parts(&self, jid: JobId, ordinal: Ordinal) -> Result<bool, StoreError> {
+        let assembly = self.read_checked(|live| returns::assembly(&live.kv, jid, ordinal))?;
+        Ok(assembly.is_some_and(|assembly| assembly.is_complete()))
+    }
+
+    /// Returns the item that completes a return of several parts, or `None` unless
+    /// [`Self::has_all_parts`] holds.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn summarize_parts(
+        &self,
+        jid: JobId,
+        ordinal: Ordinal,
+    ) -> Result<Option<ProposedReturn>, StoreError> {
+        let stored =
+            self.read_checked(|live| match returns::assembly(&live.kv, jid, ordinal)? {
+                Some(assembly) if assembly.is_complete() => {
+                    Ok(Some((assembly, returns::join(&live.kv, jid, ordinal)?)))
+                }
+                Some(_) | None => Ok(None),
+            })?;
+        let Some((assembly, body)) = stored else { return Ok(None) };
+
+        let needs = self.summary_needs(jid, ordinal);
+        let summary = decode_opaque_summary(&body, assembly.parts, &assembly.digest, &needs);
+        Ok(Some(ProposedReturn::Assembled { jid, digest: assembly.digest, summary }))
+    }
+
+    /// Returns what the state machine will need of the return of `ordinal` for the job `jid`.
+    fn summary_needs(&self, jid: JobId, ordinal: Ordinal) -> SummaryNeeds {
+        // A job that is not open here may be one that this master has not applied yet.
+        let live = self.live();
+        let open = live.index.open.get(&jid);
+        let may_run_states = open.is_none_or(|open| open.state_call.is_some());
+        let driver_reply = match open {
+            Some(_) => is_driver_job(&live.index, jid),
+            None => is_cloud_minion(&live.index, ordinal),
+        };
+        drop(live);
+
+        // If the health cannot be read, the state machine will report that when it needs the row.
+        let watched = may_run_states.then(|| {
+            let row = self.read_checked(|live| health::get(&live.kv, ordinal));
+            row.map(|row| row.tracked_states()).unwrap_or_default()
+        });
+        SummaryNeeds { watched, driver_reply }
+    }
+}
+
+fn is_driver_job(index: &Index, jid: JobId) -> bool {
+    let mut operations = index.automations.cloud.operations.values();
+    operations.any(|open| open.jobs.iter().any(|job| job.jid == jid))
+}
+
+fn is_cloud_minion(index: &Index, ordinal: Ordinal) -> bool {
+    index.names.get(&ordinal).is_some_and(|minion| index.settings.cloud_minions.contains(minion))
+}
