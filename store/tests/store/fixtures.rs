@@ -16,6 +16,7 @@ use saltern_store::command::{
     MinionEvents, Proposal,
 };
 use saltern_store::webhook::{DeliveryDigest, WebhookCommand};
+use saltern_store::{Snapshots, StoreHealth};
 use saltern_wire::automation::reaction::{ActionSource, SkipReason};
 use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::automation::step::{Action, Decision};
@@ -251,6 +252,13 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
     .map(|(name, command)| (name, Command::Automation(command)))
 }
 
+/// Writes the fixture `path` if it does not exist and `UPDATE_FIXTURES` is set.
+fn record_if_missing(path: &std::path::Path, content: impl FnOnce() -> Vec<u8>) {
+    if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
+        std::fs::write(path, content()).unwrap();
+    }
+}
+
 #[test]
 fn proposals_of_earlier_versions_are_read() {
     // These samples need a cloud minion, a stock minion or a token, which `populated` lacks.
@@ -265,6 +273,7 @@ fn proposals_of_earlier_versions_are_read() {
         let stamp = LogicalTime::from_unix_micros(START_MICROS);
         let proposal = Proposal { request, by: MasterId(3), stamp, command, actor: None };
         let path = test_data_path("fixtures").join(format!("proposal-1-{name}.bin"));
+        record_if_missing(&path, || saltern_wire::encode(&proposal));
 
         let frozen =
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -334,6 +343,13 @@ fn tables_of_an_earlier_version_are_read_with_the_same_content() {
     let replica = populated(&source);
     let path = test_data_path("fixtures").join("state-1.bin");
     let live = storage.dir("state").join("state-1");
+
+    record_if_missing(&path, || {
+        let dir = source.dir("snapshots");
+        let snapshots = Snapshots::open(source.engine.clone(), &dir, StoreHealth::new()).unwrap();
+        let manifest = snapshots.create(&replica.tables).unwrap().manifest.clone();
+        snapshots.read_chunk(&manifest.id, &manifest.files[0].name, 0, 1 << 24).unwrap()
+    });
 
     // Open the frozen file as a replica's tables, and compare them with the freshly built ones.
     let frozen = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
