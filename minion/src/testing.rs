@@ -6,6 +6,7 @@ use crate::ledger::Ledger;
 use crate::trust::Trust;
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
@@ -174,6 +175,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         pillar_version: None,
         trace: None,
         nested: Vec::new(),
+        excerpt: Excerpt::default(),
         by_admin: false,
         may_run_anything: false,
         revisions: None,

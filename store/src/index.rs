@@ -26,6 +26,7 @@ use saltern_wire::access::{AccessRules, TokenId};
 use saltern_wire::audit::AuditHead;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
+use saltern_wire::build_table::LogOnly;
 use saltern_wire::crypto::Signed;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::job::{Job, Progress};
@@ -236,6 +237,9 @@ impl Index {
     /// the settings, and with `Corrupt` if the disk is damaged. Fails with `Newer`, before reading
     /// any other row, if this build does not support the tables' feature level.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
+        // A replica that restarts with another build must get the index that it had before.
+        let _log_only = LogOnly::enter();
+
         let number = |name: &str| meta::number(kv, name);
         let number_or =
             |name: &str, default: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(default));
@@ -426,7 +430,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         batch: row.batch_policy.map(|policy| Box::new(BatchProgress::new(policy, &row))),
         expected: row.expected,
         scope: row.scope,
-        state_call: StateCall::of(&spec.invocation()),
+        state_call: spec.excerpt.state_call,
     };
 
     // Sort the minions into the job's sets by their stored progress.

@@ -13,7 +13,7 @@ use saltern_wire::access::{Actor, ReadScope};
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::reaction::ActionOutcome;
-use saltern_wire::automation::rollout::record::Wave;
+use saltern_wire::automation::rollout::record::{RolloutExcerpt, Wave};
 use saltern_wire::automation::rollout::view::RollbackTarget;
 use saltern_wire::automation::rollout::{PREVIOUS, RolloutPreview, RolloutRequest, RolloutSpec};
 use saltern_wire::environment::FileRevision;
@@ -135,7 +135,9 @@ async fn draft(
         by_admin: plan.job.by_admin,
         back_to: None,
         minions: minions.iter().map(|(ordinal, _)| ordinal.0).collect(),
-    };
+        excerpt: RolloutExcerpt::default(),
+    }
+    .with_excerpt();
 
     let mut notices = report.notices.clone();
     if let Some(name) = spec.request.back_to.clone() {

@@ -8,6 +8,7 @@ use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::automation::reaction::Request;
 use saltern_wire::automation::schedule::Schedule;
 use saltern_wire::automation::{Definition, DefinitionKind};
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::schedule::{Calendar, TimeZone};
 use saltern_wire::target::TargetKind;
@@ -51,7 +52,7 @@ fn job_mistakes(job: &SubmitJobRequest, grant: &Grant) -> Vec<String> {
     }
 
     let call = Invocation { function, arguments, keywords };
-    let permission = grant.may_run("", &call, std::iter::empty());
+    let permission = grant.may_run("", &DescribedCall::look_up(&call), std::iter::empty());
     if matches!(permission, Err(Denied::Function { .. } | Denied::Arguments { .. })) {
         mistakes.push(format!("may not run its call of {}; change its `allow`", call.function));
     }

@@ -19,7 +19,8 @@ use saltern_pubsub::memory::MemoryNetwork;
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
-use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::catalog::Excerpt;
+use saltern_wire::crypto::Identity;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::{Address, Io, Link, TransportError};
 use saltern_wire::job::Job;
@@ -120,6 +121,7 @@ impl SingleMaster {
             arguments: Vec::new(),
             keywords: Map::new(),
             nested: Vec::new(),
+            excerpt: Excerpt::default(),
             revisions: Some(self.consensus.tables().revisions()),
             target: Target::glob("*"),
             targets: [minion.0].into_iter().collect(),
@@ -142,7 +144,7 @@ impl SingleMaster {
 
     /// Signs and opens `job`.
     pub async fn open(&self, job: &Job) {
-        let job = Signed::new(job, &master_key(ID.0));
+        let job = job.clone().sign(&master_key(ID.0));
         self.apply(Command::Job(JobCommand::Open { job })).await;
     }
 }

@@ -14,6 +14,7 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::Signed;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::fanout::Offer;
@@ -163,6 +164,7 @@ impl ThiefState {
             pillar_version: None,
             trace: None,
             nested: Vec::new(),
+            excerpt: Excerpt::default(),
             by_admin: false,
             may_run_anything: false,
             revisions: None,

@@ -10,6 +10,7 @@ use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::refusal::Refusals;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession};
 use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::frame::FrameSealer;
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
@@ -199,6 +200,7 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         pillar_version: None,
         trace: None,
         nested: Vec::new(),
+        excerpt: Excerpt::default(),
         by_admin: false,
         may_run_anything: false,
         revisions: None,

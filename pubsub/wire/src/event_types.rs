@@ -3,6 +3,7 @@
 //! `ops/docs/reference/events.md` is generated from [`EVENT_TYPES`], so write the texts for an
 //! operator. In debug builds, a master checks each event that it streams with [`is_documented`].
 
+use crate::build_table::BuildTable;
 use crate::event::{Event, Origin, check_custom_tag};
 
 pub use crate::event::STAMP_FIELD;
@@ -109,7 +110,10 @@ const MACHINE_FIELDS: &[Field] = &[
 ];
 
 /// Every type of event that a master sends.
-pub const EVENT_TYPES: &[EventType] = &[
+pub const EVENT_TYPES: BuildTable<EventType> = BuildTable::new("the table of event types", ROWS);
+
+/// The rows of [`EVENT_TYPES`].
+const ROWS: &[EventType] = &[
     EventType {
         tag: "salt/job/<jid>/new",
         salt_tag: Some("salt/job/<jid>/new"),

@@ -4,6 +4,7 @@
 //! freeze therefore never ends another's. A freeze expires by the cluster's logical time, and a
 //! minion only learns whether it still exists.
 
+use crate::catalog::DescribedCall;
 use crate::function::Invocation;
 use crate::target::Target;
 use crate::{JobId, LogicalTime, MinionId};
@@ -133,11 +134,15 @@ impl fmt::Display for FreezeView {
 
 /// Returns the call that a token must be allowed to run on a minion in order to freeze it and to
 /// lift its own freezes or, with `overrides_others`, to lift the freezes of other operators.
-pub fn permission(overrides_others: bool) -> Invocation {
+pub fn permission(overrides_others: bool) -> DescribedCall {
     let function = if overrides_others { "state.enable" } else { "state.disable" };
 
     // A token that may disable only certain states must not stop all of them.
-    Invocation { function: function.into(), arguments: vec!["*".into()], ..Invocation::default() }
+    let arguments = vec!["*".into()];
+    let call = Invocation { function: function.into(), arguments, ..Invocation::default() };
+
+    // The state machine checks this call, so the parameter's name cannot come from the catalog.
+    DescribedCall { call, parameters: vec!["states".into()] }
 }
 
 /// Joins the first [`NAMED_MAX`] of `items` with commas, and appends the number of the others.

@@ -8,6 +8,7 @@
 //! word for a text parameter reaches the function byte for byte. A job lists every call that it
 //! makes. A minion rejects the job if its arguments imply a call that is not listed.
 
+use crate::build_table::assert_outside_state_machine;
 use crate::catalog::{self, Flag, Parameter, ParameterKind};
 use crate::mine::{ALLOW, ALLOW_KIND};
 use crate::word::{WordKind, check_word};
@@ -347,6 +348,8 @@ impl Invocation {
     ///
     /// Returns `None` for other functions, or if the jid is missing or not a string.
     pub fn killed_job(&self) -> Option<&str> {
+        assert_outside_state_machine("the list of functions that kill a job");
+
         if !KILL_FUNCTIONS.contains(&self.function.as_str()) {
             return None;
         }

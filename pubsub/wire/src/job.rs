@@ -1,8 +1,10 @@
 //! Jobs, and the results that minions return for them.
 
 use crate::cast;
+use crate::catalog::{DescribedCall, Excerpt};
 use crate::codec::{CodecError, Encoded};
 use crate::crypto::identity::Statement;
+use crate::crypto::{Identity, Signed};
 use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal};
@@ -45,6 +47,10 @@ pub struct Job {
     /// Permissions are checked for these too, and a minion makes no other nested calls.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nested: Vec<Invocation>,
+    /// What the signing master's catalog says about the job's calls. The state machine decides from
+    /// this, and not from the catalog of its own build.
+    #[serde(default, skip_serializing_if = "Excerpt::is_empty")]
+    pub excerpt: Excerpt,
     /// The revisions of the state tree and the pillar tree that every minion uses for this job,
     /// whenever it runs the job and whichever master it is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,7 +63,8 @@ pub struct Job {
     pub target: Target,
     /// The ordinals (sequential numbers) of the minions that `target` matched. The target is
     /// resolved only once.
-    #[serde(with = "bitmap")]
+    #[serde(serialize_with = "bitmap::serialize_with_runs")]
+    #[serde(deserialize_with = "bitmap::deserialize")]
     pub targets: RoaringBitmap,
     /// The ids in a list target that did not belong to an accepted minion when the target was
     /// resolved.
@@ -131,6 +138,18 @@ impl Job {
         }
     }
 
+    /// Fills in the job's excerpt from the catalog of this build, and signs the job.
+    pub fn sign(&mut self, master: &Identity) -> Signed<Self> {
+        self.excerpt = Excerpt::look_up(&self.invocation(), &self.nested);
+        Signed::new(self, master)
+    }
+
+    /// Returns the calls that need a permission: the job's own, followed by the nested ones.
+    pub fn calls(&self) -> Vec<DescribedCall> {
+        let calls = [self.invocation()].into_iter().chain(self.nested.iter().cloned());
+        calls.map(|call| self.excerpt.parameters.describe(call)).collect()
+    }
+
     /// Returns whether the job targets the minion with this `ordinal` (its sequential number in the
     /// cluster).
     pub fn is_for(&self, ordinal: Ordinal) -> bool {
@@ -148,10 +167,27 @@ pub mod bitmap {
     use roaring::RoaringBitmap;
     use serde::{Deserializer, Serializer};
 
-    /// Serializes `bitmap` as bytes in Roaring's portable format.
+    /// Serializes `bitmap` as bytes in Roaring's portable format, without run-length encoding.
+    ///
+    /// The format's specification then allows only one encoding of each set. Equal sets are thus
+    /// stored as equal bytes, however they were computed and whichever version of the library did
+    /// it. Replicas compare their rows byte by byte.
     ///
     /// Fails if the serializer does.
     pub fn serialize<S: Serializer>(
+        bitmap: &RoaringBitmap,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let mut canonical = bitmap.clone();
+        canonical.remove_run_compression();
+        serialize_with_runs(&canonical, serializer)
+    }
+
+    /// Serializes `bitmap` like [`serialize`], but keeps the run-length encoding that it has. Use
+    /// this only inside of a signed value, which no replica encodes again.
+    ///
+    /// Fails if the serializer does.
+    pub(super) fn serialize_with_runs<S: Serializer>(
         bitmap: &RoaringBitmap,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {

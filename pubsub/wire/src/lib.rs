@@ -15,6 +15,7 @@
 //!   trace               W3C trace context
 //!   files               revisions of files and pillar, as git objects
 //!   catalog             the execution functions, with their parameters and flags
+//!   build_table         the tables that the state machine must not read, such as the catalog
 //!   function            function calls, and the parsing of command-line arguments
 //!   args                the binding of arguments to parameters, and their conversion
 //!   test_states         the `test.*` states, which minions and masters both evaluate
@@ -69,6 +70,7 @@ pub mod audit;
 pub mod automation;
 pub mod batch;
 pub mod binary;
+pub mod build_table;
 pub mod cast;
 pub mod catalog;
 pub mod cloud;
@@ -96,6 +98,8 @@ pub mod id;
 pub mod io;
 pub mod job;
 pub mod key;
+#[cfg(test)]
+mod library_tests;
 pub mod limits;
 pub mod live;
 pub mod lock;

@@ -7,6 +7,7 @@
 //! A deployment (`state.deploy`) is a state run that stays open for offline minions, until a newer
 //! deployment of the same SLS supersedes it.
 
+use crate::build_table::assert_outside_state_machine;
 use crate::function::Invocation;
 use crate::{JobId, Value};
 use schemars::JsonSchema;
@@ -173,6 +174,8 @@ pub const DEPLOYMENT_PARAMETERS: [&str; 5] = ["mods", "exclude", "saltenv", "pil
 /// Returns a canonical string of the [`DEPLOYMENT_PARAMETERS`] of a `state.deploy` call, or `None`
 /// for any other function. A deployment supersedes an earlier one with the same string.
 pub fn deployment_scope(call: &Invocation) -> Option<String> {
+    assert_outside_state_machine("the parameters of a deployment");
+
     let names = |name: &str, position: usize| {
         name_set(call.keywords.get(name).or(call.arguments.get(position)).unwrap_or_default())
     };

@@ -32,10 +32,10 @@ const SELECTING_PARAMETERS: [&str; 8] =
     ["mods", "id_", "topfn", "exclude", "whitelist", "saltenv", "pillarenv", "pillar"];
 
 /// A call that runs or checks states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateCall {
     /// The name of the function.
-    pub function: &'static str,
+    pub function: String,
     /// Whether the call may change the host.
     pub mode: RunMode,
     /// The states that the call runs.
@@ -43,7 +43,8 @@ pub struct StateCall {
 }
 
 /// The way in which a call treats its states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum RunMode {
     /// The call applies the states.
     Apply,
@@ -82,6 +83,8 @@ pub struct StateOutline<'a> {
 impl StateCall {
     /// Classifies `call`. Returns `None` if its result says nothing about the host's present
     /// states: it runs no states, is a mock run, or is a plan for an earlier revision.
+    ///
+    /// This reads the catalog, so the state machine takes the result from the job's excerpt.
     pub fn of(call: &Invocation) -> Option<Self> {
         if !catalog::is_in_state_module(&call.function) {
             return None;
@@ -119,7 +122,7 @@ impl StateCall {
             Selection::Named(fingerprint(&serde_json::json!(selectors).to_string()))
         };
 
-        Some(Self { function: entry.name, mode, selection })
+        Some(Self { function: entry.name.to_owned(), mode, selection })
     }
 }
 

@@ -4,6 +4,7 @@
 mod packed_returns;
 
 use roaring::RoaringBitmap;
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
@@ -63,6 +64,7 @@ fn job() -> Job {
         pillar_version: None,
         trace: None,
         nested: Vec::new(),
+        excerpt: Excerpt::default(),
         by_admin: false,
         may_run_anything: false,
         revisions: None,

@@ -330,10 +330,7 @@ fn may_run_job(
             .chain(job.unmatched.iter().map(Some))
     };
 
-    [job.invocation()]
-        .iter()
-        .chain(&job.nested)
-        .try_for_each(|call| granted.may_run(caller, call, names()))
+    job.calls().iter().try_for_each(|call| granted.may_run(caller, call, names()))
 }
 
 /// Returns the permissions of `actor` at `time`. An actor without a token has those of its role.
@@ -362,8 +359,7 @@ pub(super) fn current_grant(
 /// Returns the job that `job` is meant to kill on its minions. Returns `None` if `job` does not
 /// kill a job, or if that job is not in the tables.
 fn job_killed_by(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError> {
-    let named = job.invocation().killed_job().and_then(|text| text.parse::<JobId>().ok());
-    Ok(match named {
+    Ok(match job.excerpt.killed_job {
         Some(jid) => load_job(read, jid)?.map(|(job, _)| job),
         None => None,
     })

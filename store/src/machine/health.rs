@@ -76,7 +76,7 @@ pub(super) fn record_return(
             let run = StateRun {
                 jid,
                 time: tx.time,
-                function: call.function.to_owned(),
+                function: call.function.clone(),
                 success: success && states.failed.is_empty(),
                 states: states.states.unwrap_or(0),
                 changed: states.changed,
@@ -97,13 +97,13 @@ pub(super) fn record_return(
 /// Returns the classification of the job `jid`, or `None` if the job runs no states.
 fn state_call_of(tx: &Transaction<'_>, jid: JobId) -> Result<Option<StateCall>, StoreError> {
     if let Some(open) = tx.index.open.get(&jid) {
-        return Ok(open.state_call);
+        return Ok(open.state_call.clone());
     }
 
     // The signature is not verified again, because the job comes from the log.
     let Some(row) = job::get(&tx.overlay, jid)? else { return Ok(None) };
     let job = job::decode_job(jid, &row.job)?;
-    Ok(StateCall::of(&job.invocation()))
+    Ok(job.excerpt.state_call)
 }
 
 /// Removes from the earlier plans the states that `states` shows to be in order, or reports as

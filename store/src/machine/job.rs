@@ -30,9 +30,7 @@ use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
-use saltern_wire::plan::deployment_scope;
 use saltern_wire::refusal::JobRefusal;
-use saltern_wire::state_run::StateCall;
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -63,17 +61,13 @@ pub(super) fn open(
     }
 
     // Only a deployment (a job that applies states and waits for offline minions) has a scope.
-    let scope = deployment_scope(&decoded_job.invocation());
+    let scope = decoded_job.excerpt.deployment_scope.clone();
     if scope.is_some() && batch_policy.is_some() {
         return Err(JobRefusal::BatchedDeployment.into());
     }
 
     let jid = decoded_job.jid;
-    let mut targets = &decoded_job.targets & &tx.index.accepted;
-
-    // Normalize the bitmap, so that equal sets are stored as equal bytes. Replicas compare their
-    // rows byte by byte.
-    targets.remove_run_compression();
+    let targets = &decoded_job.targets & &tx.index.accepted;
     if targets.is_empty() {
         return Err(CommandError::NoTargets.into());
     }
@@ -132,7 +126,7 @@ pub(super) fn open(
         deferred_at: None,
         batch,
         scope: row.scope,
-        state_call: StateCall::of(&decoded_job.invocation()),
+        state_call: decoded_job.excerpt.state_call,
     };
 
     // The transaction caches lookups of jobs that are not open, so remove any entry for this jid.

@@ -14,6 +14,8 @@
 //!
 //! - The result depends only on the replicated state and the proposal. It never depends on a clock,
 //!   a random source, the order of a hash map or local configuration.
+//! - The result does not depend on the catalog of this build. The proposer puts what is needed from
+//!   it into the command ([`saltern_wire::build_table`]).
 //! - A rejection is an ordinary result and is the same on every replica. A rejected command makes
 //!   none of its changes, because every command checks before it writes. The one exception is a
 //!   sign-in that no access rule allows, which revokes its user.
@@ -76,6 +78,7 @@ use crate::table::{self, meta};
 use parts::Parts;
 use roaring::RoaringBitmap;
 use saltern_wire::automation::AutomationId;
+use saltern_wire::build_table::LogOnly;
 use saltern_wire::refusal::RepairRefusal;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +96,8 @@ pub(crate) const REQUEST_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// in-memory part of the replicated state, and the context and notifications of the current
 /// command.
 pub(crate) struct Transaction<'a> {
+    /// The guard against reading the catalog, or any other table that differs between builds.
+    _log_only: LogOnly,
     /// The buffered row changes, layered over the stored tables.
     pub(crate) overlay: Overlay,
     /// The in-memory part of the replicated state, which must be updated along with the rows.
@@ -152,6 +157,7 @@ impl<'a> Transaction<'a> {
         let time = index.time;
         let closed_jobs = BTreeMap::new();
         Self {
+            _log_only: LogOnly::enter(),
             overlay,
             index,
             parts,

@@ -33,7 +33,7 @@ pub(super) fn authorize(
     let peers = if is_accepted { permissions(tx.index)? } else { Peers::default() };
 
     let mut budget = Budget::full();
-    let callees = peers.callees(caller, &job.invocation(), &job.nested, &mut budget)?;
+    let callees = peers.callees(caller, &job.calls(), &mut budget)?;
     if !callees.is_everyone() {
         for ordinal in job.targets.iter().map(Ordinal) {
             let is_allowed = is_callee(&tx.overlay, tx.index, &callees, ordinal, &mut budget)?;

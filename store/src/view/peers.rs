@@ -6,6 +6,7 @@ use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::access::ReadScope;
 use saltern_wire::automation::peers::{PeerDenied, Peers};
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Target};
 use saltern_wire::{MinionId, Ordinal};
@@ -38,9 +39,9 @@ impl Tables {
     ) -> Result<Result<RoaringBitmap, PeerDenied>, SelectError> {
         // The patterns are dropped before the target is compiled, so only their steps are charged.
         let mut own_budget = Budget::full();
+        let calls = DescribedCall::look_up_with_nested(call);
         let permitted = self.peer_permissions();
-        let permitted = permitted
-            .and_then(|peers| peers.callees(caller, call, &call.nested(), &mut own_budget));
+        let permitted = permitted.and_then(|peers| peers.callees(caller, &calls, &mut own_budget));
         budget.spend(own_budget.steps())?;
         let callees = match permitted {
             Ok(callees) => callees,

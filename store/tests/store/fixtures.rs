@@ -35,7 +35,7 @@ const LEVEL: u32 = 1;
 ///
 /// Minions are given by number. Pairs such as `(7, 3)` are mine stamps: the minion's incarnation
 /// and a counter. `master_list` takes a generation, a version and the masters.
-fn sample_commands() -> Vec<(&'static str, Command)> {
+pub fn sample_commands() -> Vec<(&'static str, Command)> {
     let opened = LogicalTime::from_unix_micros(START_MICROS);
     let jid = JobId::mint(opened, 1);
     let secret_hash = [5; 32];

@@ -37,6 +37,7 @@ mod minion_events;
 mod opaque;
 mod orchestrations;
 mod properties;
+mod recorded_log;
 mod replaced_keys;
 mod requests;
 mod retention;

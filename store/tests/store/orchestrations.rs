@@ -38,7 +38,7 @@ pub fn start_command(jid: JobId) -> Command {
 }
 
 /// Returns the change that stores the compiled states, and opens `job` for the first step.
-fn first_change(job: &Job) -> OrchestrationChange {
+pub fn first_change(job: &Job) -> OrchestrationChange {
     let step = OrchestrationStep {
         id: "ping".into(),
         name: "test.ping".into(),
@@ -66,7 +66,7 @@ fn first_change(job: &Job) -> OrchestrationChange {
     }
 }
 
-fn step_command(jid: JobId, version: u64, change: OrchestrationChange) -> Command {
+pub fn step_command(jid: JobId, version: u64, change: OrchestrationChange) -> Command {
     Command::Automation(AutomationCommand::Step(Step {
         id: WorkflowKind::Orchestration.id(jid),
         version,

@@ -10,7 +10,7 @@ use saltern_store::command::{
 };
 use saltern_wire::access::{Actor, Grant, ReadScope, Role, TokenId};
 use saltern_wire::automation::Step;
-use saltern_wire::automation::rollout::record::Wave;
+use saltern_wire::automation::rollout::record::{RolloutExcerpt, Wave};
 use saltern_wire::automation::rollout::{
     MinionState, RolloutAction, RolloutControl, RolloutRequest, RolloutSpec, RolloutStatus,
     RolloutView, StopReason,
@@ -40,6 +40,7 @@ pub fn start(id: JobId, minions: &[u32]) -> Command {
         budget: 1,
         back_to: None,
         minions: minions.iter().copied().collect(),
+        excerpt: RolloutExcerpt::default(),
     };
     let waves = vec![Wave { minions: spec.minions.clone(), ..Wave::default() }];
     Command::Automation(AutomationCommand::StartRollout { spec: Box::new(spec), waves })

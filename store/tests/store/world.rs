@@ -11,6 +11,7 @@ use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::returns::ProposedReturn;
 use saltern_store::{AppliedEntry, CommittedEntry, Payload, StoreHealth, Tables};
 use saltern_wire::access::Actor;
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::io::Address;
@@ -271,6 +272,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         pillar_version: None,
         trace: None,
         nested: Vec::new(),
+        excerpt: Excerpt::default(),
         by_admin: false,
         may_run_anything: false,
         revisions: None,
@@ -283,7 +285,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
 }
 
 pub fn sign(job: &Job) -> Signed<Job> {
-    Signed::new(job, &Identity::from_seed([9; 32]))
+    job.clone().sign(&Identity::from_seed([9; 32]))
 }
 
 pub fn outcome(value: &str, success: bool) -> Outcome {

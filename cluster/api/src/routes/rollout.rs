@@ -17,6 +17,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutSummary, RolloutView,
 };
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::APPLY_PLAN;
 use schemars::JsonSchema;
@@ -39,7 +40,8 @@ impl FromRequestParts<Arc<Api>> for MayRollOut {
         // The arguments and the minions are not known yet, so only the function counts.
         let call = Invocation { function: APPLY_PLAN.into(), ..Invocation::default() };
         let grant = api.pusher(&operator).grant;
-        let verdict = grant.may_run(&operator.name, &call, std::iter::empty());
+        let verdict =
+            grant.may_run(&operator.name, &DescribedCall::look_up(&call), std::iter::empty());
         if !matches!(verdict, Err(Denied::Role { .. } | Denied::Function { .. })) {
             return Ok(Self(operator));
         }

@@ -325,11 +325,10 @@ pub fn plan_call(
         }
         // Wrong arguments are refused now, not after the call has been claimed.
         Work::Http | Work::Sleep => OutsideCall::of(call).map(|_| RunnerWork::Start),
-        Work::Read(_)
-        | Work::ListFiles(_)
-        | Work::ShowPillar
-        | Work::ShowPillars
-        | Work::UpdateFiles => Ok(RunnerWork::Start),
+        Work::Read(_) | Work::ListFiles(_) | Work::ShowPillar | Work::ShowPillars => {
+            Ok(RunnerWork::Read)
+        }
+        Work::UpdateFiles => Ok(RunnerWork::UpdateFiles),
         Work::Orchestrate(_) => {
             let start = OrchestrateCall::parse(call)?.into_start(tables);
             Ok(RunnerWork::Orchestrate(Box::new(start)))

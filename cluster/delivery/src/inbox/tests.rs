@@ -4,6 +4,7 @@
 use super::*;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
 use saltern_store::command::{JobCommand, ProposedEvent, SettingsCommand};
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
@@ -68,6 +69,7 @@ impl InboxFixture {
             pillar_version: None,
             trace: None,
             nested: Vec::new(),
+            excerpt: Excerpt::default(),
             by_admin: false,
             may_run_anything: false,
             revisions: None,

@@ -37,6 +37,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
 use saltern_wire::automation::returner;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::binary::{BinaryError, BinaryId};
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
@@ -367,6 +368,7 @@ impl Jobs {
             jid: JobId::mint(LogicalTime::ZERO, 0),
             master: self.replica.id(),
             nested: call.nested(),
+            excerpt: Excerpt::default(),
             revisions,
             pillar_version,
             function: call.function,
@@ -417,10 +419,11 @@ impl Jobs {
         Ok(master_list.generation)
     }
 
-    /// Gives `job` a new jid and signs it. Fails with `Invalid` if the job is too large.
+    /// Gives `job` a new jid and its excerpt of the catalog, and signs it. Fails with `Invalid` if
+    /// the job is too large.
     fn sign(&self, job: &mut Job, attempt: u8) -> Result<Signed<Job>, ApiError> {
         (job.jid, job.opened) = self.generate_jid(attempt);
-        let signed = Signed::new(&*job, &self.identity);
+        let signed = job.sign(&self.identity);
         if signed.len() > JOB_BYTES_MAX {
             let message = format!(
                 "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass \

@@ -4,7 +4,7 @@ use super::resolve::Caller;
 use super::{JobProposal, Jobs, Submitter, invocation};
 use roaring::RoaringBitmap;
 use saltern_wire::api::{ApiError, SubmitJobRequest};
-use saltern_wire::function::Invocation;
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::target::Budget;
 use saltern_wire::{LogIndex, MinionId, RequestId, peer};
 use std::time::Duration;
@@ -34,8 +34,8 @@ impl Jobs {
 
         job.peer = Some(minion.clone());
         job.may_run_anything = self.replica.tables().peer_permissions().is_ok_and(|peers| {
-            let any_command = Invocation::any_command();
-            let callees = peers.callees(minion, &any_command, &[], &mut Budget::full());
+            let any_command = [DescribedCall::any_command()];
+            let callees = peers.callees(minion, &any_command, &mut Budget::full());
             callees.is_ok_and(|callees| callees.is_everyone())
         });
         let proposal = JobProposal { job: self.sign(&mut job, 0)?, batch_policy, actor: None };

@@ -8,6 +8,7 @@ use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
@@ -189,7 +190,8 @@ pub(super) fn is_forbidden(
 ) -> bool {
     let Some(token) = actor.and_then(|actor| tables.token(actor.token?)) else { return false };
     let names: Vec<_> = targets.iter().map(|number| tables.name_of(Ordinal(number))).collect();
-    token.record.grant.may_run(&token.record.name, call, names.iter().map(Option::as_ref)).is_err()
+    let call = DescribedCall::look_up(call);
+    token.record.grant.may_run(&token.record.name, &call, names.iter().map(Option::as_ref)).is_err()
 }
 
 /// Parses the plan id, which must be the only argument of `call`.

@@ -19,6 +19,7 @@ use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Grant, ReadScope};
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Matcher, NodeGroups, Target, TargetError};
 use std::sync::Arc;
@@ -202,6 +203,7 @@ impl ResolveRequest {
         let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
         let read_pillar =
             Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
+        let read_pillar = DescribedCall::look_up(&read_pillar);
         let among = self.grant.call_scope(&self.caller, &read_pillar).map_err(|denied| {
             ApiError::new(
                 ApiErrorCode::Forbidden,

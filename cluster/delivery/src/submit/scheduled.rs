@@ -2,6 +2,7 @@
 
 use super::Jobs;
 use saltern_wire::api::ApiError;
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Job;
 use saltern_wire::run_report::{RunReport, USER};
@@ -34,6 +35,7 @@ impl Jobs {
             arguments: call.arguments,
             keywords: call.keywords,
             nested: Vec::new(),
+            excerpt: Excerpt::default(),
             revisions,
             pillar_version: None,
             target: Target::glob(minion.as_str()),

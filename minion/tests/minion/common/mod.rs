@@ -17,6 +17,7 @@ use saltern_pubsub::memory::MemoryNetwork;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{MasterCredentials, UnauthenticatedPeer};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
+use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::freshness::{FreshnessProof, FreshnessStatement, NonceTree};
@@ -280,6 +281,7 @@ impl FakeCluster {
             pillar_version: None,
             trace: None,
             nested: Vec::new(),
+            excerpt: Excerpt::default(),
             by_admin: false,
             may_run_anything: false,
             revisions: None,

@@ -8,8 +8,7 @@
 use super::PatternList;
 use super::{AccessError, PATTERNS_MAX, excerpt};
 use crate::Value;
-use crate::catalog;
-use crate::function::Invocation;
+use crate::catalog::DescribedCall;
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::target::regex_cost::{self, ParseError, Subject};
 use crate::target::{Budget, Glob, OverBudget};
@@ -90,19 +89,21 @@ impl CallPattern {
         Glob::new(&self.function).matches(function)
     }
 
-    /// Returns whether the arguments of `call` match these patterns. The caller must already have
+    /// Returns whether the arguments of a call match these patterns. The caller must already have
     /// checked that the function matches.
     ///
     /// Fails if compiling or matching the patterns exceeds `budget`.
     pub(crate) fn allows(
         &self,
-        call: &Invocation,
+        described: &DescribedCall,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
+        let DescribedCall { call, parameters } = described;
+
         // Key both sides by parameter, so that an argument meets its pattern whether it is passed
         // by position or by name.
-        let patterns = key_by_parameter(&call.function, &self.args, &self.kwargs);
-        let given = key_by_parameter(&call.function, &call.arguments, &call.keywords);
+        let patterns = key_by_parameter(parameters, &self.args, &self.kwargs);
+        let given = key_by_parameter(parameters, &call.arguments, &call.keywords);
 
         // Reject any argument that has no pattern.
         if !given.iter().all(|(key, _)| patterns.iter().any(|(other_key, _)| other_key == key)) {
@@ -171,20 +172,18 @@ impl fmt::Display for CallPattern {
 }
 
 /// Labels each positional and named item (an argument, or the pattern for one) with the parameter
-/// of `function` that it belongs to.
+/// that it belongs to.
 ///
-/// A positional item is labelled with its parameter's name if the function catalog has a
-/// single-valued parameter at that position, and otherwise with the position. This makes positional
-/// and keyword arguments comparable.
+/// A positional item is labelled with the name that `parameters` has at its position, or else with
+/// the position. This makes positional and keyword arguments comparable.
 fn key_by_parameter<'a, T>(
-    function: &str,
+    parameters: &'a [String],
     positional: &'a [T],
     named: impl IntoIterator<Item = (&'a String, &'a T)>,
 ) -> Vec<(ArgumentKey<'a>, &'a T)> {
-    let parameters = catalog::parameters_of(function).unwrap_or_default();
-    let key_at = |position| match catalog::by_position(parameters, position) {
-        Some(parameter) if parameter.is_single() => ArgumentKey::Named(parameter.name),
-        Some(_) | None => ArgumentKey::Position(position),
+    let key_at = |position: usize| match parameters.get(position) {
+        Some(name) => ArgumentKey::Named(name),
+        None => ArgumentKey::Position(position),
     };
     (0..)
         .map(key_at)
@@ -221,6 +220,7 @@ pub(crate) fn compile_anchored(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::function::Invocation;
 
     #[test]
     fn only_patterns_that_are_expensive_to_compile_are_rejected() {
@@ -258,7 +258,9 @@ mod tests {
             let words: Vec<String> = words.iter().map(|word| (*word).into()).collect();
             assert_eq!(
                 pattern.allows(
-                    &Invocation::from_words("cmd.run", &words).expect("a call"),
+                    &DescribedCall::look_up(
+                        &Invocation::from_words("cmd.run", &words).expect("a call")
+                    ),
                     &mut Budget::full()
                 ),
                 Ok(allowed),

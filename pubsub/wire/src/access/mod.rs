@@ -37,6 +37,7 @@ pub use rules::{AccessRule, AccessRules, RulesError};
 pub use union::JobPermissions;
 
 use crate::access::proof::public_key_of;
+use crate::catalog::DescribedCall;
 use crate::crypto::PublicKey;
 use crate::function::Invocation;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
@@ -468,7 +469,7 @@ impl Grant {
     /// grant's holder, for the error message.
     ///
     /// Fails if the grant does not allow the function or its arguments anywhere.
-    pub fn call_scope(&self, caller: &str, call: &Invocation) -> Result<ReadScope, Denied> {
+    pub fn call_scope(&self, caller: &str, call: &DescribedCall) -> Result<ReadScope, Denied> {
         self.require(caller, Role::Operator)?;
         if self.role == Role::Admin {
             return Ok(ReadScope(None));
@@ -499,7 +500,7 @@ impl Grant {
     pub fn may_run<'a>(
         &self,
         caller: &str,
-        call: &Invocation,
+        call: &DescribedCall,
         minions: impl Iterator<Item = Option<&'a MinionId>>,
     ) -> Result<(), Denied> {
         self.require(caller, Role::Operator)?;
@@ -545,7 +546,7 @@ impl Grant {
     /// The answer was never in a job's return, so the permission to read returns is not enough. The
     /// holder must be allowed to get the same answer by running the call on that minion.
     pub fn may_read_answer(&self, minion: &MinionId, call: &Invocation) -> bool {
-        self.may_run("", call, std::iter::once(Some(minion))).is_ok()
+        self.may_run("", &DescribedCall::look_up(call), std::iter::once(Some(minion))).is_ok()
     }
 
     /// Returns the functions that this grant allows on at least some minions, for display.
@@ -571,7 +572,7 @@ impl Grant {
     /// Returns whether this grant allows `cmd.run` with any arguments on all of `minions`. A `None`
     /// stands for a minion whose id is unknown.
     pub fn allows_any_command(&self, mut minions: impl Iterator<Item = Option<MinionId>>) -> bool {
-        let Ok(scope) = self.call_scope("", &Invocation::any_command()) else { return false };
+        let Ok(scope) = self.call_scope("", &DescribedCall::any_command()) else { return false };
         scope.is_unrestricted() || minions.all(|id| id.is_some_and(|id| scope.contains(&id)))
     }
 

@@ -2,6 +2,7 @@
 
 use crate::MinionId;
 use crate::access::{AccessError, AccessRule, AccessRules, Grant, Identity, Provider, Role};
+use crate::catalog::DescribedCall;
 use crate::files::TreeKind;
 use crate::function::Invocation;
 use proptest::prelude::*;
@@ -44,9 +45,10 @@ fn the_functions_of_one_rule_do_not_reach_the_targets_of_another() {
     assert_eq!(grant.permissions(), ["(test.* on web-*)", "(* on db-*)", "(read *)"]);
 
     let both = [minion("db-1"), minion("web-1")];
-    let ping = Invocation::from_words("test.ping", &[]).unwrap();
+    let ping = DescribedCall::look_up(&Invocation::from_words("test.ping", &[]).unwrap());
     assert_eq!(grant.may_run("x", &ping, both.iter().map(Some)), Ok(()));
-    let denied = grant.may_run("x", &Invocation::any_command(), both.iter().map(Some)).unwrap_err();
+    let denied =
+        grant.may_run("x", &DescribedCall::any_command(), both.iter().map(Some)).unwrap_err();
     assert!(denied.to_string().contains("access web-1 (allowed targets: db-*)"), "{denied}");
     assert!(grant.allows_any_command([Some(minion("db-1"))].into_iter()));
     assert!(!grant.allows_any_command(both.into_iter().map(Some)));
@@ -179,6 +181,7 @@ fn verdicts(grant: &Grant) -> Vec<bool> {
     for id in ["web-2", "db-1", "db-2"].map(minion) {
         for (function, argument) in [("test.echo", "a"), ("cmd.run", "df"), ("pkg.remove", "a")] {
             let call = Invocation::from_words(function, &[argument.to_owned()]).unwrap();
+            let call = DescribedCall::look_up(&call);
             all.push(grant.may_run("x", &call, [Some(&id)].into_iter()).is_ok());
             all.push(grant.call_scope("x", &call).is_ok_and(|scope| scope.contains(&id)));
         }

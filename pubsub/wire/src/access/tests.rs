@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn call(function: &str) -> Invocation {
-    Invocation { function: function.into(), ..Invocation::default() }
+fn call(function: &str) -> DescribedCall {
+    DescribedCall::look_up(&Invocation { function: function.into(), ..Invocation::default() })
 }
 
 /// Returns an operator's grant with these function and target globs.

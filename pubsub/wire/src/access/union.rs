@@ -5,7 +5,7 @@
 //! therefore keeps one set of [`JobPermissions`] for each of its grants.
 
 use super::{CallPattern, Denied, Grant, Role, any_match_within_budget, excerpt, format_patterns};
-use crate::function::Invocation;
+use crate::catalog::DescribedCall;
 use crate::target::{Budget, Glob};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ impl Grant {
         distinct(self.targets.iter().chain(self.sets.iter().flat_map(|set| &set.targets)))
     }
 
-    /// Returns the globs of the minions on which this operator's grant allows `call`.
+    /// Returns the globs of the minions on which this operator's grant allows a call.
     ///
     /// If a set has argument patterns for the function, one of them must match, even if a function
     /// glob of the same set also allows the function. Fails if no set allows the call, or if
@@ -116,9 +116,10 @@ impl Grant {
     pub(super) fn targets_for(
         &self,
         caller: &str,
-        call: &Invocation,
+        described: &DescribedCall,
         budget: &mut Budget,
     ) -> Result<Vec<String>, Denied> {
+        let call = &described.call;
         let sets = self.job_permissions();
         let mut allowing_sets = Vec::new();
         let mut tried_patterns = Vec::new();
@@ -128,7 +129,7 @@ impl Grant {
             let is_allowed = if patterns.is_empty() {
                 set.functions.iter().any(|glob| Glob::new(glob).matches(&call.function))
             } else {
-                let results = patterns.iter().map(|pattern| pattern.allows(call, budget));
+                let results = patterns.iter().map(|pattern| pattern.allows(described, budget));
                 any_match_within_budget(caller, results)?
             };
 

@@ -6,6 +6,7 @@
 use super::orchestration::Form;
 use super::runner::{Client, KeyChange, RunnerCall};
 use crate::access::masked_url;
+use crate::build_table::BuildTable;
 use crate::catalog::{ANYTHING, Parameter, ParameterKind, text, usage, value};
 use crate::function::{ArgumentParseError, Invocation};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
@@ -256,7 +257,10 @@ const SYNC: &str = "do nothing, because each Python runner loads the tree's curr
 
 /// Every built-in function, sorted by name. Those of the modules `config`, `key` and `minions` are
 /// also wheel functions.
-pub const RUNNERS: &[Runner] = &[
+pub const RUNNERS: BuildTable<Runner> = BuildTable::new("the table of runners", ROWS);
+
+/// The rows of [`RUNNERS`].
+const ROWS: &[Runner] = &[
     read("cache.grains", Read::Grains, TARGET, "show the grains that minions last reported"),
     read("cache.mine", Read::AllMine, TARGET, "show everything that minions published to the mine"),
     row("cache.pillar", Work::ShowPillars, TARGET, "show minions' pillar, with secrets masked"),
@@ -673,7 +677,7 @@ mod tests {
 
     #[test]
     fn the_table_is_sorted_and_has_no_name_twice() {
-        assert!(RUNNERS.is_sorted_by(|one, next| one.name < next.name));
+        assert!(ROWS.is_sorted_by(|one, next| one.name < next.name));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use super::catalog::{RUNNERS, Work};
 use super::check::{DefinitionError, uses_only_ids_and_labels};
 use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{CallPattern, Grant, compile_anchored};
+use crate::catalog::DescribedCall;
 use crate::function::Invocation;
 use crate::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use crate::target::{Budget, Matcher, OverBudget, Target, TargetKind};
@@ -143,25 +144,26 @@ pub enum PeerDenied {
 pub struct Callees(Vec<Vec<Matcher>>);
 
 impl Peers {
-    /// Returns the minions on which `caller` may make `call`, which implies the calls `nested`.
+    /// Returns the minions on which `caller` may make the first of `calls`, which implies the
+    /// others.
     ///
     /// Fails if there can be no such minion, or if `budget` runs out.
     pub fn callees(
         &self,
         caller: &MinionId,
-        call: &Invocation,
-        nested: &[Invocation],
+        calls: &[DescribedCall],
         budget: &mut Budget,
     ) -> Result<Callees, PeerDenied> {
         let permissions = permissions_of(&self.jobs, caller, budget)?;
 
         let mut restrictions = Vec::new();
-        for (position, call) in [call].into_iter().chain(nested).enumerate() {
+        for (position, described) in calls.iter().enumerate() {
+            let call = &described.call;
             check_publishable(call)?;
 
             let mut allowed = Vec::new();
             for permission in &permissions {
-                if permission.allows(call, budget)? {
+                if permission.allows(described, budget)? {
                     allowed.push(permission.target());
                 }
             }
@@ -272,11 +274,11 @@ impl PeerPermission {
         Some(Target::new(TargetKind::Compound, expression))
     }
 
-    fn allows(&self, call: &Invocation, budget: &mut Budget) -> Result<bool, OverBudget> {
-        if !matches_whole(&self.function, &call.function, budget)? {
+    fn allows(&self, described: &DescribedCall, budget: &mut Budget) -> Result<bool, OverBudget> {
+        if !matches_whole(&self.function, &described.call.function, budget)? {
             return Ok(false);
         }
-        self.call_pattern().map_or(Ok(true), |pattern| pattern.allows(call, budget))
+        self.call_pattern().map_or(Ok(true), |pattern| pattern.allows(described, budget))
     }
 
     fn check(&self, budget: &mut Budget) -> Result<(), String> {
@@ -543,7 +545,8 @@ mod tests {
         let grains = Map::from_iter([("labels".to_owned(), json!({ "role": callee }))]);
         let budget = &mut Budget::full();
 
-        let callees = peers().callees(&caller.parse().expect("id"), &call, &call.nested(), budget);
+        let calls = DescribedCall::look_up_with_nested(&call);
+        let callees = peers().callees(&caller.parse().expect("id"), &calls, budget);
         let callees = callees.map_err(|denied| denied.to_string())?;
         Ok(callees.contains(&callee.parse().expect("id"), &grains, budget).expect("cheap"))
     }

@@ -69,6 +69,12 @@ pub enum RunnerWork {
     },
     /// Starts an automation that runs the function, so that the caller does not wait for it.
     Start,
+    /// Like [`Self::Start`], for a function that only reads. An orchestration may call it without a
+    /// permission.
+    Read,
+    /// Like [`Self::Start`], for a function that reads the sources of files again. An orchestration
+    /// that has called it continues with the new revisions.
+    UpdateFiles,
     /// Starts an orchestration.
     Orchestrate(Box<OrchestrationStart>),
     /// Starts an operation that creates, changes or lists machines.
@@ -78,7 +84,7 @@ pub enum RunnerWork {
 impl RunnerWork {
     /// Returns whether the call counts against the limit on runner calls in progress.
     pub fn needs_slot(&self) -> bool {
-        matches!(self, Self::Start | Self::Machines(_))
+        matches!(self, Self::Start | Self::Read | Self::UpdateFiles | Self::Machines(_))
     }
 }
 
@@ -126,6 +132,10 @@ pub struct StartedRunner {
     /// The event and rule that caused the call, or `None` if an operator made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
+    /// Whether the call was started as [`RunnerWork::UpdateFiles`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub updates_files: bool,
 }
 
 impl StartedRunner {

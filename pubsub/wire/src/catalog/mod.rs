@@ -10,9 +10,10 @@
 //! properties it is safer to assume that the function has them. Use [`needs_revisions`] and
 //! [`syncs_grains`] to test for those.
 //!
-//! The catalog must be constant. The state machine uses the parameters to check a token's argument
-//! patterns, so every replica must find the same ones.
+//! Rows may be added and changed without a new feature level, because the state machine never reads
+//! them. It gets an [`Excerpt`] with each job instead.
 
+mod excerpt;
 mod flag;
 pub mod notation;
 mod parameter;
@@ -20,8 +21,15 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
+pub use excerpt::{DescribedCall, Excerpt, ParameterNames};
 pub use flag::Flag;
 pub use parameter::{ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value};
+
+use crate::build_table::BuildTable;
+
+/// The rows of the catalog, with one slice for each module.
+pub const MODULES: BuildTable<&[Entry]> =
+    BuildTable::new("the catalog of functions", rows::BY_MODULE);
 
 /// The modules in which Salt has further functions that can run any function or command, or reveal
 /// secrets of the host. A permission such as `test.*` or `virt.list*` is not meant to allow that.
@@ -72,7 +80,7 @@ impl Entry {
 
 /// Returns the catalog rows of all built-in functions, grouped by module.
 pub fn all() -> impl Iterator<Item = &'static Entry> {
-    rows::BY_MODULE.iter().copied().flatten()
+    MODULES.iter().copied().flatten()
 }
 
 /// Returns the catalog row of `function`, or `None` if the function is not built in.

@@ -6,6 +6,7 @@
 
 use super::moment::{Moment, timestamp, unix_ms};
 use super::timing::{Missed, Splay, TimeRange, Timing};
+use crate::build_table::assert_outside_state_machine;
 use crate::{Map, MinionId};
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
@@ -97,6 +98,8 @@ impl Calendar {
     ///
     /// Fails if the timing is invalid, or if this host does not know its time zone.
     pub fn new(timing: &Timing, default_zone: TimeZone) -> Result<Self, String> {
+        assert_outside_state_machine("a calendar with its time zone");
+
         let zone = match timing.timezone.as_deref() {
             None => default_zone,
             Some("UTC") => TimeZone::UTC,

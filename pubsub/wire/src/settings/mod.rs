@@ -9,6 +9,7 @@ pub mod master_options;
 pub use by_name::ChangedSettings;
 
 use crate::Map;
+use crate::build_table::BuildTable;
 use crate::profile::{Profile, ProfileChoice};
 use crate::target::NodeGroups;
 use schemars::JsonSchema;
@@ -31,7 +32,11 @@ const CLOUD_MINIONS_MAX: usize = 64;
 const HOUR_MS: u64 = 3600 * 1000;
 
 /// The values that an operator can choose for each numeric setting.
-const RANGES: &[(&str, RangeInclusive<u64>)] = &[
+const RANGES: BuildTable<(&str, RangeInclusive<u64>)> =
+    BuildTable::new("the ranges of settings", RANGE_ROWS);
+
+/// The rows of [`RANGES`].
+const RANGE_ROWS: &[(&str, RangeInclusive<u64>)] = &[
     ("api_requests_per_second", 0..=COUNT_MAX),
     ("attach_per_second", 0..=COUNT_MAX),
     ("audit_keep_seconds", 60..=SECONDS_MAX),

@@ -3,6 +3,7 @@
 
 use crate::access::PatternList;
 use crate::access::{AccessError, CallPattern, Denied, Grant, Role};
+use crate::catalog::DescribedCall;
 use crate::function::Invocation;
 use crate::limits::{TARGET_BYTES_MAX, TARGET_MEMORY_BYTES_MAX};
 use crate::target::{Budget, Target, TargetError, TargetKind};
@@ -195,7 +196,10 @@ fn a_large_legitimate_grant_can_be_checked_on_ten_thousand_minions() {
 
     let minions: Vec<MinionId> = (0..10_000).map(id).collect();
     let call = Invocation::from_words("test.arg", &["nginx".into()]).expect("a call");
-    assert_eq!(grant.may_run("ci", &call, minions.iter().map(Some)), Ok(()));
+    assert_eq!(
+        grant.may_run("ci", &DescribedCall::look_up(&call), minions.iter().map(Some)),
+        Ok(())
+    );
 }
 
 #[test]
@@ -203,6 +207,6 @@ fn an_argument_that_is_too_expensive_to_check_is_denied() {
     let grant = operator_grant(vec!["*".into()], &["[ab]*a[ab]{999}"]);
     let call = Invocation::from_words("test.arg", &["ab".repeat(100_000)]).expect("a call");
 
-    let denied = grant.may_run("ci", &call, [Some(&id(0))].into_iter());
+    let denied = grant.may_run("ci", &DescribedCall::look_up(&call), [Some(&id(0))].into_iter());
     assert!(matches!(denied, Err(Denied::Cost { .. })), "{denied:?}");
 }

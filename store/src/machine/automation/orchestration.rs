@@ -416,7 +416,13 @@ fn end(
         Starter::Operator(actor) if workflow.parent.is_none() => Some(actor.clone()),
         Starter::Operator(_) | Starter::Automation(_) => None,
     };
-    let started = StartedRunner { jid, call: request.call, actor, cause: record.summary.cause };
+    let started = StartedRunner {
+        jid,
+        call: request.call,
+        actor,
+        cause: record.summary.cause,
+        updates_files: false,
+    };
     runner::conclude(tx, &started, Ok(returned), outcome)?;
     history::store_head(tx)
 }

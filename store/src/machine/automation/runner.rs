@@ -12,7 +12,6 @@ use crate::machine::{ApplyError, Transaction, access, audit, event, key};
 use crate::table::automation;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId};
 use saltern_wire::audit::AuditTarget;
-use saltern_wire::automation::catalog::{Runner, Work};
 use saltern_wire::automation::orchestration::{Form, ORCHESTRATE};
 use saltern_wire::automation::reaction::{ActionOutcome, ReactionRecord};
 use saltern_wire::automation::runner::{
@@ -60,7 +59,9 @@ pub(super) fn authorize(
         RunnerWork::Orchestrate(start) => {
             may_orchestrate(granted, caller, start.form, &action.call.function)
         }
-        RunnerWork::Start => granted.may_start_runner(caller, &action.call.function),
+        RunnerWork::Start | RunnerWork::Read | RunnerWork::UpdateFiles => {
+            granted.may_start_runner(caller, &action.call.function)
+        }
     }
 }
 
@@ -76,12 +77,6 @@ pub(super) fn may_orchestrate(
     granted.may_start_runner(caller, if form == Form::Sls { ORCHESTRATE } else { function })
 }
 
-/// Returns whether `action` starts a function that only reads.
-pub(super) fn only_reads(action: &RunnerAction) -> bool {
-    action.work == RunnerWork::Start
-        && Runner::find(&action.call.function).is_some_and(|runner| runner.work.only_reads())
-}
-
 /// Returns the action and the target of a call for the audit log. The arguments are left out,
 /// because they may contain passwords.
 pub(super) fn describe(action: &RunnerAction) -> (&'static str, AuditTarget) {
@@ -95,7 +90,7 @@ pub(super) fn describe(action: &RunnerAction) -> (&'static str, AuditTarget) {
             (name, audit::describe_keys(keys))
         }
         RunnerWork::SendEvent { tag, .. } => ("event.send", AuditTarget::name(tag)),
-        RunnerWork::Start => {
+        RunnerWork::Start | RunnerWork::Read | RunnerWork::UpdateFiles => {
             ("runner.start", AuditTarget::Name(format!("{}, {}", action.call.function, action.jid)))
         }
         RunnerWork::Orchestrate(start) => {
@@ -140,7 +135,9 @@ pub(super) fn run(
     actor: Option<Actor>,
     cause: Option<Cause>,
 ) -> Result<ActionOutcome, ApplyError> {
-    let started = StartedRunner { jid: action.jid, call: action.call.clone(), actor, cause };
+    let updates_files = action.work == RunnerWork::UpdateFiles;
+    let started =
+        StartedRunner { jid: action.jid, call: action.call.clone(), actor, cause, updates_files };
     match &action.work {
         RunnerWork::Keys { change: KeyChange::Accept, keys } => {
             key::check_spellings(tx.index, keys.iter().map(|(minion, _)| minion))?;
@@ -154,7 +151,7 @@ pub(super) fn run(
         }
         RunnerWork::Orchestrate(start) => orchestration::start(tx, &started, start)?,
         RunnerWork::Machines(request) => cloud::start(tx, &started, grant, request)?,
-        RunnerWork::Start => {}
+        RunnerWork::Start | RunnerWork::Read | RunnerWork::UpdateFiles => {}
     }
 
     send(tx, &started, tag_of(&started, "new"), Opaque::mapping(event_fields(&started)));
@@ -173,7 +170,10 @@ pub(super) fn run(
             send(tx, &started, tag.clone(), data.clone());
             Opaque::of(&true)
         }
-        RunnerWork::Start | RunnerWork::Machines(_) => {
+        RunnerWork::Start
+        | RunnerWork::Read
+        | RunnerWork::UpdateFiles
+        | RunnerWork::Machines(_) => {
             let definition = Definition {
                 id: AutomationId::of_runner(action.jid),
                 kind: DefinitionKind::Runner(Box::new(started)),
@@ -199,9 +199,8 @@ pub(super) fn finish(
 ) -> Result<(), StoreError> {
     super::delete(tx, &AutomationId::of_runner(started.jid))?;
 
-    let work = Runner::find(&started.call.function).map(|runner| runner.work);
     if result.is_ok()
-        && work == Some(Work::UpdateFiles)
+        && started.updates_files
         && let Some((_, caller)) = started.cause.as_ref().and_then(|cause| cause.workflow())
     {
         orchestration::use_current_revisions(tx, caller)?;

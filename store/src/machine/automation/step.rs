@@ -452,7 +452,7 @@ pub(crate) fn refusal(
             Ok(_) | Err(_) => Ok(()),
         },
         // A step of an orchestration may read what its starter could read with `salt-run`.
-        Action::Runner(call) if starter.is_some() && runner::only_reads(call) => Ok(()),
+        Action::Runner(call) if starter.is_some() && call.work == RunnerWork::Read => Ok(()),
         Action::Runner(call) => runner::authorize(&definition.grant, &caller, call),
         Action::FinishRunner(_) | Action::SendEvent { .. } | Action::Fail(_) => Ok(()),
     };

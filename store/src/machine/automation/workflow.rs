@@ -27,7 +27,6 @@ use saltern_wire::automation::workflow::{
     Interruption, Starter, Workflow, WorkflowChange, WorkflowKind,
 };
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
-use saltern_wire::function::KILL_FUNCTIONS;
 use saltern_wire::job::Job;
 use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, LogicalTime};
@@ -420,12 +419,7 @@ pub(in crate::machine) fn retain_jobs(
 /// Refuses a job that asks minions to kill a workflow. No minion knows that id, so the job would
 /// report success and stop nothing.
 pub(crate) fn refuse_kill_on_minions(index: &Index, job: &Job) -> Result<(), CommandError> {
-    if !KILL_FUNCTIONS.contains(&job.function.as_str()) {
-        return Ok(());
-    }
-
-    let named = job.invocation().killed_job().and_then(|text| text.parse::<JobId>().ok());
-    match named.and_then(|jid| find(index, jid)) {
+    match job.excerpt.killed_job.and_then(|jid| find(index, jid)) {
         Some(workflow) => {
             Err(AutomationRefusal::KilledOnMinions { kind: workflow.kind, jid: workflow.jid }
                 .into())

@@ -2,6 +2,7 @@
 //! the original does in Salt. An error is a clause with the reason and the remedy.
 
 use saltern_wire::access::{CallPattern, Grant, Role};
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::Glob;
 use saltern_wire::{MinionId, Value};
@@ -156,5 +157,6 @@ fn allows_missing_argument(regex: &str) -> bool {
 
     let minion = MinionId::new("any").ok();
     Invocation::from_words(function, &[])
+        .map(|call| DescribedCall::look_up(&call))
         .is_ok_and(|call| grant.may_run("", &call, [minion.as_ref()].into_iter()).is_ok())
 }

@@ -4,6 +4,7 @@ use crate::tests::convert_files;
 use crate::{Conversion, Role};
 use saltern_wire::MinionId;
 use saltern_wire::access::{AccessRules, Grant, Identity, Provider};
+use saltern_wire::catalog::DescribedCall;
 use saltern_wire::function::Invocation;
 use serde_json::json;
 
@@ -26,7 +27,7 @@ fn grant_of(conversion: &Conversion, provider: Provider, user: &str) -> Option<G
 fn may_run(conversion: &Conversion, user: &str, job: &str) -> bool {
     let words: Vec<String> = job.split(' ').map(Into::into).collect();
     let minion = MinionId::new(&words[0]).unwrap();
-    let call = Invocation::from_words(&words[1], &words[2..]).unwrap();
+    let call = DescribedCall::look_up(&Invocation::from_words(&words[1], &words[2..]).unwrap());
     grant_of(conversion, Provider::Pam, user)
         .is_some_and(|grant| grant.may_run(user, &call, [Some(&minion)].into_iter()).is_ok())
 }

@@ -8,13 +8,14 @@ use super::view::{JobPurpose, RollbackTarget, RolloutStatus, Stop, StopReason};
 use super::{HEALTH_KEYWORD, RolloutRequest};
 use crate::access::Actor;
 use crate::batch::{BatchPolicy, BatchSize, OFFER_CUTOFF_MS};
+use crate::catalog::{DescribedCall, ParameterNames};
 use crate::crypto::Signed;
 use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::job::{Job, Progress, bitmap};
 use crate::plan::{APPLY_PLAN, PLAN};
 use crate::target::Target;
-use crate::{JobId, LogicalTime, Map, Value, cast, catalog};
+use crate::{JobId, LogicalTime, Map, Value, cast};
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,19 @@ pub struct RolloutSpec {
     /// The ordinals of all minions that the rollout holds, including those that are in no wave.
     #[serde(with = "bitmap")]
     pub minions: RoaringBitmap,
+    /// What the proposing master's catalog says about the plan and the rollout's jobs.
+    #[serde(default, skip_serializing_if = "RolloutExcerpt::is_empty")]
+    pub excerpt: RolloutExcerpt,
+}
+
+/// The parts of the catalog from which the state machine checks the permissions for a rollout.
+/// [`RolloutSpec::with_excerpt`] looks them up.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct RolloutExcerpt {
+    /// The parameters of the plan, of the calls of all jobs, and of their nested calls.
+    parameters: ParameterNames,
+    /// The calls that the arguments of the jobs imply, each with the purpose of its job.
+    nested: Vec<(JobPurpose, Invocation)>,
 }
 
 /// One wave of a rollout.
@@ -157,7 +171,47 @@ pub enum RolloutAction {
     Fail(String),
 }
 
+impl RolloutExcerpt {
+    /// Returns whether nothing has been looked up.
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 impl RolloutSpec {
+    /// Fills in the excerpt from the catalog of this build.
+    #[must_use]
+    pub fn with_excerpt(mut self) -> Self {
+        // The calls of the jobs are made from the plan's arguments, so their names come first.
+        let plan = Invocation {
+            function: PLAN.into(),
+            arguments: self.arguments.clone(),
+            keywords: self.keywords.clone(),
+        };
+        self.excerpt.parameters = ParameterNames::look_up([&plan]);
+
+        let mut calls = vec![plan];
+        let mut nested = Vec::new();
+        for purpose in [JobPurpose::Apply, JobPurpose::Check, JobPurpose::Rollback] {
+            let call = self.call(purpose);
+            nested.extend(call.nested().into_iter().map(|implied| (purpose, implied)));
+            calls.push(call);
+        }
+
+        let all_calls = calls.iter().chain(nested.iter().map(|(_, call)| call));
+        let parameters = ParameterNames::look_up(all_calls);
+        Self { excerpt: RolloutExcerpt { parameters, nested }, ..self }
+    }
+
+    /// Returns the calls for which a job with this `purpose` needs a permission: its own, followed
+    /// by the nested ones.
+    pub fn calls(&self, purpose: JobPurpose) -> Vec<DescribedCall> {
+        let RolloutExcerpt { parameters, nested } = &self.excerpt;
+        let implied = nested.iter().filter(|(of, _)| *of == purpose).map(|(_, call)| call.clone());
+        let calls = [self.call(purpose)].into_iter().chain(implied);
+        calls.map(|call| parameters.describe(call)).collect()
+    }
+
     /// Returns the call that a job with this `purpose` makes.
     pub fn call(&self, purpose: JobPurpose) -> Invocation {
         let seconds = std::time::Duration::from_millis(self.request.healthy_for_ms).as_secs_f64();
@@ -209,13 +263,12 @@ impl RolloutSpec {
 
     /// Returns those of the plan's arguments that have one of `names`, as keyword arguments.
     pub fn named(&self, names: &[&str]) -> Map {
-        let parameters = catalog::parameters_of(PLAN).unwrap_or_default();
-        let positional = parameters.iter().map(|parameter| parameter.name).zip(&self.arguments);
+        let positional = self.excerpt.parameters.of(PLAN).iter().zip(&self.arguments);
         let keywords = self.keywords.iter().map(|(name, value)| (name.as_str(), value));
 
         let mut named = Map::new();
         for (name, value) in positional {
-            named.insert(name.to_owned(), value.clone());
+            named.insert(name.clone(), value.clone());
         }
         for (name, value) in keywords {
             named.insert(name.to_owned(), value.clone());

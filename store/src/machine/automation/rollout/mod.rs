@@ -141,9 +141,7 @@ fn may_run(
     purpose: JobPurpose,
 ) -> Result<(), CommandError> {
     let minions = || spec.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
-    let call = spec.call(purpose);
-    let mut calls = call.nested();
-    calls.insert(0, call);
+    let calls = spec.calls(purpose);
 
     let allowed = calls.iter().try_for_each(|call| granted.may_run(&actor.name, call, minions()));
     allowed.map_err(CommandError::Denied)
