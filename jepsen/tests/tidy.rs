@@ -88,6 +88,26 @@ const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
     ("PreEscaped", &["ops/lab/src/markup.rs"]),
 ];
 
+/// The paths at which code other than tests may read a signed value without verifying it.
+const UNVERIFIED_READERS: [&str; 12] = [
+    "pubsub/wire/src/crypto/identity.rs",
+    // Only masters write to the log. Other crates get decoded values from the tables.
+    "store/src/machine/",
+    "store/src/table/job.rs",
+    "store/src/view/cluster.rs",
+    // These get a job that this master has just signed, or that comes from the log.
+    "cluster/automation/src/trial.rs",
+    "cluster/consensus/src/raft/machine.rs",
+    "cluster/delivery/src/publish/mod.rs",
+    "cluster/gateway/src/subscription/mod.rs",
+    // These compare the master's own credentials with its tables.
+    "cluster/members/src/recover/apply.rs",
+    "cluster/node/src/node.rs",
+    // A minion finds out which master has signed a job, and verifies it before it runs it.
+    "minion/src/job_rules/mod.rs",
+    "minion/src/job_rules/slot.rs",
+];
+
 /// Third-party crates, each with the only workspace crates that may depend on it.
 const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
     ("openraft", &["saltern-consensus"]),
@@ -253,6 +273,34 @@ fn confinement_violations(files: &[File]) -> Vec<String> {
     }
 
     complaints
+}
+
+/// Returns a complaint for each file that calls `decode_unverified`, unless it holds tests or is
+/// one of [`UNVERIFIED_READERS`].
+fn unverified_reads(files: &[File]) -> Vec<String> {
+    let may_read = |path: &str| {
+        let is_test = path.contains("/tests/") || path.ends_with("/tests.rs");
+        is_test || UNVERIFIED_READERS.iter().any(|reader| path.starts_with(reader))
+    };
+    let reads = |text: &str| contains_word(&strip_comments_and_literals(text), "decode_unverified");
+
+    let others = files.iter().filter(|file| file.is_rust() && !may_read(&file.path));
+    let complain = |file: &File| {
+        format!(
+            "{}: calls `decode_unverified`; use `Signed::verify`, `Tables::decoded_master_list` or \
+             `Tables::decoded_job`",
+            file.path
+        )
+    };
+    others.filter(|file| reads(&file.text)).map(complain).collect()
+}
+
+#[test]
+fn only_named_files_read_signed_values_without_verifying_them() {
+    assert_clean(unverified_reads(&repository()));
+
+    let session = File::fake("cluster/delivery/src/a.rs", "//! x\nsigned.decode_unverified();\n");
+    assert_one_complaint(&unverified_reads(&[session]), &["cluster/delivery/src/a.rs"]);
 }
 
 /// Checks that the repository names libraries and clocks such as `openraft` only where they are

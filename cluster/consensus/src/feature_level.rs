@@ -76,8 +76,7 @@ pub async fn require_supported(consensus: &Consensus, level: u32) -> Result<(), 
         return Ok(());
     }
 
-    let master_list = consensus.tables().master_list();
-    let master_list = master_list.and_then(|signed| signed.decode_unverified().ok());
+    let master_list = consensus.tables().decoded_master_list();
     let name = master_name(master_list.as_ref(), member.id);
     let refusal = match member.level {
         Some(supported) => MasterRefusal::LevelUnsupported { level, name, supported },

@@ -37,14 +37,7 @@ pub(crate) fn others(consensus: &Consensus) -> BTreeSet<MasterId> {
 /// Returns the name of `master`, for use in messages.
 pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
     // The signature is not checked here. It was verified when the list was applied.
-    master_name(
-        consensus
-            .tables()
-            .master_list()
-            .and_then(|signed| signed.decode_unverified().ok())
-            .as_ref(),
-        master,
-    )
+    master_name(consensus.tables().decoded_master_list().as_ref(), master)
 }
 
 /// Sends `call` to the master `to` and returns its reply. Git packs use the connection for Raft

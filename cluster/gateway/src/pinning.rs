@@ -67,9 +67,7 @@ pub(crate) fn running_jobs(
 
     let mut jobs = Vec::new();
     for jid in accepted.take(JOBS_MAX).map(|open| open.jid) {
-        // The job comes from the replicated state, so a master has already verified its signature.
-        let signed = tables.signed_job(&jid).map_err(unreadable)?;
-        if let Some(mut job) = signed.and_then(|signed| signed.decode_unverified().ok())
+        if let Some(mut job) = tables.decoded_job(&jid).map_err(unreadable)?
             && let Some(revisions) = job.revisions.take()
             && let Some((_, sent)) = tables.progress_of(&jid, minion.ordinal).map_err(unreadable)?
         {

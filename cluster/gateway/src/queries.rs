@@ -100,8 +100,7 @@ impl Queries {
             return self.deliver(answer);
         }
 
-        // The master list comes from the replicated state, so its signature has been verified.
-        let list = context.tables().master_list().and_then(|list| list.decode_unverified().ok());
+        let list = context.tables().decoded_master_list();
         let request = Request::StockAnswer(Box::new(answer));
         for master in list.map(|list| list.masters).unwrap_or_default() {
             if master.id != context.consensus.id() && jid.ends_with(&slot_of(master.id)) {

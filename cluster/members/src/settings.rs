@@ -89,9 +89,7 @@ pub fn plan_change(
     if !matches!(name, "timing" | "profile" | "preferred_region") {
         return Ok(commands);
     }
-    let Some(master_list) =
-        consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok())
-    else {
+    let Some(master_list) = consensus.tables().decoded_master_list() else {
         return Ok(commands);
     };
 

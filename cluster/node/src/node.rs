@@ -756,8 +756,7 @@ async fn wait_for_recovered_state(
     }
 
     let is_applied = || {
-        let stored =
-            consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
+        let stored = consensus.tables().decoded_master_list();
         stored.is_some_and(|stored| !expected.replaces(&stored))
     };
 

@@ -364,10 +364,10 @@ impl MeshService for MasterService {
 
     fn removal_notice(&self, from: MasterId) -> Option<Response> {
         let RequestHandlers { consensus, .. } = self.handlers.get()?;
-        let signed = consensus.tables().master_list()?;
+        let (signed, master_list) = consensus.tables().signed_and_decoded_master_list()?;
         // Send the master list as proof of removal only if the peer is in neither the list nor the
         // Raft group. A group member that is not in this master's list may be new.
-        let is_listed = signed.decode_unverified().ok()?.master(from).is_some();
+        let is_listed = master_list.master(from).is_some();
         (!is_listed && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
     }
 

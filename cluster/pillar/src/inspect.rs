@@ -354,9 +354,7 @@ impl Pillars {
         let consensus = self.master.files.consensus();
         let own_digest = &self.master.config.digest();
 
-        // The master list comes from the replicated state, so its signature was already verified.
-        let master_list =
-            consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
+        let master_list = consensus.tables().decoded_master_list();
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
         others.retain(|master| master.id != consensus.id());
 

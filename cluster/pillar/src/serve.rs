@@ -301,13 +301,10 @@ impl Pillars {
         }
 
         let id = job.arguments.first().and_then(|id| id.as_str()?.parse::<PlanId>().ok());
-        let plan = id.map(|id| self.master.tables().signed_job(&id.jid)).transpose()?.flatten();
+        let plan = id.map(|id| self.master.tables().decoded_job(&id.jid)).transpose()?.flatten();
 
-        // The plan comes from the replicated state, so a master has already verified its signature.
         // If the plan was pruned, time zero is returned, for which no grains are known.
-        Ok(plan
-            .and_then(|signed| signed.decode_unverified().ok())
-            .map_or(LogicalTime::ZERO, |plan| plan.opened))
+        Ok(plan.map_or(LogicalTime::ZERO, |plan| plan.opened))
     }
 
     /// Returns the job `jid` if it still waits for a return from the minion `ordinal`, and fails
@@ -323,12 +320,7 @@ impl Pillars {
             self.catch_up().await?;
         }
 
-        // The job comes from the replicated state, so a master has already verified its signature.
-        let job = if awaits_return()? {
-            tables.signed_job(&jid)?.and_then(|signed| signed.decode_unverified().ok())
-        } else {
-            None
-        };
+        let job = if awaits_return()? { tables.decoded_job(&jid)? } else { None };
         job.ok_or_else(|| {
             RenderError::public_error(format!(
                 "cannot render the pillar for job {jid}: the job is no longer open for this \

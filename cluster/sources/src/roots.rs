@@ -337,7 +337,6 @@ pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
 
 /// Returns the id of the master called `name`, or `None` if the cluster has no such master.
 pub(crate) fn member_id(consensus: &Consensus, name: &str) -> Option<MasterId> {
-    // The state machine verified the list of masters when it stored it.
-    let master_list = consensus.tables().master_list()?.decode_unverified().ok()?;
+    let master_list = consensus.tables().decoded_master_list()?;
     master_list.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
 }

@@ -30,8 +30,7 @@ pub(super) async fn monitor(node: &Node, minions_max: Option<u64>) -> Infallible
     let has_gateway = node.gateway.is_some();
     let mut is_reported = false;
     loop {
-        let master_list =
-            consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
+        let master_list = consensus.tables().decoded_master_list();
         let active = master_list.map_or(0, |master_list| {
             master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });

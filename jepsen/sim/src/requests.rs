@@ -361,8 +361,7 @@ async fn serve_rejoin(
     let is_applicant = |master: &MasterRecord| {
         master.id == former_id || master.public_key == rejoin.joiner.public_key
     };
-    let signed = node.consensus.tables().master_list();
-    let master_list = signed.and_then(|signed| signed.decode_unverified().ok());
+    let master_list = node.consensus.tables().decoded_master_list();
     let was_removed = master_list.is_some_and(|list| !list.masters.iter().any(is_applicant));
     if failure.code == ApiErrorCode::Conflict && was_removed {
         return Err(ApiError::new(ApiErrorCode::Denied, failure.message));

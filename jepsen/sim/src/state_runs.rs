@@ -147,9 +147,7 @@ pub fn check_all_state_runs(tables: &Tables) -> Result<Vec<Violation>, StoreErro
     let mut checked = 0;
     for summary in tables.jobs(None, 100_000, /* only_open */ false)? {
         // A job pins the commits of the state tree and the pillar tree that its minions must use.
-        let revisions = tables
-            .signed_job(&summary.jid)?
-            .and_then(|signed| signed.decode_unverified().ok()?.revisions);
+        let revisions = tables.decoded_job(&summary.jid)?.and_then(|job| job.revisions);
         let Some(revisions) = revisions
             .filter(|revisions| !revisions.files.is_empty() && !revisions.pillar.is_empty())
         else {

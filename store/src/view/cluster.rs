@@ -152,11 +152,23 @@ impl Tables {
         self.live().index.master_list.clone()
     }
 
+    /// Returns the content of the current master list, or `None` if there is none yet.
+    pub fn decoded_master_list(&self) -> Option<MasterList> {
+        self.live().index.master_list.as_ref().and_then(decode_master_list)
+    }
+
+    /// Returns the current master list together with its content, or `None` if there is none yet.
+    pub fn signed_and_decoded_master_list(&self) -> Option<(Signed<MasterList>, MasterList)> {
+        let signed = self.master_list()?;
+        let decoded = decode_master_list(&signed)?;
+        Some((signed, decoded))
+    }
+
     /// Returns the information with which new machines find the masters and their minion.
     ///
     /// Fails unless the cluster has a CA and a master list, which its first entry creates.
     pub fn bootstrap(&self) -> Result<Bootstrap, StoreError> {
-        let master_list = self.master_list().and_then(|signed| signed.decode_unverified().ok());
+        let master_list = self.decoded_master_list();
         let (Some(ca), Some(master_list)) = (self.ca(), master_list) else {
             return Err(StoreError::Corrupt {
                 what: "the cluster state".into(),
@@ -176,8 +188,7 @@ impl Tables {
     pub fn masters(&self) -> Result<Vec<JoinedMaster>, StoreError> {
         self.read_checked(|live| {
             let rows = master::all(&live.kv)?;
-            let master_list =
-                live.index.master_list.as_ref().and_then(|signed| signed.decode_unverified().ok());
+            let master_list = live.index.master_list.as_ref().and_then(decode_master_list);
             let joined = |(master, row): (MasterId, master::MasterRow)| JoinedMaster {
                 master,
                 name: row.name,
@@ -258,4 +269,15 @@ impl Tables {
     pub fn next_due(&self) -> Result<Option<LogicalTime>, StoreError> {
         self.read_checked(|live| machine::next_due(&live.kv, &live.index))
     }
+}
+
+/// Decodes the stored master list. The state machine has verified it before storing it.
+///
+/// Logs an error and returns `None` if it is malformed.
+fn decode_master_list(signed: &Signed<MasterList>) -> Option<MasterList> {
+    let decoded = signed.decode_unverified().inspect_err(|error| {
+        tracing::error!(%error, "cannot decode the stored master list, so requests that need it \
+                                 fail; use another master, and please report it");
+    });
+    decoded.ok()
 }

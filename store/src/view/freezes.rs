@@ -69,8 +69,7 @@ impl Tables {
 
         let mut state_jobs = Vec::new();
         for jid in waiting {
-            // A master checked the job before it entered the log.
-            let job = self.signed_job(&jid)?.and_then(|signed| signed.decode_unverified().ok());
+            let job = self.decoded_job(&jid)?;
             let function = job.map(|job| job.function).unwrap_or_default();
             if function != PLAN && catalog::has(&function, Flag::ReturnsStates) {
                 state_jobs.push(jid);

@@ -179,6 +179,17 @@ impl Tables {
         self.read_checked(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.job)))
     }
 
+    /// Returns the content of the job `jid`, or `None` if it is not stored. Only a master can put a
+    /// job into the log, so its signature is not verified.
+    ///
+    /// Fails if the tables cannot be read, or if the job is malformed.
+    pub fn decoded_job(&self, jid: &JobId) -> Result<Option<Job>, StoreError> {
+        self.read_checked(|live| {
+            let row = job::get(&live.kv, *jid)?;
+            row.map(|row| job::decode_job(*jid, &row.job)).transpose()
+        })
+    }
+
     /// Returns the progress of each minion that the job `jid` targets, sorted by ordinal. The list
     /// is empty if the job is not stored.
     ///

@@ -119,8 +119,7 @@ impl Tables {
     /// Returns the id that the cluster had when it was founded, or `None` before that. The tags of
     /// instances have this id, because a restore gives the cluster a new one.
     pub fn founding_cluster(&self) -> Option<ClusterId> {
-        // The signature does not matter here, because the list comes from the replicated state.
-        let list = self.master_list()?.decode_unverified().ok()?;
+        let list = self.decoded_master_list()?;
         Some(list.succeeds.last().copied().unwrap_or(list.cluster))
     }
 }

@@ -7,7 +7,6 @@ use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State;
 use saltern_delivery::watch::history::{gather_facts, history};
-use saltern_delivery::watch::view::master_list_of;
 use saltern_wire::api::{ApiErrorCode, JobHistory};
 use saltern_wire::{JobId, MinionId};
 use schemars::JsonSchema;
@@ -38,7 +37,7 @@ pub async fn show(
     operator.require_read(&minion)?;
 
     api.read(move |api, tables| {
-        let master_list = master_list_of(tables);
+        let master_list = tables.decoded_master_list();
         let whereabouts = api.presence.where_is(&minion);
         match gather_facts(tables, whereabouts, master_list.as_ref(), jid, &minion)? {
             Some(known) => Ok(history(&known)),

@@ -468,18 +468,9 @@ impl Api {
         Some(ended.unwrap_or_else(|panicked| panicked.resume()))
     }
 
-    /// Returns the newest master list. Returns `None` before the cluster has been bootstrapped, or
-    /// if the list cannot be decoded, which is logged.
+    /// Returns the newest master list. Returns `None` before the cluster has been bootstrapped.
     pub fn master_list(&self) -> Option<MasterList> {
-        let signed = self.consensus.tables().master_list()?;
-        signed
-            .decode_unverified()
-            .inspect_err(|error| {
-                tracing::error!(%error, "cannot decode the master list; this is a bug or corrupt \
-                                         data, so API requests that need the list fail; use \
-                                         another master, and please report it")
-            })
-            .ok()
+        self.consensus.tables().decoded_master_list()
     }
 
     /// Waits for a permit to read the tables, at most until the current request's deadline.

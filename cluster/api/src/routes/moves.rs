@@ -318,8 +318,7 @@ mod tests {
     fn unusable_destination_is_rejected_with_its_name_and_a_remedy() {
         // Of three masters, the first is healthy, the second draining and the third unresponsive.
         let tables = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
-        let signed = tables.master_list().expect("a master list");
-        let mut master_list = signed.decode_unverified().expect("a master list");
+        let mut master_list = tables.decoded_master_list().expect("a master list");
         master_list.masters[1].state = MasterState::Draining;
         let names: Vec<String> =
             master_list.masters.iter().map(|master| master.name.clone()).collect();

@@ -134,7 +134,7 @@ impl Returners {
             secrets.insert(name, self.secret(tables, name)?);
         }
 
-        let list = tables.master_list().and_then(|list| list.decode_unverified().ok());
+        let list = tables.decoded_master_list();
         let (list, cluster) = list.zip(tables.cluster()).ok_or("the cluster is still starting")?;
         Ok(Setup {
             name: row.definition.id.0.clone(),

@@ -95,7 +95,7 @@ impl Selector {
             return Ok(is_named);
         }
 
-        let job = tables.signed_job(&jid)?.and_then(|job| job.decode_unverified().ok());
+        let job = tables.decoded_job(&jid)?;
         let is_named = job.is_some_and(|job| job.returners.contains(&self.name));
         self.last_job = Some((jid, is_named));
         Ok(is_named)

@@ -83,7 +83,7 @@ impl Reading<'_> {
 
     /// Returns the masters and the version of their list.
     fn masters(&self) -> (Vec<MasterRecord>, u64) {
-        let master_list = saltern_delivery::watch::view::master_list_of(self.tables);
+        let master_list = self.tables.decoded_master_list();
         master_list.map(|list| (list.masters, list.version)).unwrap_or_default()
     }
 }

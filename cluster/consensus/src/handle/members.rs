@@ -81,8 +81,7 @@ impl Consensus {
             return;
         };
 
-        let applied =
-            self.tables().master_list().and_then(|applied| applied.decode_unverified().ok());
+        let applied = self.tables().decoded_master_list();
 
         // Ignore an outdated list. A peer that lags may send one from before this master joined.
         let is_new = !in_credentials.replaces(&received)
@@ -127,7 +126,7 @@ impl Consensus {
     /// Returns the Raft role that the master list assigns to this master, or `None` if there is no
     /// list or it omits this master.
     pub fn desired_role(&self) -> Option<Role> {
-        Some(self.tables().master_list()?.decode_unverified().ok()?.master(self.id())?.role)
+        Some(self.tables().decoded_master_list()?.master(self.id())?.role)
     }
 
     /// Returns whether this master is draining, which means handing its minions over to other

@@ -265,15 +265,9 @@ pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, 
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
 }
 
-/// Returns the master list that is currently in effect. Fails if the cluster is not bootstrapped or
-/// the list cannot be decoded.
+/// Returns the master list that is currently in effect. Fails if the cluster is not bootstrapped.
 pub(crate) fn current_master_list(tables: &Tables) -> Result<MasterList, CaError> {
-    let signed = tables.master_list().ok_or(CaError::NoCluster)?;
-    signed.decode_unverified().map_err(|error| {
-        CaError::Rejected(format!(
-            "the stored master list is corrupt: {error}; run `saltern doctor`, and please report it"
-        ))
-    })
+    tables.decoded_master_list().ok_or(CaError::NoCluster)
 }
 
 /// Returns the public key of the cluster's CA. Fails if the cluster is not bootstrapped.

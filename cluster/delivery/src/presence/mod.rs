@@ -342,8 +342,7 @@ impl Presence {
 
     /// Updates the table's peers from the master list, leaving out masters that are still joining.
     fn refresh_peers(&self) {
-        let signed = self.inner.replica.tables().master_list();
-        let Some(master_list) = signed.and_then(|signed| signed.decode_unverified().ok()) else {
+        let Some(master_list) = self.inner.replica.tables().decoded_master_list() else {
             return;
         };
         let serving =

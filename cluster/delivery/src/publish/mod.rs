@@ -607,7 +607,7 @@ impl PublishTask {
     fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
         let tables = self.replica.tables();
         let cluster = tables.cluster()?;
-        let list = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
+        let list = tables.decoded_master_list();
         let master_list = list.map_or((0, 0), |list| (list.generation, list.version));
         let window = self.sessions.reconnect_window();
         let window_ms = cast::millis(window);

@@ -111,8 +111,8 @@ async fn sign(
     replica: &dyn Replica,
     tree: &NonceTree,
 ) -> Result<Signed<FreshnessStatement>, String> {
-    let master_list = replica.tables().master_list().ok_or("the cluster is not initialised yet")?;
-    let master_list = master_list.decode_unverified().map_err(|error| error.to_string())?;
+    let master_list =
+        replica.tables().decoded_master_list().ok_or("the cluster is not initialised yet")?;
     let cluster = master_list.cluster;
     let master_list = (master_list.generation, master_list.version);
     let age_seconds_max = replica.tables().settings().auth_max_stale_seconds;

@@ -494,8 +494,7 @@ impl SessionsState {
     /// Returns the address at which minions reach this master's fan-out. The address that the
     /// operator configured in the master list takes precedence over the socket's own.
     fn fanout_address(&self) -> Address {
-        let master_list =
-            self.replica.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
+        let master_list = self.replica.tables().decoded_master_list();
         let own =
             master_list.as_ref().and_then(|master_list| master_list.master(self.replica.id()));
         own.map_or_else(

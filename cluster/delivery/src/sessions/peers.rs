@@ -274,8 +274,8 @@ async fn own_job(
     // An API client chooses its own request ids, so the id alone does not prove whose job it is.
     if let Attempt::Opened(jid) = attempt(tables, caller.ordinal, id)?
         && let Some(job) =
-            tables.signed_job(&jid).map_err(|error| unreadable_table_error(&error))?
-        && job.decode_unverified().is_ok_and(|job| job.peer.as_ref() == Some(caller.minion))
+            tables.decoded_job(&jid).map_err(|error| unreadable_table_error(&error))?
+        && job.peer.as_ref() == Some(caller.minion)
     {
         return Ok(jid);
     }

@@ -101,7 +101,7 @@ fn stored_verdict(
         tables.run_verdict(minion, number, run).map_err(|error| unreadable_table_error(&error))?;
     let Some(RunVerdict::Opened(jid)) = verdict else { return Ok(verdict) };
 
-    let signed = tables.signed_job(&jid).map_err(|error| unreadable_table_error(&error))?;
-    let revisions = signed.and_then(|signed| signed.decode_unverified().ok()?.revisions);
+    let job = tables.decoded_job(&jid).map_err(|error| unreadable_table_error(&error))?;
+    let revisions = job.and_then(|job| job.revisions);
     Ok(revisions.map(|revisions| RunVerdict::Pinned(jid, Box::new(revisions))).or(verdict))
 }

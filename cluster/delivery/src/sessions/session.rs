@@ -1031,8 +1031,10 @@ async fn record_incarnation(
 
 /// Sends the master list to the minion, if the minion attached with an older list or with none.
 fn send_master_list_if_newer(shared: &SessionsState, context: &SessionContext) {
-    let Some(signed) = shared.replica.tables().master_list() else { return };
-    let Ok(master_list) = signed.decode_unverified() else { return };
+    let Some((signed, master_list)) = shared.replica.tables().signed_and_decoded_master_list()
+    else {
+        return;
+    };
     if context
         .attach
         .master_list

@@ -200,7 +200,7 @@ pub(super) async fn startup(
     let mut open_jobs = tables
         .open_jobs_for(caller.ordinal)
         .into_iter()
-        .filter_map(|open| tables.signed_job(&open.jid).ok()??.decode_unverified().ok());
+        .filter_map(|open| tables.decoded_job(&open.jid).ok()?);
 
     if open_jobs.any(|job| job.user == USER)
         || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic())

@@ -400,9 +400,7 @@ impl Jobs {
     ///
     /// Fails with `NoQuorum` unless this master is a current member of the cluster.
     fn generation(&self) -> Result<u64, ApiError> {
-        let Some(master_list) =
-            self.replica.tables().master_list().and_then(|signed| signed.decode_unverified().ok())
-        else {
+        let Some(master_list) = self.replica.tables().decoded_master_list() else {
             return Err(ApiError::new(
                 ApiErrorCode::NoQuorum,
                 "this master has not caught up with the cluster yet; try again, or use another \
@@ -569,8 +567,7 @@ fn name_binary(
 /// Builds the API response for the opened job `jid`, with an explanation for each listed id that
 /// matched no minion.
 pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> SubmittedJob {
-    let job =
-        tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.decode_unverified().ok());
+    let job = tables.decoded_job(&jid).ok().flatten();
     SubmittedJob {
         jid,
         targeted,

@@ -187,7 +187,7 @@ fn quarantine_event(
     tables: &Tables,
     time: LogicalTime,
 ) -> Option<Event> {
-    let master_list = tables.master_list()?.decode_unverified().ok()?;
+    let master_list = tables.decoded_master_list()?;
     let name = &master_list.master(master)?.name;
     let data = json!({ "id": master, "name": name, "quarantined": reason });
     Some(Event::unlogged(format!("salt/master/{name}"), data, time))

@@ -6,7 +6,7 @@
 //! sent once. A minion is reported as missing at most once, and never after its return.
 
 use crate::presence::Presence;
-use crate::watch::view::{master_list_of, missing, return_view};
+use crate::watch::view::{missing, return_view};
 use futures::Stream;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
@@ -149,7 +149,7 @@ impl JobFollower {
         // them.
         let Some(stored) = tables.job(&self.jid)? else { return Ok(false) };
         self.opened = stored.opened;
-        self.master_list = master_list_of(&tables);
+        self.master_list = tables.decoded_master_list();
 
         let minions = tables.progress(&self.jid)?;
         for (ordinal, minion, progress) in minions {

@@ -30,7 +30,7 @@ pub(super) fn presence_events(
     tables: &Tables,
     time: LogicalTime,
 ) -> Vec<Event> {
-    let master_list = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
+    let master_list = tables.decoded_master_list();
     let name = |master| master_name(master_list.as_ref(), master);
 
     let event = |tag: &str, data: Value| Event::unlogged(tag, data, time);

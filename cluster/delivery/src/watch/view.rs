@@ -70,7 +70,7 @@ pub fn job_view(
 ) -> Result<Option<JobView>, ViewError> {
     let Some(stored) = tables.job(&jid)? else { return Ok(None) };
     let failed = tables.failed_minions(&jid)?;
-    let master_list = master_list_of(tables);
+    let master_list = tables.decoded_master_list();
 
     // Read the progress before the returns. A minion that returns in between is then still found
     // among the returns.
@@ -206,12 +206,6 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
     (summary, job.master)
 }
 
-/// Returns the current master list, decoded without verifying its signature. Returns `None` before
-/// the cluster is bootstrapped.
-pub fn master_list_of(tables: &Tables) -> Option<MasterList> {
-    tables.master_list().and_then(|signed| signed.decode_unverified().ok())
-}
-
 /// Returns a short explanation of why a minion has not returned, given its `progress` in the job
 /// and its presence.
 pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
@@ -291,8 +285,8 @@ pub fn missing(
     // The job of a scheduled run also gives way to later runs of a minion that still has its key.
     if progress == Progress::Unreachable
         && matches!(tables.facts(&minion), Ok(Some(_)))
-        && let Ok(Some(signed)) = tables.signed_job(&jid)
-        && signed.decode_unverified().is_ok_and(|job| job.scheduled.is_some())
+        && let Ok(Some(job)) = tables.decoded_job(&jid)
+        && job.scheduled.is_some()
     {
         return MissingMinion::new(minion, progress, "the result of this run never arrived");
     }

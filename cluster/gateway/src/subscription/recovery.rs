@@ -150,9 +150,7 @@ impl Subscription<'_> {
         let context = &self.services.context;
         let unreadable = |error| unreadable_table_error(&error);
 
-        // The job comes from the replicated state, so a master has verified its signature.
-        let signed = context.tables().signed_job(&jid).map_err(unreadable)?;
-        let Some(job) = signed.and_then(|job| job.decode_unverified().ok()) else {
+        let Some(job) = context.tables().decoded_job(&jid).map_err(unreadable)? else {
             return Ok(false);
         };
         let Translation::Publish { function, arguments, keywords } =

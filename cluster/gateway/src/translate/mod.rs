@@ -93,10 +93,7 @@ pub(crate) fn check_outcome(
         return Ok(returned);
     }
 
-    // The job comes from the replicated state, so a master has verified its signature.
-    let signed =
-        context.tables().signed_job(&jid).map_err(|error| unreadable_table_error(&error))?;
-    let job = signed.and_then(|signed| signed.decode_unverified().ok());
+    let job = context.tables().decoded_job(&jid).map_err(|error| unreadable_table_error(&error))?;
     let has_changed = states.iter().any(|state| state.status == StateStatus::Changed);
     if has_changed || job.is_none_or(|job| job.function != DEPLOY) {
         return Ok(returned);

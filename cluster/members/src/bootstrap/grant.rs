@@ -490,18 +490,7 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
 
 /// Returns the current master list in both its signed and its decoded form.
 fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, MasterList), ApiError> {
-    let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
-    let malformed = |error| {
-        ApiError::new(
-            ApiErrorCode::Internal,
-            format!(
-                "the stored master list is corrupt: {error}; run `saltern doctor`, and please \
-                 report it"
-            ),
-        )
-    };
-    let decoded = signed.decode_unverified().map_err(malformed)?;
-    Ok((signed, decoded))
+    replica.tables().signed_and_decoded_master_list().ok_or_else(not_bootstrapped)
 }
 
 /// Returns the current master list.

@@ -337,19 +337,10 @@ impl MemberAdmin<'_> {
     /// Returns the current master list. Fails with `NoQuorum` if this master has not received one
     /// yet.
     fn master_list(&self) -> Result<MasterList, ApiError> {
-        let signed = self.consensus.tables().master_list();
+        let master_list = self.consensus.tables().decoded_master_list();
         let message =
             "this master has not caught up with its cluster yet; try again, or use another master";
-        let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
-        signed.decode_unverified().map_err(|error| {
-            ApiError::new(
-                ApiErrorCode::Internal,
-                format!(
-                    "the stored master list is corrupt: {error}; run `saltern doctor`, and please \
-                     report it"
-                ),
-            )
-        })
+        master_list.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))
     }
 
     /// Commits `next` as the new master list. Fails with `Conflict` if a concurrent change won.

@@ -298,7 +298,7 @@ async fn hand_over(consensus: &Consensus) {
 /// Chooses the voter to which this master, as the leader, should hand over leadership. Returns
 /// `None` if no voter is suitable.
 pub(crate) fn choose_successor(consensus: &Consensus) -> Option<saltern_wire::MasterId> {
-    let master_list = consensus.tables().master_list()?.decode_unverified().ok()?;
+    let master_list = consensus.tables().decoded_master_list()?;
     let group = consensus.group().leader_state();
     let reachable = consensus.reachable();
     best_successor(&MembershipView {

@@ -431,5 +431,5 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
 }
 
 fn master_list(consensus: &Consensus) -> Option<MasterList> {
-    consensus.tables().master_list()?.decode_unverified().ok()
+    consensus.tables().decoded_master_list()
 }

@@ -76,9 +76,8 @@ struct MembershipSnapshot {
 
 impl MembershipSnapshot {
     /// Takes a snapshot of the membership. Returns `None` before the cluster is bootstrapped.
-    fn capture(consensus: &Consensus) -> Result<Option<Self>, String> {
-        let Some(signed) = consensus.tables().master_list() else { return Ok(None) };
-        let master_list = signed.decode_unverified().map_err(|error| error.to_string())?;
+    fn capture(consensus: &Consensus) -> Option<Self> {
+        let master_list = consensus.tables().decoded_master_list()?;
         let members = consensus.status().members.into_iter().filter(|member| member.reachable);
         let reachable = members.map(|member| member.id).collect();
         let group = consensus.group().leader_state();
@@ -88,7 +87,7 @@ impl MembershipSnapshot {
             .copied()
             .filter(|id| !is_near_enough_to_vote(consensus, *id))
             .collect();
-        Ok(Some(Self { master_list, group, reachable, ineligible: too_distant }))
+        Some(Self { master_list, group, reachable, ineligible: too_distant })
     }
 
     /// Marks the learners that lack revisions of files as ineligible for promotion. A voter must
@@ -123,7 +122,7 @@ async fn sweep(
     credentials: &Credentials,
     absences: &mut Absences,
 ) -> Result<(), String> {
-    let Some(mut snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
+    let Some(mut snapshot) = MembershipSnapshot::capture(consensus) else { return Ok(()) };
     let now = consensus.clock().monotonic();
     absences.observe(&snapshot.group.voters, &snapshot.reachable, now);
 
@@ -195,7 +194,7 @@ async fn execute_step(
         | ReconcileStep::Remove(_)
         | ReconcileStep::SetVoters { .. } => {
             consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
-            let Some(mut snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
+            let Some(mut snapshot) = MembershipSnapshot::capture(consensus) else { return Ok(()) };
             snapshot.exclude_learners_missing_files(files).await;
             if reconcile::next_step(&snapshot.view(consensus.id()))?.as_ref() != Some(&step) {
                 return Ok(());
@@ -234,7 +233,7 @@ async fn execute_step(
             group.set_voters(voters).await.map_err(to_message)
         }
         ReconcileStep::AddLearner(learner) => {
-            let Some(snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
+            let Some(snapshot) = MembershipSnapshot::capture(consensus) else { return Ok(()) };
             let Some(record) = snapshot.master_list.master(learner) else { return Ok(()) };
             tracing::info!(master = %learner, name = record.name, "adding a new master as a learner, which does not vote until it \
                                  has caught up");
@@ -244,7 +243,7 @@ async fn execute_step(
         // The master has finished joining. Mark it as active in the master list.
         ReconcileStep::Activate(master) => {
             let Some(MembershipSnapshot { mut master_list, .. }) =
-                MembershipSnapshot::capture(consensus)?
+                MembershipSnapshot::capture(consensus)
             else {
                 return Ok(());
             };

@@ -133,7 +133,7 @@ pub async fn cluster_relies_on(consensus: &Consensus, master: MasterId) -> Optio
     }
 
     consensus.confirm(LEADER_TIMEOUT).await.ok()?;
-    let master_list = consensus.tables().master_list()?.decode_unverified().ok()?;
+    let master_list = consensus.tables().decoded_master_list()?;
     let group = consensus.group().leader_state();
     let has_acknowledged =
         group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);

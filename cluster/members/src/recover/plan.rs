@@ -67,8 +67,7 @@ pub fn report(
         .verify(&credentials.ca)
         .map(saltern_wire::crypto::Verified::into_inner);
     let mut newest = master_list.ok();
-    if let Some(in_tables) =
-        stores.tables.master_list().and_then(|signed| signed.decode_unverified().ok())
+    if let Some(in_tables) = stores.tables.decoded_master_list()
         && newest.as_ref().is_none_or(|newest| in_tables.replaces(newest))
     {
         newest = Some(in_tables);

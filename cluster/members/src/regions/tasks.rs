@@ -56,7 +56,7 @@ pub async fn run_leader_tasks(consensus: Consensus) {
 }
 
 fn master_list(consensus: &Consensus) -> Option<MasterList> {
-    consensus.tables().master_list()?.decode_unverified().ok()
+    consensus.tables().decoded_master_list()
 }
 
 /// Returns how long a master in the preferred region must be continuously healthy before it is

@@ -421,8 +421,7 @@ impl Simulation {
             let running = master.running.borrow();
             let (_, consensus) = running.as_ref()?;
             let listed: BTreeSet<_> = {
-                let master_list = consensus.tables().master_list()?;
-                let master_list = master_list.decode_unverified().ok()?;
+                let master_list = consensus.tables().decoded_master_list()?;
                 master_list
                     .masters
                     .iter()

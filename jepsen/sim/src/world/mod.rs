@@ -728,8 +728,7 @@ impl Simulation {
         self.masters.iter().all(|master| {
             let running = master.running.borrow();
             let Some((_, consensus)) = running.as_ref() else { return false };
-            let master_list =
-                consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
+            let master_list = consensus.tables().decoded_master_list();
             let active = master_list.map_or(0, |master_list| {
                 master_list
                     .masters
