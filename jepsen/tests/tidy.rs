@@ -67,6 +67,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-cli", "ops/cli", 6),
     ("saltern-cluster", "cluster", 10),
     ("saltern-sim", "jepsen/sim", 11),
+    ("saltern-fuzzers", "jepsen/fuzzers", 11),
     ("saltern-jepsen", "jepsen", 11),
 ];
 

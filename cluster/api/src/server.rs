@@ -45,8 +45,7 @@ pub fn serve(
     }
 
     let tls = Arc::new(tls::api_and_browser_server(&api.credentials, browser_certificate)?);
-    let pages = Pages { routes: dashboard::router, error_page: dashboard::error_page };
-    let router = router(Arc::clone(api), Some(pages));
+    let router = router_with_pages(api);
     let tasks = node.tasks();
     let stop = node.stopping();
     let context =
@@ -77,6 +76,12 @@ pub fn serve_downloads(api: &Arc<Api>, connections: mpsc::Receiver<HttpConnectio
             .with_connections_max(download::CONNECTIONS_MAX);
     let tasks = node.tasks();
     tasks.spawn(serve_plain(connections, download::DURATION_MAX, context, tasks.clone()));
+}
+
+/// Returns the routes of the API and of the web UI.
+pub fn router_with_pages(api: &Arc<Api>) -> Router {
+    let pages = Pages { routes: dashboard::router, error_page: dashboard::error_page };
+    router(Arc::clone(api), Some(pages))
 }
 
 /// Returns the routes of the API without the web UI, for calls within this process.

@@ -62,6 +62,15 @@ pub fn find(file_name: &str) -> Vec<PathBuf> {
     paths
 }
 
+/// Returns values of `T` that cover all of its fields and variants, encoded with `encode`.
+///
+/// Fails if a type rejects the value that the generator gives it.
+pub fn encoded_samples<T: DeserializeOwned>(
+    encode: fn(&T) -> Vec<u8>,
+) -> Result<Vec<Vec<u8>>, String> {
+    Ok(sampler::samples(encode)?.into_iter().map(|sample| sample.bytes).collect())
+}
+
 /// Compares the type `T` with the fixtures called `name`, and returns a message for each problem.
 ///
 /// Panics if a fixture file cannot be read or written.

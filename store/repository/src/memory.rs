@@ -13,13 +13,18 @@ use std::io::{BufReader, Read, Write};
 #[derive(Debug, Default)]
 pub struct MemoryRepository(Mutex<Content>);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Content {
     objects: BTreeMap<ObjectId, Object>,
     held: BTreeSet<ObjectId>,
 }
 
 impl MemoryRepository {
+    /// Returns an independent repository with the same objects and protected commits.
+    pub fn copy(&self) -> Self {
+        Self(Mutex::new(self.content().clone()))
+    }
+
     /// Simulates a power loss by dropping every object that is not reachable from a commit
     /// protected by [`Repository::hold`].
     pub fn lose_power(&self) {

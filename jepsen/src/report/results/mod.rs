@@ -14,12 +14,15 @@ use crate::check::availability::{Availability, measure};
 use crate::check::{Verdict, Violation};
 use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
-use saltern_wire::testing::planted::ALL;
+use saltern_wire::testing::planted::{ALL, Planted};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
+
+/// The planted bugs that no campaign looks for. They test a runbook and the fuzzers.
+const BUGS_FOR_OTHER_TESTS: [Planted; 2] = [Planted::PoisonousEvent, Planted::RowWithKeyUnreadable];
 
 /// The maximum number of violations that a run's summary line spells out. The rest are only
 /// counted.
@@ -299,10 +302,11 @@ impl CampaignResults {
             power_cycles: sum("power_cycles"),
             mixes: mixes_by_power_loss(true).intersection(&mixes_by_power_loss(false)).count()
                 as u64,
-            // The number of planted bugs that were caught, and the number of all planted bugs.
+            // The number of planted bugs that were caught, and the number that a campaign has to
+            // catch.
             planted: [
                 ALL.iter().filter(|(_, name)| is_caught(name)).count() as u64,
-                ALL.len() as u64,
+                (ALL.len() - BUGS_FOR_OTHER_TESTS.len()) as u64,
             ],
             // Only the gaps after the kill of a single process have limits. A slow or distant
             // master may stay in use for longer.

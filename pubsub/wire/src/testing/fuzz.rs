@@ -14,8 +14,8 @@
 //! Inputs are derived from the corpus, which is the files in `CRATE/tests/corpus/<parser>/`. A
 //! script, which is a string of random bytes, picks a file and mutates it. It may flip bits,
 //! delete, insert or repeat bytes, overwrite length fields, or splice in another file. Sometimes
-//! the input is just random bytes. The scripts come from bolero, so with a nightly toolchain
-//! `cargo bolero test fuzz_thing` guides them by coverage.
+//! the input is just random bytes. The scripts come from bolero, and `jepsen/fuzz --parsers`
+//! guides them by coverage.
 //!
 //! - By default a target runs for less than a second. `SALTERN_FUZZ_EXECUTIONS=1000000` runs that
 //!   many inputs and prints `fuzz thing: 1000000 executions, 52310 accepted`.

@@ -112,6 +112,9 @@ pub enum Planted {
     DestroyedMachineKeepsKey,
     /// A machine with several instances is not reported as an orphan.
     DuplicateNotReported,
+    /// A row is stored, but does not decode if a map in it begins with one particular key. The
+    /// fuzzers have to find this bug, and the simulation does not.
+    RowWithKeyUnreadable,
 }
 
 /// Returns `false`, because no bug can be enabled without the feature `planted`.
@@ -136,7 +139,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 36] = [
+    pub const ALL: [(Planted, &str); 37] = [
         (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -173,6 +176,7 @@ mod chosen {
         (Planted::EmptyListingTrusted, "empty-listing-trusted"),
         (Planted::DestroyedMachineKeepsKey, "destroyed-machine-keeps-key"),
         (Planted::DuplicateNotReported, "duplicate-not-reported"),
+        (Planted::RowWithKeyUnreadable, "row-with-key-unreadable"),
     ];
 
     /// The environment variable that enables a planted bug for a whole process.

@@ -1,0 +1,56 @@
+name: Fuzz
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  fuzz:
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {name: whole-path, options: --minutes 90 --coverage}
+          - {name: planted, options: --minutes 30 --planted}
+          - {name: parsers, options: --minutes 60 --parsers}
+    name: ${{ matrix.name }}
+    container:
+      # ops/setup expects Debian 12.
+      image: rust:1.95-bookworm
+      options: --init
+    env:
+      SALTERN_FUZZ_DIR: /var/tmp/fuzz
+    steps:
+      - uses: actions/checkout@v4
+
+      - name: Install micromamba, with which ops/setup fetches RocksDB and LLVM's tools
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+
+      - name: Continue with the corpus of the last run
+        uses: actions/cache@v4
+        with:
+          path: /var/tmp/fuzz/corpus
+          key: corpus-${{ matrix.name }}-${{ github.run_id }}
+          restore-keys: corpus-${{ matrix.name }}-
+
+      - name: Run the fuzzers
+        run: jepsen/fuzz ${{ matrix.options }}
+
+      - name: Keep the findings, the logs and the coverage
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-${{ matrix.name }}
+          path: |
+            /var/tmp/fuzz/findings
+            /var/tmp/fuzz/logs
+            /var/tmp/fuzz/coverage.txt
