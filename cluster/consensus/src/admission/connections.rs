@@ -30,6 +30,9 @@ pub struct ConnectionLimiter {
     limits: LimiterConfig,
     /// The current unauthenticated connections, oldest first.
     connections: Arc<Mutex<VecDeque<TrackedConnection>>>,
+    /// The number of the next connection. No number is used twice, because an evicted connection
+    /// still frees the slot with its number when it closes.
+    next_number: Arc<AtomicU64>,
     refused: Arc<AtomicU64>,
     evicted: Arc<AtomicU64>,
 }
@@ -47,6 +50,7 @@ impl ConnectionLimiter {
         Self {
             limits,
             connections: Arc::default(),
+            next_number: Arc::default(),
             refused: Arc::default(),
             evicted: Arc::default(),
         }
@@ -72,7 +76,7 @@ impl ConnectionLimiter {
             self.evicted.fetch_add(1, Relaxed);
         }
 
-        let number = connections.back().map_or(0, |newest| newest.number + 1);
+        let number = self.next_number.fetch_add(1, Relaxed);
         let eviction = CancellationToken::new();
         connections.push_back(TrackedConnection { number, address, eviction: eviction.clone() });
         Some(PreAuthSlot { limiter: self.clone(), number, eviction })
@@ -132,6 +136,17 @@ mod tests {
         let fourth = limiter.admit(address(4)).expect("a slot");
         assert!(!third.eviction.is_cancelled() && !fourth.eviction.is_cancelled());
         assert_eq!(limiter.refused_and_evicted(), (0, 1));
+    }
+
+    #[test]
+    fn an_evicted_connection_does_not_free_the_slot_of_its_successor() {
+        let limiter = ConnectionLimiter::new(LimiterConfig { total: 1, per_address: 1 });
+        let evicted = limiter.admit(address(1)).expect("a slot");
+        let _successor = limiter.admit(address(2)).expect("a slot, by evicting the first");
+
+        drop(evicted);
+
+        assert!(limiter.admit(address(2)).is_none(), "the successor still holds its slot");
     }
 
     #[test]
