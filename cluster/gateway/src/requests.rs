@@ -171,14 +171,19 @@ fn authenticate(
         return Err(Refusal(Reason::GatewayUnauthenticated, cause));
     }
 
-    check_freshness(services, &id, &request)
+    check_freshness(services, &sender, &request)
         .map_err(|cause| Refusal(Reason::GatewayReplay, cause))?;
     Ok(Authenticated { sender, request, session })
 }
 
 /// Checks that `request` is no replay, if a replay of it could do harm. Jobs and state runs do not
 /// depend on the minion's clock, so that they can repair it.
-fn check_freshness(services: &Services, id: &MinionId, request: &Request) -> Result<(), String> {
+fn check_freshness(
+    services: &Services,
+    sender: &AcceptedMinion,
+    request: &Request,
+) -> Result<(), String> {
+    let id = &sender.minion.id;
     let cmd = request.cmd.as_str();
     let reads_files = files::COMMANDS.contains(&cmd) && cmd != "_file_recv";
     if reads_files || matches!(cmd, "_pillar" | "_master_tops" | "_mine_get" | "pub_ret") {
@@ -189,7 +194,7 @@ fn check_freshness(services: &Services, id: &MinionId, request: &Request) -> Res
     if offset > CLOCK_OFFSET_MAX && !matches!(cmd, "_return" | "_register_resources") {
         return Err(format!("the time of a request of {id} is off by {offset} s; set its clock"));
     }
-    if !services.request_nonces.insert(id, &request.nonce) {
+    if !sender.nonces.insert(request.nonce.as_str()) {
         return Err(format!("a request of {id} was repeated"));
     }
     Ok(())

@@ -21,6 +21,7 @@ use saltern_wire::lock::Mutex;
 use saltern_wire::session::CallError;
 use saltern_wire::{MinionId, Ordinal};
 use serde_json::json;
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
@@ -29,8 +30,11 @@ use tokio::sync::Semaphore;
 /// The number of minions whose parsed keys and limits are kept. It equals the limit on sessions.
 const MINIONS_MAX: NonZeroUsize = NonZeroUsize::new(20_000).unwrap();
 
-/// The number of nonces that are remembered of sign-ins, and separately of other requests.
-const NONCES_MAX: NonZeroUsize = NonZeroUsize::new(100_000).unwrap();
+/// The number of sign-ins whose nonces are remembered.
+const SIGN_IN_NONCES_MAX: NonZeroUsize = NonZeroUsize::new(100_000).unwrap();
+
+/// The number of one minion's requests whose nonces are remembered. They take up to 8 KiB.
+const REQUEST_NONCES_MAX: usize = 1024;
 
 /// The maximum number of requests of one minion that are handled at a time. Each process of the
 /// minion makes one at a time.
@@ -52,8 +56,7 @@ pub(crate) struct Services {
     pub(crate) reports: Reports,
     pub(crate) queries: Queries,
     pub(crate) claims: Claims,
-    pub(crate) sign_in_nonces: Nonces,
-    pub(crate) request_nonces: Nonces,
+    pub(crate) sign_in_nonces: SignInNonces,
     /// The workers for peers that have not authenticated, which queue by their network.
     pub(crate) stranger_workers: FairWorkers,
     /// The workers for authenticated minions, which queue by their id.
@@ -71,6 +74,7 @@ pub(crate) struct AcceptedMinion {
     pub(crate) requests: Arc<Semaphore>,
     /// One permit for each request connection that may count as authenticated.
     pub(crate) connections: Arc<Semaphore>,
+    pub(crate) nonces: RequestNonces,
     /// The hash of the `tok` that has been verified. A minion always sends the same one.
     token: OnceLock<blake3::Hash>,
 }
@@ -87,12 +91,36 @@ impl AcceptedMinion {
     }
 }
 
-/// The nonces of the latest requests, by which a replay is recognised.
-pub(crate) struct Nonces(Mutex<LruCache<blake3::Hash, ()>>);
+/// The hashed nonces of one minion's latest requests, oldest first, by which a replay is
+/// recognised. Only that minion's own requests can displace them.
+#[derive(Default)]
+pub(crate) struct RequestNonces(Mutex<VecDeque<[u8; 8]>>);
 
-impl Nonces {
+impl RequestNonces {
+    /// Records that the minion has used `nonce`, and returns whether that is new.
+    pub(crate) fn insert(&self, nonce: &str) -> bool {
+        let hash = blake3::hash(nonce.as_bytes());
+        let short = std::array::from_fn(|index| hash.as_bytes()[index]);
+
+        let mut nonces = self.0.lock();
+        if nonces.contains(&short) {
+            return false;
+        }
+        if nonces.len() == REQUEST_NONCES_MAX {
+            nonces.pop_front();
+        }
+        nonces.push_back(short);
+        true
+    }
+}
+
+/// The nonces of the latest sign-ins. All minions share them, because anyone can sign in under any
+/// id. A replayed sign-in gains nothing that a new one would not.
+pub(crate) struct SignInNonces(Mutex<LruCache<blake3::Hash, ()>>);
+
+impl SignInNonces {
     fn new() -> Self {
-        Self(Mutex::new(LruCache::new(NONCES_MAX)))
+        Self(Mutex::new(LruCache::new(SIGN_IN_NONCES_MAX)))
     }
 
     /// Returns whether `minion` has used `nonce` before.
@@ -100,9 +128,9 @@ impl Nonces {
         self.0.lock().contains(&Self::key(minion, nonce))
     }
 
-    /// Records that `minion` has used `nonce`, and returns whether that is new.
-    pub(crate) fn insert(&self, minion: &MinionId, nonce: &Nonce) -> bool {
-        self.0.lock().put(Self::key(minion, nonce), ()).is_none()
+    /// Records that `minion` has used `nonce`.
+    pub(crate) fn insert(&self, minion: &MinionId, nonce: &Nonce) {
+        self.0.lock().put(Self::key(minion, nonce), ());
     }
 
     fn key(minion: &MinionId, nonce: &Nonce) -> blake3::Hash {
@@ -123,8 +151,7 @@ impl Services {
             reports: Reports::default(),
             queries: Queries::default(),
             claims: Claims::default(),
-            sign_in_nonces: Nonces::new(),
-            request_nonces: Nonces::new(),
+            sign_in_nonces: SignInNonces::new(),
             last_serial: Mutex::default(),
             keys: Memo::default(),
             minions: Mutex::new(LruCache::new(MINIONS_MAX)),
@@ -172,6 +199,7 @@ impl Services {
                 key: MinionKey::from_pem(&pem.0)?,
                 requests: Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)),
                 connections: Arc::new(Semaphore::new(PROTECTED_CONNECTIONS_MAX)),
+                nonces: RequestNonces::default(),
                 token: OnceLock::new(),
             }))
         };
@@ -205,4 +233,19 @@ pub(crate) fn network(peer: SocketAddr) -> String {
 pub(crate) fn crypto_failed(error: ProtocolError) -> CallError {
     tracing::error!(%error, "cannot encrypt a message to a stock minion; check this master's OpenSSL");
     BUSY
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minion_forgets_only_its_oldest_nonces() {
+        let nonces = RequestNonces::default();
+
+        assert!((0..=REQUEST_NONCES_MAX).all(|number| nonces.insert(&number.to_string())));
+
+        assert!((1..=REQUEST_NONCES_MAX).all(|number| !nonces.insert(&number.to_string())));
+        assert!(nonces.insert("0"));
+    }
 }
