@@ -6,6 +6,7 @@
 //! proves that the check can fail.
 
 mod tidy {
+    mod decoding;
     mod formats;
     mod locks;
     pub mod manifest;

@@ -28,7 +28,7 @@ impl SessionError {
             },
             Self::Cipher { .. } => "message_tampered",
             Self::Chunks { .. } | Self::Codec { .. } => "message_malformed",
-            Self::Large { .. } => "message_large",
+            Self::Large { .. } | Self::Complex { .. } => "message_large",
         })
     }
 }

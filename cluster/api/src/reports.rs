@@ -7,10 +7,9 @@
 //! Reports are not replicated, so a master that missed one does not have it. The authoritative
 //! record of a drill is its entry in the audit log.
 
-use saltern_wire::Value;
 use saltern_wire::api::drill_reports::{REPORT_BYTES_MAX, ReportName, ReportSummary};
 use saltern_wire::io::Disk;
-use std::io::{Error, ErrorKind};
+use saltern_wire::{Decoder, Value};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -59,9 +58,7 @@ impl DrillReports {
         let Some(bytes) = self.disk.read(&self.path(name), REPORT_BYTES_MAX)? else {
             return Ok(None);
         };
-        serde_json::from_slice(&bytes)
-            .map(Some)
-            .map_err(|error| Error::new(ErrorKind::InvalidData, error))
+        Ok(Some(Decoder::RECORD.json(&bytes)?))
     }
 
     /// Returns summaries of the newest `count_max` reports, newest first. An unreadable report is

@@ -20,7 +20,7 @@ use crate::mesh::message::{Channel, Request};
 use saltern_wire::io::Disk;
 use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterList;
-use saltern_wire::{LogicalTime, MasterId};
+use saltern_wire::{Decoder, LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -77,7 +77,7 @@ impl Quarantine {
             return Ok(None);
         };
 
-        let unreadable = |error: serde_json::Error| Self {
+        let unreadable = |error: saltern_wire::DecodeError| Self {
             master: MasterId(0),
             name: String::new(),
             cause: format!(
@@ -85,7 +85,7 @@ impl Quarantine {
             ),
             since: LogicalTime::ZERO,
         };
-        Ok(Some(serde_json::from_slice(&bytes).unwrap_or_else(unreadable)))
+        Ok(Some(Decoder::RECORD.json(&bytes).unwrap_or_else(unreadable)))
     }
 
     /// Writes and syncs the quarantine file in `dir`, unless one exists already. The first record

@@ -21,9 +21,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_store::command::{Command, SettingsCommand};
-use saltern_wire::Value;
 use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
 use saltern_wire::settings::{ConfiguredSettings, SettingError, Settings};
+use saltern_wire::{Decoder, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -189,7 +189,7 @@ impl Applier {
         let path = data_dir.join(APPLIED_FILE);
         let record = disk.read(&path, APPLIED_BYTES_MAX).ok().flatten();
         let applied =
-            record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+            record.and_then(|bytes| Decoder::RECORD.json(&bytes).ok()).unwrap_or_default();
         let pending = changes(&configured, &applied);
 
         let applier = Self {

@@ -12,6 +12,7 @@ use saltern_config::pillar::{
 };
 use saltern_consensus::pki::secrets;
 use saltern_sls::data::{self, Value, ValueKind, from_json, lookup_path, map_of, python_str};
+use saltern_wire::Decoder;
 use saltern_wire::Value as Json;
 use saltern_wire::curl;
 use saltern_wire::pillar::LABELS_GRAIN;
@@ -87,7 +88,7 @@ pub(crate) fn forgeable_url_warnings(sources: &[ExtPillar]) -> Vec<String> {
 fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
     if name.ends_with("_json") {
         return Ok(from_json(
-            &serde_json::from_slice(bytes).map_err(|error| format!("invalid JSON: {error}"))?,
+            &Decoder::RECORD.json(bytes).map_err(|error| format!("invalid JSON: {error}"))?,
             false,
         ));
     }
@@ -215,7 +216,7 @@ fn vault_get(host: &RenderHost, vault: &Vault, path: &str) -> Result<Json, Strin
     options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
 
     let (status, body) = host.wait_for(|programs| programs.get(&options))?;
-    let response: Json = serde_json::from_slice(&body).unwrap_or_default();
+    let response: Json = Decoder::RECORD.json(&body).unwrap_or_default();
     match status {
         200 | 404 if response.is_object() && response["errors"][0].is_null() => {
             Ok(response["data"].clone())

@@ -30,7 +30,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::io::draw;
 use saltern_wire::pillar::Pillar;
-use saltern_wire::{Map, MinionId, Value, decode};
+use saltern_wire::{Decoder, Map, MinionId, Value, decode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -291,7 +291,7 @@ fn secrets_in(pillar: Pillar) -> Vec<String> {
 /// Decodes the orchestration that a worker has returned.
 fn parse<T: DeserializeOwned>(output: TaskOutput) -> Rendered<T> {
     let text = output.orchestration.transpose()?.unwrap_or_default();
-    serde_json::from_str(&text).map_err(|error| {
+    Decoder::RECORD.json(&text).map_err(|error| {
         vec![format!(
             "the orchestration cannot be stored ({error}); nest the arguments of its states less \
              deeply"

@@ -3,7 +3,7 @@
 //! A placeholder never depends on the value that it stands for. It is a plain YAML scalar, so a
 //! template may print it without quotes.
 
-use saltern_wire::{Map, Value};
+use saltern_wire::{Decoder, Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub(crate) fn packed_map(packed: &Value) -> Option<&Map> {
 
 /// Returns a `key` of a packed map as a template would print it.
 pub(crate) fn key_name(key: &str) -> String {
-    serde_json::from_str(key).unwrap_or_else(|_| key.into())
+    Decoder::MESSAGE.json(key).unwrap_or_else(|_| key.into())
 }
 
 fn replace_scalars(value: &Value, earlier: Option<&Value>, path: &str) -> Value {

@@ -3,9 +3,8 @@
 use crate::reply::{Failure, JSON, YAML};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::StatusCode;
-use saltern_wire::api::web_request::{FORM, parse_form};
-use saltern_wire::value::from_untrusted_yaml;
-use saltern_wire::{Map, Value};
+use saltern_wire::api::web_request::FORM;
+use saltern_wire::{Decoder, Map, Value};
 use std::time::Duration;
 
 /// The maximum size of a body whose sender is not authenticated yet, in bytes. Every connection
@@ -40,10 +39,14 @@ pub(crate) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Failure>
 /// Fails unless the body is a mapping or a short list of mappings.
 pub(crate) fn parse(media_type: &str, bytes: &[u8]) -> Result<Vec<Map>, Failure> {
     let text = std::str::from_utf8(bytes).map_err(malformed)?;
+
+    // A longer body is read only after its sender's token has been checked.
+    let decoder =
+        if bytes.len() > ANONYMOUS_BYTES_MAX { Decoder::MESSAGE } else { Decoder::STRANGER };
     let document = match media_type {
-        FORM => parse_form(text).into(),
-        YAML | "application/yaml" | "text/yaml" => parse_yaml(text)?,
-        JSON | "text/plain" => parse_json(text)?,
+        FORM => decoder.form(text).map_err(malformed)?.into(),
+        YAML | "application/yaml" | "text/yaml" => decoder.yaml(text).map_err(malformed)?,
+        JSON | "text/plain" => parse_json(decoder, text)?,
         _ => {
             let message = format!("unsupported Content-Type {media_type:?}; send {JSON}");
             return Err(Failure::new(StatusCode::NOT_ACCEPTABLE, message));
@@ -75,18 +78,14 @@ pub(crate) fn into_list(value: Value) -> Vec<Value> {
     if let Value::Array(items) = value { items } else { vec![value] }
 }
 
-fn parse_json(text: &str) -> Result<Value, Failure> {
-    let commands = into_list(serde_json::from_str(text).map_err(malformed)?);
+fn parse_json(decoder: Decoder, text: &str) -> Result<Value, Failure> {
+    let commands = into_list(decoder.json(text).map_err(malformed)?);
 
     // pepper sends `jid=…` as a number, which exceeds 64 bits. The YAML parser keeps its digits.
     if commands.iter().any(|command| command["jid"].is_f64()) {
-        return parse_yaml(text);
+        return decoder.yaml(text).map_err(malformed);
     }
     Ok(commands.into())
-}
-
-fn parse_yaml(text: &str) -> Result<Value, Failure> {
-    from_untrusted_yaml(text).map_err(|error| malformed(error.without_snippet()))
 }
 
 fn malformed(cause: impl std::fmt::Display) -> Failure {

@@ -8,10 +8,10 @@ use axum::extract::Path;
 use axum::http::{Request, Uri, header};
 use axum::response::IntoResponse;
 use futures::{StreamExt, stream};
-use saltern_wire::Value;
 use saltern_wire::api::event::SendEventRequest;
 use saltern_wire::api::web_request::event_data;
 use saltern_wire::event::{Event, STAMP_FIELD};
+use saltern_wire::{Decoder, Value};
 use serde_json::json;
 
 /// Handles `GET /events`. This is the only route that accepts the cookie, because a browser's
@@ -23,7 +23,7 @@ pub(crate) async fn watch(exchange: Exchange) -> Reply {
     };
 
     let events = caller.events("/v1/events").await?;
-    let messages = events.map(|data| serde_json::from_str(&data).map(message));
+    let messages = events.map(|data| Decoder::ANSWER.json(&data).map(message));
     let body = Body::from_stream(stream::iter([Ok("retry: 400\n".to_owned())]).chain(messages));
     Ok(([(header::CONTENT_TYPE, "text/event-stream")], body).into_response())
 }

@@ -14,7 +14,7 @@ use saltern_wire::api::{
     ApiError, ApiErrorCode, JobEvent, JobView, MissingMinion, ReturnView, SubmitJobRequest,
     SubmittedJob,
 };
-use saltern_wire::{JobId, Map, MinionId, Value, catalog, state_run};
+use saltern_wire::{Decoder, JobId, Map, MinionId, Value, catalog, state_run};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -126,7 +126,7 @@ async fn follow(native: &Native, job: &SubmittedJob, mut wait: Wait) -> Result<R
             let message = "the stream of returns has ended early; look the job up on any master";
             return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, message));
         };
-        match serde_json::from_str(&data).map_err(internal)? {
+        match Decoder::ANSWER.json(&data).map_err(internal)? {
             JobEvent::Return { minion, view } => {
                 bytes += data.len();
                 check_result_size(bytes)?;

@@ -9,11 +9,11 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Extensions, HeaderMap, Request, header, request};
 use axum::response::Response;
 use futures::stream::{self, BoxStream, StreamExt};
-use saltern_wire::RequestId;
 use saltern_wire::api::login::{LoginRequest, NewLogin};
-use saltern_wire::api::sse::Decoder;
+use saltern_wire::api::sse;
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode, REQUEST_HEADER};
 use saltern_wire::io::{Clock, Entropy, draw};
+use saltern_wire::{Decoder, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -167,7 +167,7 @@ impl Native {
     /// result ends when that stream ends or breaks.
     pub async fn events(&self, path: &str) -> Result<BoxStream<'static, String>, ApiError> {
         let body = self.send(Request::get(path), Body::empty()).await?.into_body();
-        let batches = body.into_data_stream().scan(Decoder::default(), |decoder, chunk| {
+        let batches = body.into_data_stream().scan(sse::Decoder::default(), |decoder, chunk| {
             std::future::ready(chunk.ok().and_then(|chunk| decoder.push(&chunk).ok()))
         });
         Ok(batches.flat_map(stream::iter).map(|event| event.data).boxed())
@@ -194,7 +194,7 @@ impl Native {
 /// Parses the body of `response`. The API has already limited its size.
 async fn decode<T: DeserializeOwned>(response: Response) -> Result<T, ApiError> {
     let bytes = to_bytes(response.into_body(), usize::MAX).await.map_err(internal)?;
-    serde_json::from_slice(&bytes).map_err(internal)
+    Decoder::ANSWER.json(&bytes).map_err(internal)
 }
 
 /// Returns the error for a message to or from the API that cannot be converted.

@@ -5,6 +5,7 @@ use super::MasterCliError;
 use saltern_config::Config;
 use saltern_members::http::post_json;
 use saltern_pubsub::stdio;
+use saltern_wire::Decoder;
 use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
 use serde::Serialize;
@@ -183,11 +184,11 @@ impl LocalApi<'_> {
             .map_err(|_| unreachable("timed out waiting for a response".into()))?
             .map_err(|cause| unreachable(cause.to_string()))?;
 
-        if let Ok(Answer { value, .. }) = serde_json::from_slice::<Answer<T>>(&bytes) {
+        if let Ok(Answer { value, .. }) = Decoder::ANSWER.json::<Answer<T>>(&bytes) {
             return Ok(value);
         }
 
-        match serde_json::from_slice::<ApiErrorBody>(&bytes) {
+        match Decoder::ANSWER.json::<ApiErrorBody>(&bytes) {
             Ok(ApiErrorBody { error }) => Err(DrainError::Refused(error)),
             Err(error) => Err(unreachable(format!(
                 "unexpected response, possibly from another version ({error})"

@@ -11,6 +11,7 @@
 //! - [`cost`] is a separate run. It sends the most expensive inputs through every route and call
 //!   that takes them.
 //! - [`preview`] is a separate run too. It tries to get secrets into the preview of a branch.
+//! - [`poison`] has values that other tests send through every entrance.
 //!
 //! Each kind of attack is repeated by its own tasks for the whole run, against every master and
 //! from about ten thousand source addresses. One attempt is called a strike. The run passes if:
@@ -26,6 +27,7 @@ pub mod fleet;
 pub mod operators;
 pub mod peers;
 pub mod permissions;
+pub mod poison;
 pub mod preview;
 pub mod report;
 pub mod rogues;

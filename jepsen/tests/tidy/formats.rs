@@ -6,8 +6,9 @@ use crate::{assert_clean, assert_one_complaint};
 use std::process::Command;
 
 /// The encoded types that need no fixtures. A master's workers run its own executable, even after
-/// an upgrade. `Stamped` only reads a part of another row.
-const EXEMPT: [&str; 3] = ["ToWorker", "FromWorker", "Stamped"];
+/// an upgrade. `Stamped` only reads a part of another row, and `StrangerMessage` some of the
+/// messages of `ToMaster`.
+const EXEMPT: [&str; 4] = ["ToWorker", "FromWorker", "Stamped", "StrangerMessage"];
 
 /// The checksums of the fixtures of released versions.
 const SUMS: &str = "jepsen/formats/fixtures/SHA256SUMS";

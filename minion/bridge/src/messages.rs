@@ -3,7 +3,7 @@
 
 use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
-use saltern_wire::{StateResult, Value};
+use saltern_wire::{Decoder, StateResult, Value};
 use serde::Deserialize;
 
 /// A message from the Python process, sent as one line of JSON.
@@ -36,7 +36,7 @@ pub enum PythonMessage {
 impl PythonMessage {
     /// Parses one line of JSON. Returns `None` if the line is not a valid message.
     pub fn parse(line: &[u8]) -> Option<Self> {
-        serde_json::from_slice(line).ok()
+        Decoder::RECORD.json(line).ok()
     }
 }
 

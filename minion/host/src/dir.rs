@@ -33,7 +33,7 @@ use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
 use saltern_wire::master::MasterList;
-use saltern_wire::{JobId, Map, MinionId, Value};
+use saltern_wire::{Decoder, JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -336,7 +336,7 @@ impl MinionDataDir {
     pub fn load_map(&self, name: &str) -> Result<Map, DataDirError> {
         let path = self.root.join(name);
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
-        match serde_json::from_slice(&bytes) {
+        match Decoder::RECORD.json(&bytes) {
             Ok(Value::Object(map)) => Ok(map),
             Ok(_) => Err(DataDirError::Damaged { path, cause: "expected a JSON object".into() }),
             Err(error) => Err(DataDirError::Damaged { path, cause: error.to_string() }),

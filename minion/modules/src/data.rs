@@ -6,7 +6,7 @@
 use crate::host::{CACHE_DIR, Permissions, cannot};
 use crate::limit::Layer;
 use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, python};
-use saltern_wire::{Map, Value};
+use saltern_wire::{Decoder, Map, Value};
 use serde_json::json;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -64,7 +64,7 @@ fn directory(host: &Host) -> PathBuf {
 fn load(host: &Host) -> Result<Map, FunctionError> {
     let path = directory(host).join(FILE_NAME);
     let Some(bytes) = host.read(&path)? else { return Ok(Map::new()) };
-    serde_json::from_slice(&bytes).map_err(cannot("read", &path))
+    Decoder::RECORD.json(&bytes).map_err(cannot("read", &path))
 }
 
 /// Applies `change` to the stored mapping, and returns the value that `change` returns.

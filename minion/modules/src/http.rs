@@ -12,7 +12,7 @@ use crate::{
     ProgramOutput,
 };
 use saltern_wire::value::from_yaml;
-use saltern_wire::{Map, Value, curl};
+use saltern_wire::{Decoder, Map, Value, curl};
 use serde_json::json;
 use std::fs::File;
 use std::io::Read;
@@ -347,7 +347,7 @@ fn to_value(response: &Response, args: &Args) -> Result<Value, FunctionError> {
         match requested.as_deref().or(detected).unwrap_or("plain") {
             "plain" => returns_text = true,
             "json" => {
-                let data = serde_json::from_str::<Value>(&body);
+                let data = Decoder::RETURN.json::<Value>(&body);
                 value["dict"] = data.map_err(|cause| invalid(cause.to_string()))?;
             }
             "yaml" => {

@@ -7,7 +7,7 @@ use super::{Args, Function, FunctionError, FunctionResult, Host, Invocation, all
 use saltern_reference::Kind;
 use saltern_wire::catalog::{Parameter, ParameterKind};
 use saltern_wire::target::Glob;
-use saltern_wire::{Map, Value, catalog};
+use saltern_wire::{Decoder, Map, Value, catalog};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,6 +161,6 @@ fn parse_default(literal: &str) -> Value {
         "None" => Value::Null,
         "True" => true.into(),
         "False" => false.into(),
-        _ => serde_json::from_str(literal).unwrap_or_else(|_| literal.trim_matches('\'').into()),
+        _ => Decoder::MESSAGE.json(literal).unwrap_or_else(|_| literal.trim_matches('\'').into()),
     }
 }

@@ -14,14 +14,14 @@ use crate::attach::{LivenessTimeouts, Vitals};
 use crate::config::publish_port::PublishPort;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::{Session, SessionReceiver, SessionSender};
-use saltern_pubsub::channel::Received;
+use saltern_pubsub::channel::{Received, SessionError};
 use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::{PublicKey, Verified};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Address, Io, TransportError, TransportKind, TransportStatus};
 use saltern_wire::master::Certificate;
-use saltern_wire::session::{FanoutGrant, ToMaster, ToMinion};
+use saltern_wire::session::{FanoutGrant, KeyStatus, ToMaster, ToMinion};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -78,6 +78,9 @@ pub(super) struct Connection {
     /// The deadline by which the master must prove that it is in the master list. `None` once it
     /// has done so.
     pub(super) admit_by: Option<Duration>,
+    /// Whether the master has reported the minion's key as accepted in this session. Until then, a
+    /// call would end the session.
+    pub(super) is_key_accepted: bool,
     /// The messages that the master sent before it proved that it is in the master list.
     held: Vec<ToMinion>,
     receiver: SessionReceiver,
@@ -117,6 +120,7 @@ impl Connection {
             reported: AgentReport::default(),
             transport: TransportStatus::default(),
             admit_by: None,
+            is_key_accepted: false,
             held: Vec::new(),
             receiver: session.receiver,
             outgoing,
@@ -158,7 +162,7 @@ impl Connection {
             transport: self.transport.clone(),
             ..report.clone()
         };
-        if self.reported != report && self.send(ToMaster::Report(report.clone())) {
+        if self.reported != report && self.send(ToMaster::Report(report.bounded())) {
             self.reported = report;
         }
     }
@@ -290,7 +294,12 @@ impl Connection {
                                  the master has stopped".into()))
             }
             message = self.receiver.recv_or_progress() => match message {
-                Ok(Received::Message(message)) => self.event_of(message),
+                Ok(Received::Message(message)) => {
+                    if let ToMinion::KeyStatus(status) = &message {
+                        self.is_key_accepted = matches!(status, KeyStatus::Accepted { .. });
+                    }
+                    self.event_of(message)
+                }
                 Ok(Received::Progress) => ConnectionEvent::Progress,
                 Err(error) => ConnectionEvent::Lost(error.to_string()),
             },
@@ -336,7 +345,7 @@ async fn send_queued_messages(
         while let Some(message) = queue.recv().await {
             match sender.send(&message).await {
                 Ok(()) => {}
-                Err(error @ saltern_pubsub::channel::SessionError::Large { .. }) => {
+                Err(error @ (SessionError::Large { .. } | SessionError::Complex { .. })) => {
                     // The oversized message was not sent, but the session is still usable. The call
                     // in the message will time out.
                     tracing::error!(%error, "dropped a message to the master because it exceeds \

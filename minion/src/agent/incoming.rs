@@ -67,7 +67,7 @@ impl AgentCore {
             credit: true,
             role,
             level: LEVEL,
-            agent: self.report.clone(),
+            agent: self.report.bounded(),
         })
     }
 

@@ -307,7 +307,12 @@ impl AgentLoop {
             // Send the status report and pending calls, if the master is trusted.
             if leave_reason.is_none() && connection.admit_by.is_none() {
                 connection.report(&self.core.report);
-                for message in self.core.next_calls(self.subscribed, now) {
+                let calls = if connection.is_key_accepted {
+                    self.core.next_calls(self.subscribed, now)
+                } else {
+                    Vec::new()
+                };
+                for message in calls {
                     if !connection.send(message) {
                         leave_reason = Some(
                             "the master is not reading this minion's messages fast enough"

@@ -15,7 +15,7 @@ use saltern_sls::{BASE, data};
 use saltern_states::testing::{sls_of, test_case_from};
 use saltern_states::{Engine, RunLocation, STACK_BYTES, StateSettings, assess};
 use saltern_wire::migration::{ServedTrees, TestCase};
-use saltern_wire::{Map, Value, master_options};
+use saltern_wire::{Decoder, Map, Value, master_options};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -154,7 +154,7 @@ impl TreeArgs {
         let mut served = ServedTrees::default();
         if let Some(path) = &self.served {
             let text = std::fs::read(path).map_err(MinionCliError::other)?;
-            served = serde_json::from_slice(&text).map_err(MinionCliError::other)?;
+            served = Decoder::ANSWER.json(&text).map_err(MinionCliError::other)?;
             settings.file_roots = served.file_roots.clone().into_iter().collect();
             settings.pillar_roots = served.pillar_roots.clone().into_iter().collect();
             settings.file_link_targets.clone_from(&served.file_link_targets);
@@ -275,7 +275,7 @@ impl TreeArgs {
 
         let output = command.args(["--", sls]).stdin(Stdio::null()).output()?;
         let stderr = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-        serde_json::from_slice(&output.stdout).map_err(|_| std::io::Error::other(stderr))
+        Decoder::ANSWER.json(&output.stdout).map_err(|_| std::io::Error::other(stderr))
     }
 }
 

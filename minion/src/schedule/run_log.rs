@@ -12,7 +12,7 @@ use saltern_wire::codec::{Encoded, encode};
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::{Disk, Entropy, draw};
 use saltern_wire::run_report::RunReport;
-use saltern_wire::{JobId, Map, Value};
+use saltern_wire::{Decoder, JobId, Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -96,7 +96,7 @@ impl Record {
     fn open(mut self, sealer: &Sealer) -> Vec<Change> {
         let plain = sealer.open(SEAL_CONTEXT, &self.sealed).ok();
         let values: Option<Vec<RunValues>> =
-            plain.and_then(|plain| serde_json::from_slice(plain.as_slice()).ok());
+            plain.and_then(|plain| Decoder::RECORD.json(plain.as_slice()).ok());
         let mut values = values.unwrap_or_default().into_iter();
 
         for change in &mut self.changes {

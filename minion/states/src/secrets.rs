@@ -14,6 +14,7 @@ use saltern_modules::dir::MinionDataDir;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::secrets::Secrets;
+use saltern_wire::Decoder;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::draw;
 use saltern_wire::job::Outcome;
@@ -160,7 +161,7 @@ impl KnownSecrets {
         let path = self.dir.root().join(FILE);
         let Ok(sealed) = std::fs::read(&path) else { return Vec::new() };
         let plain = self.key().and_then(|key| Sealer::new(key).open(CONTEXT, &sealed).ok());
-        plain.and_then(|plain| serde_json::from_slice(&plain).ok()).unwrap_or_else(|| {
+        plain.and_then(|plain| Decoder::RECORD.json(&plain).ok()).unwrap_or_else(|| {
             tracing::warn!(
                 path = %path.display(),
                 "cannot decrypt the saved secrets with this minion's key; secrets from earlier \

@@ -37,7 +37,7 @@ use futures::stream::FuturesUnordered;
 use hyper::Method;
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
-use saltern_wire::{LogIndex, RequestId};
+use saltern_wire::{Decoder, LogIndex, RequestId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -758,7 +758,7 @@ async fn decode_response<T: DeserializeOwned>(reply: Reply) -> Result<Answer<T>,
         return Err(read_error_response(reply).await);
     }
     let bytes = reply.bytes(ANSWER_BYTES_MAX, ANSWER_TIMEOUT).await?;
-    serde_json::from_slice(&bytes).map_err(|error| AttemptError::Malformed(error.to_string()))
+    Decoder::ANSWER.json(&bytes).map_err(|error| AttemptError::Malformed(error.to_string()))
 }
 
 /// Reads the body of an error response and converts it to an `AttemptError`.
@@ -771,7 +771,7 @@ async fn read_error_response(reply: Reply) -> AttemptError {
         Err(error) => return error,
     };
 
-    match serde_json::from_slice::<ApiErrorBody>(&bytes) {
+    match Decoder::ANSWER.json::<ApiErrorBody>(&bytes) {
         Ok(body) => AttemptError::Refused(body.error),
         Err(_) => {
             let text: String = String::from_utf8_lossy(&bytes).chars().take(200).collect();

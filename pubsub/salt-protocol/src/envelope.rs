@@ -8,13 +8,11 @@ use crate::fields::Fields;
 use crate::packed::{self, Packed};
 use crate::request::SealedRequest;
 use crate::sign_in::SignIn;
+use saltern_wire::Decoder;
+use saltern_wire::limits::STOCK_SIGN_IN_BYTES_MAX;
 
 /// The version of Salt's protocol that gave each minion a session key of its own.
 const VERSION: u64 = 3;
-
-/// The maximum number of values in an envelope, which is decoded before any authentication. A
-/// sign-in has about 25, and its `autosign_grains`.
-const VALUES_MAX: usize = 1024;
 
 /// A message on the request port. Nothing in it has been authenticated.
 #[derive(Debug)]
@@ -30,13 +28,17 @@ pub enum Envelope {
 impl Envelope {
     /// Parses a message. If that fails, the answer is [`bad_load`].
     pub fn parse(bytes: &[u8]) -> Result<Self, ProtocolError> {
-        let mut envelope = Fields::new(packed::decode_at_most(bytes, VALUES_MAX)?)?;
+        let mut envelope = Fields::new(packed::decode_within(Decoder::STRANGER, bytes)?)?;
 
         match envelope.text("enc")? {
             "aes" => {
                 check_version(&envelope)?;
                 SealedRequest::parse(envelope).map(Self::Sealed)
             }
+            "clear" if bytes.len() > STOCK_SIGN_IN_BYTES_MAX => Err(ProtocolError::TooLarge {
+                limit: STOCK_SIGN_IN_BYTES_MAX,
+                unit: "bytes, and is not sealed",
+            }),
             "clear" => {
                 let load =
                     Fields::new(envelope.remove("load").ok_or(ProtocolError::Field("load"))?)?;

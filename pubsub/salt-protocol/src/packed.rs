@@ -5,31 +5,21 @@
 //! is `{"__bytes__": HEX}`, the form in which native minions pass it to each other.
 
 use crate::error::ProtocolError;
+use saltern_wire::{DecodeError, Decoder};
 use serde_json::{Map, Number, Value};
 
 /// A MessagePack value.
 pub type Packed = rmpv::Value;
 
-/// The maximum number of nested lists and maps. Conversions are recursive. The limit leaves room
-/// for the deepest return that a master stores, inside the maps of a request.
-pub const DEPTH_MAX: usize = 100;
-
-/// The maximum number of values in a message, including the keys of maps. One byte of input can
-/// become over a hundred bytes of memory, so a limit on the length alone is too weak. The return of
-/// a state run has about 25 values for each state.
-pub const VALUES_MAX: usize = 1_000_000;
-
 /// The only key of a JSON object that stands for binary data.
 const BYTES_KEY: &str = "__bytes__";
 
-const TRUNCATED: ProtocolError = ProtocolError::Malformed("it ends in the middle of a value");
-
-/// Decodes exactly one value, in time and memory proportional to the length of `bytes`.
+/// Decodes exactly one value from an accepted minion, which may be as large as a return.
 ///
-/// Fails if the value exceeds [`DEPTH_MAX`] or [`VALUES_MAX`]. Like Salt, it also fails if a list
+/// Fails if the value exceeds the limits of [`Decoder::RETURN`]. Like Salt, it also fails if a list
 /// or a map is used as a key.
 pub fn decode(bytes: &[u8]) -> Result<Packed, ProtocolError> {
-    decode_at_most(bytes, VALUES_MAX)
+    decode_within(Decoder::RETURN, bytes)
 }
 
 /// Encodes a value.
@@ -99,12 +89,23 @@ pub fn bytes_of(value: &Value) -> Option<Vec<u8>> {
     hex::decode(entries.get(BYTES_KEY)?.as_str()?).ok()
 }
 
-/// Decodes like [`decode`], with another limit on the number of values.
-pub(crate) fn decode_at_most(bytes: &[u8], values_max: usize) -> Result<Packed, ProtocolError> {
-    let mut decoder = Decoder { rest: bytes, input_bytes: bytes.len(), values: 1, values_max };
-    let value = decoder.value(0)?;
-    if !decoder.rest.is_empty() {
+/// Decodes like [`decode`], within the limits of `decoder`.
+pub(crate) fn decode_within(decoder: Decoder, mut bytes: &[u8]) -> Result<Packed, ProtocolError> {
+    const INVALID: ProtocolError = ProtocolError::Malformed("it is not complete MessagePack");
+
+    let len = decoder.check_msgpack(bytes).map_err(|error| match error {
+        DecodeError::Deep(limit) => ProtocolError::TooLarge { limit, unit: "levels of nesting" },
+        DecodeError::Large(limit) => ProtocolError::TooLarge { limit, unit: "bytes when decoded" },
+        DecodeError::Malformed { .. } => INVALID,
+    })?;
+    if len < bytes.len() {
         return Err(ProtocolError::Malformed("more bytes follow its value"));
+    }
+
+    // Only `rmpv` keeps the binary data that Salt sends as strings.
+    let value = rmpv::decode::read_value(&mut bytes).map_err(|_| INVALID)?;
+    if has_nested_key(&value) {
+        return Err(ProtocolError::Malformed("a list or a map is used as a key"));
     }
     Ok(value)
 }
@@ -134,81 +135,11 @@ fn bytes_to_json(bytes: Vec<u8>) -> Value {
     }
 }
 
-/// A decoder for lists and maps. It leaves all other values to `rmpv`, which cannot count values.
-struct Decoder<'a> {
-    rest: &'a [u8],
-    input_bytes: usize,
-    /// The number of values that the input has announced so far.
-    values: usize,
-    values_max: usize,
-}
-
-impl Decoder<'_> {
-    /// Reads a value that is inside `depth` lists and maps.
-    fn value(&mut self, depth: usize) -> Result<Packed, ProtocolError> {
-        // The markers are those of the MessagePack specification.
-        match self.rest.first().ok_or(TRUNCATED)? {
-            0x90..=0x9f => self.list(0, depth),
-            0xdc => self.list(2, depth),
-            0xdd => self.list(4, depth),
-            0x80..=0x8f => self.map(0, depth),
-            0xde => self.map(2, depth),
-            0xdf => self.map(4, depth),
-            0xc1 => Err(ProtocolError::Malformed("it is not MessagePack")),
-            _ => rmpv::decode::read_value(&mut self.rest).map_err(|_| TRUNCATED),
-        }
-    }
-
-    fn list(&mut self, length_bytes: usize, depth: usize) -> Result<Packed, ProtocolError> {
-        let length = self.length(length_bytes)?;
-        self.reserve(length, depth)?;
-
-        let mut items = Vec::with_capacity(length);
-        for _ in 0..length {
-            items.push(self.value(depth + 1)?);
-        }
-        Ok(Packed::Array(items))
-    }
-
-    fn map(&mut self, length_bytes: usize, depth: usize) -> Result<Packed, ProtocolError> {
-        let length = self.length(length_bytes)?;
-        self.reserve(length.saturating_mul(2), depth)?;
-
-        let mut entries = Vec::with_capacity(length);
-        for _ in 0..length {
-            // As text, keys inside keys would double their escapes at each level.
-            let key = self.value(depth + 1)?;
-            if key.is_array() || key.is_map() {
-                return Err(ProtocolError::Malformed("a list or a map is used as a key"));
-            }
-            entries.push((key, self.value(depth + 1)?));
-        }
-        Ok(Packed::Map(entries))
-    }
-
-    /// Reads a marker and the length after it. If `length_bytes` is 0, the marker holds the length.
-    fn length(&mut self, length_bytes: usize) -> Result<usize, ProtocolError> {
-        let header = self.rest.split_off(..=length_bytes).ok_or(TRUNCATED)?;
-        if let [marker] = header {
-            return Ok(usize::from(marker & 0x0f));
-        }
-        Ok(header[1..].iter().fold(0, |length, byte| (length << 8) | usize::from(*byte)))
-    }
-
-    /// Checks the limits for a list or a map of `count` values, before its memory is allocated.
-    fn reserve(&mut self, count: usize, depth: usize) -> Result<(), ProtocolError> {
-        if depth >= DEPTH_MAX {
-            return Err(ProtocolError::TooLarge { limit: DEPTH_MAX, unit: "levels of nesting" });
-        }
-
-        // Each value takes at least one byte.
-        self.values = self.values.saturating_add(count);
-        if self.values > self.input_bytes {
-            return Err(TRUNCATED);
-        }
-        if self.values > self.values_max {
-            return Err(ProtocolError::TooLarge { limit: self.values_max, unit: "values" });
-        }
-        Ok(())
-    }
+/// Returns whether a list or a map is used as a key anywhere in `value`. As text, keys inside keys
+/// would double their escapes at each level.
+fn has_nested_key(value: &Packed) -> bool {
+    let mut items = value.as_array().into_iter().flatten();
+    let mut entries = value.as_map().into_iter().flatten();
+    items.any(has_nested_key)
+        || entries.any(|(key, value)| key.is_array() || key.is_map() || has_nested_key(value))
 }

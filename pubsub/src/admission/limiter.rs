@@ -130,6 +130,7 @@ impl ConnectionLimiter {
                     number,
                     evicted,
                     authenticated: AtomicBool::new(false),
+                    full_window: AtomicBool::new(false),
                 });
             }
             Err(refused) => refused,
@@ -285,6 +286,7 @@ pub(crate) struct Permit {
     number: u64,
     evicted: CancellationToken,
     authenticated: AtomicBool,
+    full_window: AtomicBool,
 }
 
 impl Permit {
@@ -300,6 +302,17 @@ impl Permit {
     /// Returns whether [`Self::mark_authenticated`] has been called.
     pub(crate) fn is_authenticated(&self) -> bool {
         self.authenticated.load(Relaxed)
+    }
+
+    /// Records that the transport may buffer a full flow-control window from the peer, because its
+    /// key is accepted.
+    pub(crate) fn allow_full_window(&self) {
+        self.full_window.store(true, Relaxed);
+    }
+
+    /// Returns whether [`Self::allow_full_window`] has been called.
+    pub(crate) fn has_full_window(&self) -> bool {
+        self.full_window.load(Relaxed)
     }
 
     /// Counts the connection against the limit of `address` from now on, because its peer has moved

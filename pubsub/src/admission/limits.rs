@@ -51,9 +51,9 @@ pub struct ConnectionLimits {
     /// The maximum size of a frame from an unauthenticated session peer, in bytes. It bounds the
     /// memory that such peers can make a master hold.
     ///
-    /// A peer counts as authenticated once the master sends it a second message, which only happens
-    /// after a successful handshake. The handshake messages and the first message after them have a
-    /// few hundred bytes.
+    /// The limit applies until the master sends a message after the handshake to a peer whose key
+    /// is accepted. It fits the handshake messages, and every message of a minion with a pending
+    /// key.
     pub unauthenticated_frame_bytes_max: usize,
     /// The time within which a peer must send its ZMTP greeting, its READY command and, if it
     /// subscribes to broadcasts, its one-time token. It also limits the duration of an outgoing

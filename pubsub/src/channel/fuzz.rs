@@ -6,7 +6,6 @@ use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::handshake::{Initiator, MasterRequirements, Responder};
 use saltern_wire::io::Entropy;
 use saltern_wire::master::Certificate;
-use saltern_wire::session::ToMaster;
 
 /// A link that never delivers anything. The fuzz target passes chunks to the receiver directly.
 struct SilentLink;
@@ -61,6 +60,16 @@ fn encode_chunks(parts: &[&[u8]]) -> Vec<u8> {
         .collect()
 }
 
+#[test]
+fn an_unfinished_message_of_a_stranger_is_refused_at_the_limit() {
+    let mut receiver = master_receiver();
+    let chunk = [&[MORE][..], &[0; 100]].concat();
+    let mut add = || receiver.handle_chunk::<StrangerMessage>(&chunk, STRANGER_MESSAGE_BYTES_MAX);
+
+    assert!((0..STRANGER_MESSAGE_BYTES_MAX / 100).all(|_| matches!(add(), Ok(None))));
+    assert!(matches!(add(), Err(SessionError::Large { .. })));
+}
+
 /// Fuzzes the reassembly of session messages from chunks. A chunk begins with the flag `MORE` or
 /// `LAST`. The fuzzer's input is a series of chunks, each preceded by a length byte.
 ///
@@ -85,7 +94,7 @@ fn fuzz_session_chunks() {
         while let Some((len, after)) = rest.split_first() {
             let (chunk, after) = after.split_at(usize::from(*len).min(after.len()));
             rest = after;
-            match receiver.handle_chunk(chunk) {
+            match receiver.handle_chunk::<ToMaster>(chunk, SESSION_MESSAGE_BYTES_MAX) {
                 Ok(Some(message)) => {
                     assert_eq!(decode::<ToMaster>(&encode(&message)), Ok(message));
                     messages += 1;

@@ -11,17 +11,19 @@
 //! Chunks are small so that both ends can follow the progress of a long message on a slow link.
 //! Each chunk is authenticated, so only the peer itself can show progress.
 //!
-//! A reassembled message never exceeds `SESSION_MESSAGE_BYTES_MAX`. An error in either half ends
-//! the session. The one exception is [`SessionError::Large`] on sending: nothing was sent, so the
+//! A reassembled message never exceeds `SESSION_MESSAGE_BYTES_MAX`, or `STRANGER_MESSAGE_BYTES_MAX`
+//! if its sender has no accepted key. An error in either half ends the session. The exceptions are
+//! [`SessionError::Large`] and [`SessionError::Complex`] on sending: nothing was sent, so the
 //! session can continue.
 
 use bytes::{Bytes, BytesMut};
-use saltern_wire::cast;
-use saltern_wire::codec::{CodecError, Encoded, decode, encode};
+use saltern_wire::codec::{CodecError, Encoded, check_limits, decode, encode};
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::handshake::{CipherError, HandshakeError, ReceiveCipher, SendCipher};
 use saltern_wire::io::{LinkReceiver, LinkSender, TransportError};
-use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
+use saltern_wire::limits::{SESSION_MESSAGE_BYTES_MAX, STRANGER_MESSAGE_BYTES_MAX};
+use saltern_wire::session::{StrangerMessage, ToMaster};
+use saltern_wire::{DecodeError, cast};
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -87,6 +89,14 @@ pub enum SessionError {
         /// The limit, in bytes.
         max: usize,
     },
+    /// The message was not sent, because the peer would not decode it.
+    #[error("a message to {peer} was not sent: {source}")]
+    Complex {
+        /// The peer's address.
+        peer: String,
+        /// The limit that the message exceeds.
+        source: DecodeError,
+    },
     /// An earlier send was cancelled or failed partway through a message, so no further message can
     /// be sent.
     #[error(
@@ -137,11 +147,20 @@ impl<T: Encoded> MessageSender<T> {
     ///
     /// Not cancel safe: dropping the future before it completes ends the session.
     ///
-    /// Fails with [`SessionError::Large`] if the encoded message is too long, in which case the
-    /// session stays usable. Also fails if the link or the cipher fails, or if an earlier send was
-    /// interrupted.
+    /// Fails with [`SessionError::Large`] if the encoded message is too long, and with
+    /// [`SessionError::Complex`] if it exceeds the limits of its decoder. The session then stays
+    /// usable. Also fails if the link or the cipher fails, or if an earlier send was interrupted.
     pub async fn send(&mut self, message: &T) -> Result<(), SessionError> {
-        self.send_chunks(message, None).await
+        let body = self.encode(message)?;
+        self.send_chunks(&body, None).await
+    }
+
+    /// Sends `bytes` as one message without checking them, as a hostile peer would. Not cancel
+    /// safe.
+    ///
+    /// Fails if the link or the cipher fails, or if an earlier send was interrupted.
+    pub async fn send_unchecked(&mut self, bytes: &[u8]) -> Result<(), SessionError> {
+        self.send_chunks(bytes, None).await
     }
 
     /// Sends one message, but gives up if the link stalls. The total time is not limited. Not
@@ -155,20 +174,12 @@ impl<T: Encoded> MessageSender<T> {
         message: &T,
         stall_timeout: Duration,
     ) -> Result<(), SessionError> {
-        self.send_chunks(message, Some(stall_timeout)).await
+        let body = self.encode(message)?;
+        self.send_chunks(&body, Some(stall_timeout)).await
     }
 
-    /// Encodes `message` and sends it as a series of encrypted chunks. `stall_timeout`, if given,
-    /// limits the wait for each chunk.
-    async fn send_chunks(
-        &mut self,
-        message: &T,
-        stall_timeout: Option<Duration>,
-    ) -> Result<(), SessionError> {
-        if self.send_incomplete {
-            return Err(SessionError::SendInterrupted { peer: self.peer.clone() });
-        }
-
+    /// Encodes `message`. Fails if it exceeds a limit, for which the peer would end the session.
+    fn encode(&self, message: &T) -> Result<Vec<u8>, SessionError> {
         let body = encode(message);
         let len = body.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
@@ -176,11 +187,27 @@ impl<T: Encoded> MessageSender<T> {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
 
+        check_limits::<T>(&body)
+            .map_err(|source| SessionError::Complex { peer: self.peer.clone(), source })?;
+        Ok(body)
+    }
+
+    /// Sends `body` as a series of encrypted chunks. `stall_timeout`, if given, limits the wait for
+    /// each chunk.
+    async fn send_chunks(
+        &mut self,
+        body: &[u8],
+        stall_timeout: Option<Duration>,
+    ) -> Result<(), SessionError> {
+        if self.send_incomplete {
+            return Err(SessionError::SendInterrupted { peer: self.peer.clone() });
+        }
+
         // `send_incomplete` stays set if this future is dropped or fails before the last chunk is
         // sent.
         self.send_incomplete = true;
         let mut chunks = body.chunks(CHUNK_BYTES).peekable();
-        let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES));
+        let mut plaintext = Vec::with_capacity(1 + body.len().min(CHUNK_BYTES));
         while let Some(chunk) = chunks.next() {
             plaintext.clear();
             plaintext.push(if chunks.peek().is_some() { MORE } else { LAST });
@@ -242,6 +269,13 @@ impl<T: Encoded> MessageReceiver<T> {
     /// Fails if the link fails, or if the peer's data cannot be decrypted, is malformed or is too
     /// long. Any error ends the session.
     pub async fn recv_or_progress(&mut self) -> Result<Received<T>, SessionError> {
+        self.link.set_stranger(false);
+        self.recv_as(SESSION_MESSAGE_BYTES_MAX).await
+    }
+
+    /// Receives like [`Self::recv_or_progress`], but a message of the type `M` with at most `max`
+    /// bytes.
+    async fn recv_as<M: Encoded>(&mut self, max: usize) -> Result<Received<M>, SessionError> {
         // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny
         // chunks.
         let chunks_before = self.partial_message.len() / CHUNK_BYTES;
@@ -250,7 +284,7 @@ impl<T: Encoded> MessageReceiver<T> {
             let plaintext = self.cipher.decrypt(&sealed);
             let plaintext = plaintext
                 .map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
-            if let Some(message) = self.handle_chunk(&plaintext)? {
+            if let Some(message) = self.handle_chunk(&plaintext, max)? {
                 return Ok(Received::Message(message));
             }
             if self.partial_message.len() / CHUNK_BYTES > chunks_before {
@@ -260,14 +294,17 @@ impl<T: Encoded> MessageReceiver<T> {
     }
 
     /// Adds one decrypted chunk to the message being received. Returns the decoded message if this
-    /// was its last chunk, and `None` if more chunks follow.
-    fn handle_chunk(&mut self, plaintext: &[u8]) -> Result<Option<T>, SessionError> {
+    /// was its last chunk, and `None` if more chunks follow. The message may have `max` bytes.
+    fn handle_chunk<M: Encoded>(
+        &mut self,
+        plaintext: &[u8],
+        max: usize,
+    ) -> Result<Option<M>, SessionError> {
         let malformed = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
         let (flag, chunk) = plaintext
             .split_first()
             .ok_or_else(|| malformed("a chunk of the message has no continuation flag"))?;
         let len = self.partial_message.len() + chunk.len();
-        let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
@@ -302,6 +339,21 @@ impl<T: Encoded> MessageReceiver<T> {
     /// Returns the peer's address, for logs and error messages.
     pub fn peer(&self) -> &str {
         &self.peer
+    }
+}
+
+impl MessageReceiver<ToMaster> {
+    /// Waits for the next message of a minion whose key is not known to be accepted. Cancel safe.
+    ///
+    /// Fails like [`Self::recv`]. Also fails if the message is not a [`StrangerMessage`], or as
+    /// soon as its chunks exceed [`STRANGER_MESSAGE_BYTES_MAX`].
+    pub async fn recv_from_stranger(&mut self) -> Result<StrangerMessage, SessionError> {
+        self.link.set_stranger(true);
+        loop {
+            if let Received::Message(message) = self.recv_as(STRANGER_MESSAGE_BYTES_MAX).await? {
+                return Ok(message);
+            }
+        }
     }
 }
 

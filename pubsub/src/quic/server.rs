@@ -323,7 +323,7 @@ impl ConnectionTask {
                 peer = moved;
                 self.follow_peer(moved);
             }
-            if !has_full_window && self.permit.is_authenticated() {
+            if !has_full_window && self.permit.has_full_window() {
                 has_full_window = true;
                 self.connection
                     .change(|quic, _| quic.set_receive_window(MASTER_WINDOW_BYTES.into()));

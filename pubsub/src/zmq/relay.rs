@@ -26,7 +26,7 @@ use bytes::{Bytes, BytesMut};
 use saltern_wire::io::{LinkReceiver, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
@@ -38,6 +38,10 @@ use tokio_util::sync::CancellationToken;
 /// It fits four of the largest messages, and is small enough for thousands of sessions. Bytes in
 /// flight on the network do not count, so it does not slow down a high-latency link.
 const WINDOW_BYTES: u32 = 256 * 1024;
+
+/// The number of the largest frames of an unauthenticated peer that may be buffered on the way to
+/// the application.
+const UNAUTHENTICATED_WINDOW_FRAMES: u32 = 4;
 
 /// The number of bytes charged for each message in addition to its length, so that the number of
 /// empty messages is bounded too.
@@ -73,6 +77,9 @@ pub(super) struct LinkState {
     inbound: Semaphore,
     /// Cancelled once the peer has authenticated, or from the start if this side dialled the peer.
     authenticated: CancellationToken,
+    /// Whether the application has found that the peer's key is not accepted. That delays
+    /// `authenticated`, and with it the larger buffers.
+    is_stranger: AtomicBool,
     /// Cancelled when the connection has ended.
     ended: CancellationToken,
     /// The reason why the connection ended.
@@ -97,6 +104,7 @@ impl LinkState {
             outbound: window(),
             inbound: window(),
             authenticated: CancellationToken::new(),
+            is_stranger: AtomicBool::new(false),
             ended: CancellationToken::new(),
             cause: OnceLock::new(),
             dropped: CancellationToken::new(),
@@ -215,6 +223,10 @@ impl LinkReceiver for ZmqLinkReceiver {
     fn partial_bytes(&self) -> usize {
         self.link_state.partial_bytes.load(Relaxed)
     }
+
+    fn set_stranger(&mut self, is_stranger: bool) {
+        self.link_state.is_stranger.store(is_stranger, Relaxed);
+    }
 }
 
 /// The two streams between which a relay forwards messages.
@@ -286,6 +298,7 @@ pub(super) async fn relay(
                 reader,
                 to_socket,
                 &flow,
+                initial_frame_limit,
                 limits.handshake_timeout,
                 reply_sender,
             ) => reason,
@@ -319,9 +332,15 @@ async fn forward_inbound(
     mut reader: FrameReader<'_, PeerSocket>,
     to_socket: MuxSender<'_>,
     flow: &LinkState,
+    initial_frame_limit: usize,
     authentication_timeout: Duration,
     heartbeat_replies: mpsc::Sender<Bytes>,
 ) -> DisconnectReason {
+    // Most of the inbound window is withheld until the peer has authenticated.
+    let initial_window = UNAUTHENTICATED_WINDOW_FRAMES * window_cost(initial_frame_limit);
+    let mut withheld =
+        flow.inbound.try_acquire_many(WINDOW_BYTES.saturating_sub(initial_window)).ok();
+
     let mut is_authenticated = false;
     if let Err(error) = to_socket.send(control_message(OPENED)) {
         return DisconnectReason::Failed(error);
@@ -336,6 +355,7 @@ async fn forward_inbound(
                 // The `authenticated` token is cancelled to signal success, not failure.
                 () = flow.authenticated.cancelled(), if !is_authenticated => {
                     is_authenticated = true;
+                    drop(withheld.take());
                     reader.set_body_bytes_max(NOISE_MESSAGE_BYTES_MAX);
                 }
                 frame = reader.next() => match frame {
@@ -420,12 +440,16 @@ async fn forward_outbound(
 
         // A master sends a second message only after a successful handshake, so that message marks
         // the peer as authenticated. Only masters hold a `permit`. Cancelling the token signals the
-        // authentication to the inbound direction.
+        // authentication to the inbound direction. Anyone can make a key and complete a handshake,
+        // so the buffers stay small until a message follows the acceptance of that key.
         if sent < MESSAGES_BEFORE_AUTHENTICATION {
             sent += 1;
         } else if let Some(permit) = &writer.permit {
             permit.mark_authenticated();
-            writer.link_state.authenticated.cancel();
+            if !writer.link_state.is_stranger.load(Relaxed) {
+                permit.allow_full_window();
+                writer.link_state.authenticated.cancel();
+            }
         }
     }
 }

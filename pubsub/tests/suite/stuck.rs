@@ -153,6 +153,30 @@ async fn a_large_frame_sent_before_authentication_is_delivered_after_it() {
     master.assert_still_serves().await;
 }
 
+#[tokio::test]
+async fn a_stranger_cannot_send_large_frames_until_its_key_is_accepted() {
+    let limits = ConnectionLimits {
+        unauthenticated_frame_bytes_max: 4096,
+        handshake_timeout: Duration::from_secs(2),
+        ..lenient_limits()
+    };
+    let mut master = TestMaster::start(limits).await;
+
+    for is_accepted in [false, true] {
+        let (mut minion, mut served) = connect_pair(&master.transport, &mut *master.listener).await;
+        for is_stranger in [true, true, !is_accepted] {
+            served.receiver.set_stranger(is_stranger);
+            served.sender.send(test_bytes(0, 100)).await.expect("send");
+            within_timeout("down", minion.receiver.recv()).await.expect("recv");
+        }
+
+        minion.sender.send(test_bytes(0, 5000)).await.expect("send");
+
+        assert_eq!(within_timeout("up", served.receiver.recv()).await.is_ok(), is_accepted);
+    }
+    assert_eq!(count(&master.counters.oversized), 1);
+}
+
 /// Checks that a master answers a ZMTP `PING` with a `PONG`, and keeps serving during a flood of
 /// them.
 #[tokio::test]

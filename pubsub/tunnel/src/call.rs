@@ -13,7 +13,7 @@ use saltern_wire::files::Environment;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::{PILLAR_BYTES_MAX, RETURN_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
-use saltern_wire::{Map, MinionId};
+use saltern_wire::{Decoder, Map, MinionId};
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of an encoded [`CallReport`]. It equals the limit for the return of a job.
@@ -57,6 +57,7 @@ pub enum CallReport {
 
 impl Encoded for CallReport {
     const KIND: u8 = 174;
+    const DECODER: Decoder = Decoder::RETURN;
 }
 
 /// A request of the host during a call. Each has a stream of its own.
@@ -72,6 +73,7 @@ pub enum Question {
 
 impl Encoded for Question {
     const KIND: u8 = 175;
+    const DECODER: Decoder = Decoder::MESSAGE;
 }
 
 /// The host's request for its pillar.

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 /// remembers for clone detection. The newest are retained.
 const OTHERS_MAX: usize = 8;
 
-/// The maximum length of each text in an [`AgentReport`], in characters. It is small because every
-/// master holds the report of every minion.
-const REPORT_TEXT_CHARS_MAX: usize = 400;
+/// The maximum length of each text in an [`AgentReport`], in bytes. It is small because every
+/// master holds the report of every minion, and because a minion with a pending key sends it too.
+const REPORT_TEXT_BYTES_MAX: usize = 400;
 
 /// The status that an agent (a running minion process) sends to a master when it opens a session,
 /// and again after every change.
@@ -133,10 +133,8 @@ impl AgentReport {
     /// hidden characters, and its texts and its list of other agents are truncated to their limits.
     pub fn bounded(&self) -> Self {
         let sanitize = |text: &str| {
-            text.chars()
-                .filter(|character| !is_hidden(*character))
-                .take(REPORT_TEXT_CHARS_MAX)
-                .collect()
+            let shown = &text[..text.floor_char_boundary(REPORT_TEXT_BYTES_MAX)];
+            shown.replace(is_hidden, "")
         };
         Self {
             number: self.number,

@@ -5,6 +5,7 @@
 //! fields from their serde defaults. The version is raised only when that is not enough. The kind
 //! byte prevents a record of one type from being decoded as another type.
 
+use crate::{DecodeError, Decoder};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,6 +18,8 @@ pub trait Encoded: Serialize + DeserializeOwned {
     /// The format version, which is written as the first byte of the encoding. It is also the
     /// newest version that this build can read.
     const VERSION: u8 = 1;
+    /// The limits within which the body is decoded. A type that enters the system has lower ones.
+    const DECODER: Decoder = Decoder::RECORD;
 }
 
 /// The reason why bytes could not be decoded as the requested type.
@@ -44,7 +47,7 @@ pub enum CodecError {
         /// The kind byte of the requested type.
         expected: u8,
     },
-    /// The MessagePack body is malformed.
+    /// The MessagePack body is malformed, or exceeds the limits of [`Encoded::DECODER`].
     #[error("corrupt data: cannot decode a record of kind {kind}: {cause}")]
     Body {
         /// The kind byte.
@@ -90,7 +93,7 @@ pub fn encode_as<T: Encoded>(value: &impl Serialize) -> Vec<u8> {
 /// Decodes bytes written by [`encode`]. The caller must already have limited the length of `bytes`.
 ///
 /// Fails if the header is incomplete, the format version is too new, the kind byte is not that of
-/// `T`, or the body is malformed or nested too deeply.
+/// `T`, or the body is malformed or exceeds the limits of [`Encoded::DECODER`].
 pub fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, CodecError> {
     let [version, kind, body @ ..] = bytes else { return Err(CodecError::Short) };
     if *version > T::VERSION {
@@ -100,11 +103,16 @@ pub fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, CodecError> {
         return Err(CodecError::Kind { found: *kind, expected: T::KIND });
     }
 
-    let mut reader = rmp_serde::Deserializer::from_read_ref(body);
-    reader.set_max_depth(128);
-    let value = T::deserialize(&mut reader)
-        .map_err(|error| CodecError::Body { kind: *kind, cause: error.to_string() })?;
-    Ok(value)
+    T::DECODER
+        .msgpack(body)
+        .map_err(|error| CodecError::Body { kind: *kind, cause: error.to_string() })
+}
+
+/// Checks that `bytes`, which [`encode`] has written, are within the limits of
+/// [`Encoded::DECODER`]. This costs much less than decoding them.
+pub fn check_limits<T: Encoded>(bytes: &[u8]) -> Result<(), DecodeError> {
+    let body = bytes.get(2..).unwrap_or_default();
+    T::DECODER.check_msgpack(body).map(drop)
 }
 
 /// Decodes like [`decode`], but first checks the length. Use this for bytes that come straight from

@@ -12,7 +12,7 @@ use crate::build_table::assert_outside_state_machine;
 use crate::catalog::{self, Flag, Parameter, ParameterKind};
 use crate::mine::{ALLOW, ALLOW_KIND};
 use crate::word::{WordKind, check_word};
-use crate::{Map, Value, value};
+use crate::{Decoder, Map, Value, value};
 use serde::{Deserialize, Serialize};
 
 /// The name of the function that runs another function and stores the result in the mine.
@@ -405,7 +405,7 @@ fn is_file_content(function: &str, name: &str, word: &str) -> bool {
     function == "state.single"
         && name == "contents"
         && word.starts_with(['{', '['])
-        && serde_json::from_str::<Vec<serde::de::IgnoredAny>>(word).is_err()
+        && Decoder::MESSAGE.json::<Vec<serde::de::IgnoredAny>>(word).is_err()
 }
 
 /// Decides which command-line `words` are keyword arguments. Returns one item per word: the name

@@ -311,6 +311,9 @@ pub trait LinkReceiver: Send + 'static {
     fn partial_bytes(&self) -> usize {
         0
     }
+    /// Sets whether the peer is a stranger, whose key is not accepted. A link that was accepted
+    /// from a listener buffers only a few KiB from a peer that has been a stranger all along.
+    fn set_stranger(&mut self, _is_stranger: bool) {}
 }
 
 /// A listening socket that accepts incoming [`Link`]s.

@@ -2,7 +2,7 @@
 
 use crate::cast;
 use crate::catalog::{DescribedCall, Excerpt};
-use crate::codec::{CodecError, Encoded};
+use crate::codec::{CodecError, Encoded, check_limits};
 use crate::crypto::identity::Statement;
 use crate::crypto::{Identity, Signed};
 use crate::fetch::Revisions;
@@ -13,7 +13,7 @@ use crate::state_table::{self, StateTable};
 use crate::target::Target;
 use crate::time::LogicalTime;
 use crate::trace::TraceParent;
-use crate::{Map, Value};
+use crate::{DecodeError, Decoder, Map, Value};
 use roaring::RoaringBitmap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -236,15 +236,16 @@ pub struct Outcome {
 
 impl Encoded for Outcome {
     const KIND: u8 = 11;
+    const DECODER: Decoder = Decoder::RETURN;
 }
 
 impl Outcome {
     /// Encodes this outcome as the body of a return. A state run of a suitable size is packed.
     ///
-    /// Fails if the plain encoding is longer than [`RETURN_BYTES_MAX`].
+    /// Fails if the plain encoding is longer than [`RETURN_BYTES_MAX`], or has too many values.
     pub fn to_body(&self) -> Result<Vec<u8>, ReturnTooLarge> {
         let plain = crate::encode(self);
-        if plain.len() > RETURN_BYTES_MAX {
+        if Self::is_too_large(&plain) {
             return Err(ReturnTooLarge { len: plain.len(), max: RETURN_BYTES_MAX });
         }
         if self.kind == OutcomeKind::Refused {
@@ -272,18 +273,28 @@ impl Outcome {
             if !crate::shorten_details(&mut shortened.value, bytes_max) {
                 break;
             }
-            if crate::encode(&shortened).len() <= RETURN_BYTES_MAX {
+            if !Self::is_too_large(&crate::encode(&shortened)) {
                 return shortened;
             }
         }
 
+        let excess = if len > RETURN_BYTES_MAX {
+            format!("exceeds the limit of {RETURN_BYTES_MAX} bytes")
+        } else {
+            "has too many values".to_owned()
+        };
         let text = format!(
-            "the function finished with retcode {}, but its result of {len} bytes exceeds the \
-             limit of {RETURN_BYTES_MAX} bytes and was discarded; write large results to a file \
-             and return its name",
+            "the function finished with retcode {}, but its result of {len} bytes {excess} and \
+             was discarded; write large results to a file and return its name",
             self.retcode
         );
         Self { success: false, retcode: self.retcode.max(1), value: text.into(), ..*self }
+    }
+
+    /// Returns whether the `plain` encoding of an outcome is too long, or has too many values.
+    fn is_too_large(plain: &[u8]) -> bool {
+        plain.len() > RETURN_BYTES_MAX
+            || matches!(check_limits::<Self>(plain), Err(DecodeError::Large(_)))
     }
 }
 
@@ -364,8 +375,8 @@ pub struct ReturnPart {
 /// The error for a job result that exceeds the size limit and cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the job's return of {len} bytes exceeds the limit of {max} bytes; make the function return \
-     less data"
+    "the job's return of {len} bytes exceeds the limit of {max} bytes, or has too many values; \
+     make the function return less data"
 )]
 pub struct ReturnTooLarge {
     /// The encoded length of the result, in bytes.

@@ -42,6 +42,7 @@
 //!   cast                saturating integer conversions
 //!   text                wording shared by the command line and the web UI
 //!   codec               the binary encoding: version, kind and body
+//!   decoder             the bounded decoding of JSON, MessagePack, YAML and forms
 //!   freshness           the proof that a master list is the newest
 //!   crypto              signatures, encryption, and a key shared among several masters
 //!   handshake           authentication at the start of a session
@@ -78,6 +79,7 @@ pub mod codec;
 pub mod config;
 pub mod crypto;
 pub mod curl;
+pub mod decoder;
 pub mod duration;
 pub mod enrolment;
 pub mod environment;
@@ -144,6 +146,7 @@ pub mod webhook;
 mod word;
 
 pub use codec::{CodecError, decode, encode};
+pub use decoder::{DecodeError, Decoder};
 pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
 pub use settings::master_options;
 pub use state_result::{

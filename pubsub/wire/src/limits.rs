@@ -17,6 +17,14 @@ pub const NOISE_BODY_BYTES_MAX: usize = NOISE_MESSAGE_BYTES_MAX - 16;
 /// a return with its envelope, the grains of one minion, or a master list.
 pub const SESSION_MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 
+/// The maximum size of a session message from a minion whose key is not accepted, in bytes. The
+/// longest one is an `Attach` with a full report of the agent, which has about 3 KiB.
+pub const STRANGER_MESSAGE_BYTES_MAX: usize = 4000;
+
+/// The maximum size of a stock minion's sign-in, in bytes. With a key of 4,096 bits it has less
+/// than 2 KiB, and the rest is for its `autosign_grains`.
+pub const STOCK_SIGN_IN_BYTES_MAX: usize = 8 * 1024;
+
 /// The maximum size of one part of a job return, in bytes. Splitting returns keeps Raft log entries
 /// below [`LOG_ENTRY_BYTES_MAX`], so that a large return cannot delay a key revocation queued
 /// behind it.
@@ -79,6 +87,33 @@ pub const VALUE_DEPTH_MAX: usize = 64;
 /// The maximum nesting depth of a job return. It exceeds [`VALUE_DEPTH_MAX`] because a function may
 /// return its arguments wrapped in a structure of its own.
 pub const RETURN_DEPTH_MAX: usize = VALUE_DEPTH_MAX + 16;
+
+/// The maximum nesting depth of anything that enters the system. It fits the deepest return inside
+/// the maps of a stock minion's request, and leaves 27 levels for the records that wrap a value.
+pub const ENTRANCE_DEPTH_MAX: usize = 100;
+
+/// The maximum nesting depth of a record or a response. It is the most that `serde_json` decodes.
+pub const RECORD_DEPTH_MAX: usize = 127;
+
+/// The maximum memory of the decoded values from a sender that is not authenticated, in bytes. It
+/// fits a request to salt-api that lists thousands of minions.
+pub const STRANGER_MEMORY_BYTES_MAX: usize = 1 << 20;
+
+/// The maximum memory of the decoded values of one session message or API request, in bytes.
+/// Ordinary data takes about ten times its length, so this is three times what the longest needs.
+pub const MESSAGE_MEMORY_BYTES_MAX: usize = 32 << 20;
+
+/// The maximum memory of the decoded values of one return, in bytes. The results of states take
+/// between six and ten times their length, so the longest state run fits.
+pub const RETURN_MEMORY_BYTES_MAX: usize = 12 * RETURN_BYTES_MAX;
+
+/// The maximum memory of the decoded values of one record, in bytes. It fits the largest return
+/// and the largest pillar, and any input of up to 1 MiB, such as a log entry.
+pub const RECORD_MEMORY_BYTES_MAX: usize = 2 * RETURN_MEMORY_BYTES_MAX;
+
+/// The maximum memory of the decoded values of a master's answer, in bytes. It fits any page of
+/// 4 MiB, together with the largest return.
+pub const ANSWER_MEMORY_BYTES_MAX: usize = 2 << 30;
 
 /// The maximum length of a function name (`module.function`), in bytes.
 pub const FUNCTION_NAME_BYTES_MAX: usize = 128;

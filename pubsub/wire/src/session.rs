@@ -12,10 +12,12 @@
 //! | `Output` | `ReadOutput` | The master requests a page of a job's live output. |
 //! | `Want` | `Credit` | Flow control for returns that exceed the window. |
 //!
+//! Until the master has reported the key as accepted in this session, the minion may send only a
+//! [`StrangerMessage`]. Anything else ends the session.
+//!
 //! The handshake establishes the identity of both sides. No message repeats that identity, so no
 //! message can forge it.
 
-use crate::Map;
 use crate::agent::AgentReport;
 use crate::codec::Encoded;
 use crate::crypto::Signed;
@@ -29,6 +31,7 @@ use crate::master::MasterList;
 use crate::mine::{MineEntry, MineReport};
 use crate::minion_event::NumberedEvent;
 use crate::target::Target;
+use crate::{Decoder, Map};
 use serde::{Deserialize, Serialize};
 
 /// A message from a minion to a master within a session.
@@ -82,6 +85,54 @@ pub enum ToMaster {
 
 impl Encoded for ToMaster {
     const KIND: u8 = 30;
+    const DECODER: Decoder = Decoder::MESSAGE;
+}
+
+/// The messages that a master takes from a minion whose key it has not found accepted. None of them
+/// has a free-form value, and each has at most [`crate::limits::STRANGER_MESSAGE_BYTES_MAX`] bytes.
+///
+/// Each is encoded like the [`ToMaster`] of the same name, because a key can be accepted while a
+/// message is on its way. Any other message fails to decode at its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StrangerMessage {
+    /// The same as [`ToMaster::Attach`].
+    Attach(Attach),
+    /// The same as [`ToMaster::Ping`].
+    Ping {
+        /// An increasing number chosen by the minion.
+        sequence: u64,
+    },
+    /// The same as [`ToMaster::Role`].
+    Role(SessionRole),
+    /// The same as [`ToMaster::Report`].
+    Report(AgentReport),
+    /// The same as [`ToMaster::Enrol`].
+    Enrol(Vec<crate::enrolment::EnrolmentProof>),
+    /// The same as [`ToMaster::AskNewest`].
+    AskNewest {
+        /// Random bytes that the minion drew for this request.
+        #[serde(with = "serde_bytes")]
+        nonce: Nonce,
+    },
+}
+
+impl Encoded for StrangerMessage {
+    const KIND: u8 = ToMaster::KIND;
+    const VERSION: u8 = ToMaster::VERSION;
+    const DECODER: Decoder = Decoder::STRANGER;
+}
+
+impl From<StrangerMessage> for ToMaster {
+    fn from(message: StrangerMessage) -> Self {
+        match message {
+            StrangerMessage::Attach(attach) => Self::Attach(attach),
+            StrangerMessage::Ping { sequence } => Self::Ping { sequence, round_trip_us: None },
+            StrangerMessage::Role(role) => Self::Role(role),
+            StrangerMessage::Report(report) => Self::Report(report),
+            StrangerMessage::Enrol(proofs) => Self::Enrol(proofs),
+            StrangerMessage::AskNewest { nonce } => Self::AskNewest { nonce },
+        }
+    }
 }
 
 /// The first message that a minion sends in a session.
@@ -444,6 +495,72 @@ pub struct FanoutGrant {
     pub capability: Capability,
     /// The key that decrypts the broadcast frames.
     pub key: FanoutKey,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::enrolment::{EnrolmentSecret, PROOFS_MAX};
+    use crate::limits::STRANGER_MESSAGE_BYTES_MAX;
+    use crate::{LogicalTime, decode, encode};
+
+    /// Returns the longest report that an agent sends.
+    fn longest_report() -> AgentReport {
+        let text = "𝄞".repeat(10_000);
+        let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 7);
+        let mut report = AgentReport {
+            number: u64::MAX,
+            others: vec![u64::MAX; 100],
+            trouble: Some(text.clone()),
+            congestion_refusal: Some(text.clone()),
+            progress: Some((jid, text.clone())),
+            reboot: Some((jid, u64::MAX)),
+            fanout_error: Some(text.clone()),
+            ..AgentReport::default()
+        };
+        report.transport.fallback = Some(text);
+        report.problems.invalid_entries = u32::MAX;
+        report.bounded()
+    }
+
+    #[test]
+    fn a_stranger_can_send_everything_that_a_pending_minion_needs() {
+        let role = SessionRole::Standby { primary: MasterId(1), preferred: true };
+        let attach = Attach {
+            version: "10.10.10-rc.10".into(),
+            incarnation: u64::MAX,
+            master_list: Some((u64::MAX, u64::MAX)),
+            facts_digest: [0xff; 32],
+            credit: true,
+            role,
+            level: u32::MAX,
+            agent: longest_report(),
+        };
+        let secret = EnrolmentSecret::from_random([1; 32]);
+        let proof = secret.prove(&"web-1".parse().unwrap(), &secret.public_key());
+
+        for message in [
+            ToMaster::Attach(attach),
+            ToMaster::Ping { sequence: 1, round_trip_us: None },
+            ToMaster::Role(role),
+            ToMaster::Report(longest_report()),
+            ToMaster::Enrol(vec![proof; PROOFS_MAX]),
+            ToMaster::AskNewest { nonce: Nonce::default() },
+        ] {
+            let bytes = encode(&message);
+            assert!(bytes.len() <= STRANGER_MESSAGE_BYTES_MAX, "{}", bytes.len());
+            assert_eq!(decode::<StrangerMessage>(&bytes).map(ToMaster::from), Ok(message));
+        }
+
+        let measured = ToMaster::Ping { sequence: 1, round_trip_us: Some(5) };
+        assert_eq!(decode(&encode(&measured)), Ok(StrangerMessage::Ping { sequence: 1 }));
+    }
+
+    #[test]
+    fn a_stranger_cannot_make_a_call() {
+        let call = ToMaster::Call { sequence: 1, deadline_ms: 1, call: Call::Facts(Map::new()) };
+        assert!(decode::<StrangerMessage>(&encode(&call)).is_err());
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use saltern_wire::Decoder;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::draw;
@@ -88,7 +89,7 @@ impl Cookie {
 
         let ciphertext = URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let plaintext = sealer.open(self.context, &ciphertext).ok()?;
-        serde_json::from_slice(&plaintext).ok()
+        Decoder::MESSAGE.json(&plaintext).ok()
     }
 
     /// Returns the value of the `Set-Cookie` header that stores `text`.

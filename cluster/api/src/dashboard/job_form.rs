@@ -17,7 +17,7 @@ use saltern_wire::batch::Batch;
 use saltern_wire::config::list_items;
 use saltern_wire::function::Invocation;
 use saltern_wire::value::is_hidden;
-use saltern_wire::{Map, Value, catalog};
+use saltern_wire::{Decoder, Map, Value, catalog};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -230,8 +230,8 @@ fn read_arguments(function: &str, text: &str, split: &str) -> Result<Invocation,
         }
         NO_SPLIT => vec![text.to_owned()],
         JSON => {
-            let JsonArguments { arguments, keywords } = serde_json::from_str::<JsonArguments>(text)
-                .map_err(|error| {
+            let JsonArguments { arguments, keywords } =
+                Decoder::MESSAGE.json::<JsonArguments>(text).map_err(|error| {
                     invalid(format!(
                         "invalid JSON arguments: {error}; write an object with the list \
                          \"arguments\" and the object \"keywords\""

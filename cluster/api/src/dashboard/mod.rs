@@ -79,6 +79,7 @@ use futures::future::BoxFuture;
 use html::Path;
 use layout::{Page, Tab};
 use maud::{Markup, html};
+use saltern_wire::Decoder;
 use saltern_wire::access::Role;
 use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
 use session::Viewer;
@@ -300,7 +301,7 @@ async fn replace_json_error(api: &Api, viewer: Option<&Viewer>, response: Respon
     };
 
     let json = to_bytes(response.into_body(), ERROR_BYTES_MAX).await.unwrap_or_default();
-    let error = match serde_json::from_slice::<ApiErrorBody>(&json) {
+    let error = match Decoder::RECORD.json::<ApiErrorBody>(&json) {
         Ok(body) => body.error,
         Err(_) => ApiError::new(
             ApiErrorCode::Internal,

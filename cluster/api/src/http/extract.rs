@@ -4,6 +4,7 @@
 use super::error::HttpError;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
+use saltern_wire::Decoder;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use serde::de::DeserializeOwned;
@@ -19,7 +20,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
-        parse_json(request, API_BODY_BYTES_MAX).await.map(Self)
+        parse_json(request, API_BODY_BYTES_MAX, Decoder::MESSAGE).await.map(Self)
     }
 }
 
@@ -30,14 +31,16 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for SmallJsonBody<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
-        parse_json(request, SMALL_BODY_BYTES_MAX).await.map(Self)
+        parse_json(request, SMALL_BODY_BYTES_MAX, Decoder::STRANGER).await.map(Self)
     }
 }
 
-/// Parses the body of `request` as JSON. Fails if it is invalid or longer than `bytes_max`.
+/// Parses the body of `request` as JSON. Fails if it is invalid, is longer than `bytes_max` or
+/// exceeds the limits of `decoder`.
 pub(crate) async fn parse_json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
+    decoder: Decoder,
 ) -> Result<T, HttpError> {
     let too_long = |_| {
         let message = format!(
@@ -48,7 +51,7 @@ pub(crate) async fn parse_json<T: DeserializeOwned>(
     };
 
     let bytes = axum::body::to_bytes(request.into_body(), bytes_max).await.map_err(too_long)?;
-    serde_json::from_slice(&bytes).map_err(|error| {
+    decoder.json(&bytes).map_err(|error| {
         HttpError::new(ApiErrorCode::Invalid, format!("invalid JSON request body: {error}"))
     })
 }

@@ -18,6 +18,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_sources::git_http::{self, Service};
+use saltern_wire::Decoder;
 use saltern_wire::api::{ApiErrorBody, ApiErrorCode};
 use saltern_wire::files::TreeKind;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
@@ -145,7 +146,7 @@ async fn adapt_for_git(mut request: Request, next: Next) -> Response {
 
     let body =
         axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
-    match serde_json::from_slice::<ApiErrorBody>(&body) {
+    match Decoder::RECORD.json::<ApiErrorBody>(&body) {
         Ok(body) => plain_text_error(status, &body.error.message),
         Err(_) => plain_text_error(status, &String::from_utf8_lossy(&body)),
     }

@@ -18,13 +18,13 @@ use futures::{Stream, StreamExt};
 use saltern_consensus::admission::Client;
 use saltern_pillar::preview::Comparison;
 use saltern_sources::branch::BranchSlot;
-use saltern_wire::MinionId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::branch::{BRANCH_BYTES_MAX, PreviewEvent, PreviewReport, PreviewRequest};
 use saltern_wire::api::preview::PreviewProgress;
 use saltern_wire::files::TreeKind;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::target::Target;
+use saltern_wire::{Decoder, MinionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -71,7 +71,8 @@ impl FromRequest<Arc<Api>> for PreviewBody {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, _: &Arc<Api>) -> Result<Self, HttpError> {
-        let parsed = tokio::time::timeout(BODY_TIMEOUT, parse_json(request, BODY_BYTES_MAX)).await;
+        let parsing = parse_json(request, BODY_BYTES_MAX, Decoder::MESSAGE);
+        let parsed = tokio::time::timeout(BODY_TIMEOUT, parsing).await;
         let message = "the upload of the branch timed out; try again";
         parsed.map_err(|_| HttpError::new(ApiErrorCode::Invalid, message))?.map(Self)
     }

@@ -8,12 +8,12 @@ use crate::runners::OrchestrateCall;
 use saltern_sls::compile::Low;
 use saltern_sls::run::StateRunOptions;
 use saltern_store::view::StoredOrchestration;
-use saltern_wire::MinionId;
 use saltern_wire::access::Grant;
 use saltern_wire::automation::orchestration::{Ending, OrchestrationRequest, SealedPart, Wait};
 use saltern_wire::automation::workflow::Workflow;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::text::truncate;
+use saltern_wire::{Decoder, MinionId};
 
 /// The size of one stored part of the compiled states, in bytes.
 const PART_BYTES: usize = 128 * 1024;
@@ -83,8 +83,9 @@ async fn compile(
 
     // The first leader runs the states as a later one would read them.
     let stored = serde_json::to_string(&low)
-        .and_then(|json| serde_json::from_str::<Low>(&json).map(|low| (low, json)));
-    let Ok((low, json)) = stored else {
+        .ok()
+        .and_then(|json| Decoder::RECORD.json::<Low>(&json).ok().map(|low| (low, json)));
+    let Some((low, json)) = stored else {
         return Ok(Err(vec![
             "the orchestration cannot be stored, because an argument of a state is nested too \
              deeply; move that data into the pillar"
@@ -103,7 +104,7 @@ fn unseal(context: &Context, stored: &StoredOrchestration) -> Result<Result<Low,
         Some(key) => context.sealing.open(context.tables(), key, &stored.sealed)?,
         None => None,
     };
-    let low = json.and_then(|json| serde_json::from_str(&json).ok());
+    let low = json.and_then(|json| Decoder::RECORD.json(&json).ok());
     Ok(low.ok_or_else(|| {
         Ending::Stopped(
             "the leader cannot read the stored states, which another version of Saltern may have \
@@ -127,7 +128,7 @@ pub(super) fn replay(low: Low, stored: &StoredOrchestration) -> Result<Execution
 
     let mut execution = Execution::new(low, options(stored));
     for json in &stored.journal {
-        let entry = serde_json::from_str::<JournalEntry>(json);
+        let entry = Decoder::RECORD.json::<JournalEntry>(json);
         let entry = entry.map_err(|_| mismatch("a stored result"))?;
         if !execution.handle(&entry) {
             return Err(mismatch(&entry.call));

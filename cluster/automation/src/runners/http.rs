@@ -9,7 +9,7 @@ use super::invalid;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_wire::api::ApiError;
 use saltern_wire::automation::runner::{is_http_url, is_sendable_header};
-use saltern_wire::{JobId, Map, Value, curl};
+use saltern_wire::{Decoder, JobId, Map, Value, curl};
 use std::time::Duration;
 
 /// The bytes that are percent-encoded in a query parameter.
@@ -148,7 +148,7 @@ impl HttpQuery {
             result.insert("headers".into(), headers.into());
         }
         if decodes_json {
-            let decoded: Value = serde_json::from_str(body).map_err(|error| {
+            let decoded: Value = Decoder::RETURN.json(body).map_err(|error| {
                 format!("the request has been sent, but the response is not JSON: {error}")
             })?;
             result.insert("dict".into(), decoded);

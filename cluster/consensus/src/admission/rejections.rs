@@ -57,6 +57,8 @@ pub enum Reason {
     SessionUnread,
     /// A minion sent nothing, not even a sign of life, so its session was closed.
     SessionSilent,
+    /// A minion sent a message that is malformed or too large, so its session was closed.
+    SessionMalformed,
     /// A minion reports mine values too often.
     MineRate,
     /// A minion sends too many events, so they have to wait in its outbox.
@@ -118,12 +120,13 @@ pub enum Reason {
 
 impl Reason {
     /// All rejection reasons, in the order of their declaration.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::InboxFull,
         Self::SessionCalls,
         Self::SessionRate,
         Self::SessionUnread,
         Self::SessionSilent,
+        Self::SessionMalformed,
         Self::MineRate,
         Self::EventRate,
         Self::EventTag,
@@ -161,6 +164,7 @@ impl Reason {
             Self::SessionRate => "session_rate",
             Self::SessionUnread => "session_unread",
             Self::SessionSilent => "session_silent",
+            Self::SessionMalformed => "session_malformed",
             Self::MineRate => "mine_rate",
             Self::EventRate => "event_rate",
             Self::EventTag => "event_tag",

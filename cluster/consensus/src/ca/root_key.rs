@@ -9,11 +9,11 @@
 //! A file with implausibly high cost parameters is rejected, so opening one never takes long.
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use saltern_wire::ClusterId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::threshold::Share;
 use saltern_wire::io::{Entropy, draw};
+use saltern_wire::{ClusterId, Decoder};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -141,7 +141,7 @@ impl RootKey {
     pub fn open(text: &str, passphrase: &str) -> Result<Self, RootKeyError> {
         let malformed = |reason: String| RootKeyError::Malformed(reason);
         let file: RootKeyFile =
-            serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
+            Decoder::RECORD.json(text).map_err(|error| malformed(error.to_string()))?;
         if file.saltern_root_key != FORMAT {
             return Err(malformed(format!(
                 "the file has format {}, but this version of Saltern reads format {FORMAT}",

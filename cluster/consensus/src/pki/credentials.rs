@@ -22,7 +22,7 @@ use rustls::pki_types::CertificateDer;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Disk;
 use saltern_wire::master::{Certificate, Endpoints, MasterList};
-use saltern_wire::{ClusterId, MasterId};
+use saltern_wire::{ClusterId, Decoder, MasterId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -174,7 +174,7 @@ impl Credentials {
             return Err(CredentialsError::Absent { dir: dir.into() });
         };
 
-        let file: MasterFile = serde_json::from_str(&master_json).map_err(|error| {
+        let file: MasterFile = Decoder::RECORD.json(&master_json).map_err(|error| {
             malformed(dir, MASTER_FILE, format!("this version of Saltern cannot parse it: {error}"))
         })?;
         if file.format > FORMAT {
@@ -275,7 +275,7 @@ impl Credentials {
             cause: error.to_string(),
         };
         let saved: Signed<MasterList> =
-            serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+            Decoder::RECORD.json(&text).map_err(|error| invalid(&error))?;
         let saved_list = saved.verify(&self.ca).map_err(|error| invalid(&error))?.into_inner();
         let current_list = self.master_list.verify(&self.ca).map_err(|error| invalid(&error))?;
         Ok(saved_list.replaces(&current_list).then_some(saved))

@@ -87,7 +87,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
 use saltern_wire::lock::{Mutex, MutexGuard};
-use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
+use saltern_wire::session::{Attach, KeyStatus, StrangerMessage, ToMinion};
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::time::human_millis;
 use saltern_wire::{MasterId, MinionId, Ordinal};
@@ -793,17 +793,15 @@ async fn open_session(
 
     // The first message of the session must be `Attach`.
     let mut served = served?;
-    match tokio::time::timeout(timeout * ADMITTED_TIMEOUT_FACTOR, served.receiver.recv()).await {
-        Ok(Ok(ToMaster::Attach(attach))) => Ok(Some((served, attach))),
+    let first = served.receiver.recv_from_stranger();
+    match tokio::time::timeout(timeout * ADMITTED_TIMEOUT_FACTOR, first).await {
+        Ok(Ok(StrangerMessage::Attach(attach))) => Ok(Some((served, attach))),
         Ok(Ok(
-            ToMaster::Ping { .. }
-            | ToMaster::Call { .. }
-            | ToMaster::Want { .. }
-            | ToMaster::Role(_)
-            | ToMaster::Report(_)
-            | ToMaster::Enrol(_)
-            | ToMaster::Output(_)
-            | ToMaster::AskNewest { .. },
+            StrangerMessage::Ping { .. }
+            | StrangerMessage::Role(_)
+            | StrangerMessage::Report(_)
+            | StrangerMessage::Enrol(_)
+            | StrangerMessage::AskNewest { .. },
         )) => Err(OpenError::NotAttached { peer }),
         Ok(Err(saltern_pubsub::channel::SessionError::Transport(TransportError::Closed {
             ..

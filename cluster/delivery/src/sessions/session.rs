@@ -15,8 +15,8 @@
 //! **Invariants.** Only the reader determines the key status. It reads the status from the
 //! replicated tables whenever a recheck is requested. Admission checks the key a second time,
 //! between the update of the roster and the grant. A concurrent revocation is therefore either seen
-//! by that check or finds the session in the roster. A minion that is not accepted gets replies to
-//! its pings, but no calls are served for it.
+//! by that check or finds the session in the roster. The messages of a minion that is not accepted
+//! are decoded as a `StrangerMessage`, so any other message ends its session.
 
 use crate::inbox::{deadline_expired, to_call_result, unreadable_table_error};
 use crate::sessions::calls::{Caller, execute_call, report_facts, take_cost_of_steps, total_cost};
@@ -36,7 +36,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeRequest};
-use saltern_pubsub::channel::Received;
+use saltern_pubsub::channel::{Received, SessionError};
 use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::agent::AgentReport;
@@ -337,7 +337,7 @@ impl Reader<'_> {
                 () = self.context.send_queue.ended() => return,
                 () = self.context.send_queue.recheck().notified() => self.check_key_status(),
                 Some(done) = self.work.next() => self.handle_finished_work(done),
-                received = receiver.recv_or_progress(),
+                received = receive(&mut receiver, self.reported_status),
                     if pause.is_elapsed() && !yields_to_failover => match received
                 {
                     // Part of a large message has arrived, so the minion is not silent.
@@ -364,11 +364,7 @@ impl Reader<'_> {
                             pause.set(tokio::time::sleep(wait.min(PAUSE_MAX)));
                         }
                     }
-                    Err(error) => {
-                        tracing::debug!(minion = %self.context.minion, %error, "connection to minion lost");
-                        self.context.send_queue.end(Vec::new());
-                        return;
-                    }
+                    Err(error) => return self.handle_receive_error(&error),
                 },
                 () = &mut pause, if !pause.is_elapsed() => {}
                 () = self.shared.failover_priority.wait_until_off(), if yields_to_failover => yields_to_failover = false,
@@ -382,6 +378,24 @@ impl Reader<'_> {
                 }
             }
         }
+    }
+
+    /// Ends the session because no further message can be received. If the minion has sent one that
+    /// it may not send, tells it why and reports it.
+    fn handle_receive_error(&self, error: &SessionError) {
+        tracing::debug!(minion = %self.context.minion, %error, "connection to minion lost");
+        if !matches!(error, SessionError::Codec { .. } | SessionError::Large { .. }) {
+            return self.context.send_queue.end(Vec::new());
+        }
+
+        // Anyone can claim an id, so a stranger is reported by its address.
+        let rejections = &self.shared.rejections;
+        if matches!(self.reported_status, Some(KeyStatus::Accepted { .. })) {
+            rejections.count_and_report(Reason::SessionMalformed, self.context.minion.as_str());
+        } else {
+            rejections.count_and_report(Reason::NotAccepted, source_of(&self.context.peer));
+        }
+        self.end(&format!("protocol error: {:.400}", error.to_string()), RETRY_AFTER_MS);
     }
 
     /// Notifies the minion that its long message is still arriving, at most once per
@@ -827,6 +841,19 @@ impl Reader<'_> {
 
         self.work.push(serve_call.boxed());
     }
+}
+
+/// Waits for the next message of a minion whose key has `key_status`. Cancel safe.
+///
+/// Unless the key is accepted, this fails on any message but the few small ones of a stranger.
+async fn receive(
+    receiver: &mut ServedReceiver,
+    key_status: Option<KeyStatus>,
+) -> Result<Received<ToMaster>, SessionError> {
+    if matches!(key_status, Some(KeyStatus::Accepted { .. })) {
+        return receiver.recv_or_progress().await;
+    }
+    Ok(Received::Message(receiver.recv_from_stranger().await?.into()))
 }
 
 /// Applies the limits on new keys to one that `minion` presents from the address `peer`. Returns

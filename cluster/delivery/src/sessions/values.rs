@@ -1,17 +1,19 @@
 //! Bounds the memory that decoded grains, mine values and events take while their calls wait.
 //!
-//! One byte of a message can become a value of 72 bytes, and a session may have dozens of calls in
-//! flight. So the length of a message does not bound what a minion can make a master hold.
+//! One byte of a message can become hundreds of bytes of values. The decoder limits that for one
+//! message, but a session may have dozens of calls in flight.
 
 use super::RETRY_AFTER_MS;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
+use saltern_wire::Ordinal;
+use saltern_wire::decoder::{VALUE_BYTES, memory_of};
+use saltern_wire::limits::MESSAGE_MEMORY_BYTES_MAX;
 use saltern_wire::peer::PeerRequest;
 use saltern_wire::session::{Call, CallError};
-use saltern_wire::{Ordinal, Value};
 
 /// The memory for the decoded grains and mine values in the large calls of all minions, in bytes.
-/// One minion may use half, which is enough for the largest call that an agent makes.
-const TOTAL_BYTES: usize = 64 << 20;
+/// One minion may use half, which is enough for the largest call that can be decoded.
+const TOTAL_BYTES: usize = 2 * MESSAGE_MEMORY_BYTES_MAX;
 
 /// The size in bytes below which a call's values are not counted, so that a whole fleet can report
 /// ordinary grains at once.
@@ -34,28 +36,27 @@ impl ValueMemory {
         minion: Ordinal,
         call: &Call,
     ) -> Result<Option<Reservation<Ordinal>>, CallError> {
-        let count: usize = if let Call::Facts(grains) = call {
-            grains.values().map(|value| 1 + count_values(value)).sum()
+        let bytes: usize = if let Call::Facts(grains) = call {
+            grains.values().map(|value| VALUE_BYTES + memory_of(value)).sum()
         } else if let Call::Peer(request) = call
             && let PeerRequest::Publish { call, .. } | PeerRequest::Runner(call) = &**request
         {
-            call.arguments.iter().chain(call.keywords.values()).map(count_values).sum()
+            call.arguments.iter().chain(call.keywords.values()).map(memory_of).sum()
         } else if let Call::MineReport(reports) = call {
-            reports.iter().filter_map(|report| report.value.as_ref()).map(count_values).sum()
+            reports.iter().filter_map(|report| report.value.as_ref()).map(memory_of).sum()
         } else if let Call::Events(events) = call {
             let events = events.iter().map(|sent| &sent.event);
             let values = events.flat_map(|event| event.preload.values().chain([&event.data]));
-            values.map(|value| 1 + count_values(value)).sum()
+            values.map(|value| VALUE_BYTES + memory_of(value)).sum()
         } else if let Call::TemplateAnswers(answers) = call {
-            let values: usize = answers.values().map(|value| 1 + count_values(value)).sum();
-            values + answers.withheld_options.len()
+            let values: usize = answers.values().map(|value| VALUE_BYTES + memory_of(value)).sum();
+            values + answers.withheld_options.len() * VALUE_BYTES
         } else if let Call::ScheduledRun { report, .. } = call {
-            report.values().map(|value| 1 + count_values(value)).sum()
+            report.values().map(|value| VALUE_BYTES + memory_of(value)).sum()
         } else {
             0
         };
 
-        let bytes = count * size_of::<Value>();
         if bytes < SMALL_BYTES {
             return Ok(None);
         }
@@ -64,16 +65,6 @@ impl ValueMemory {
             .take(minion, bytes)
             .map(Some)
             .ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })
-    }
-}
-
-/// Counts `value` and everything in it, including the keys of maps. The decoder has bounded the
-/// depth.
-fn count_values(value: &Value) -> usize {
-    match value {
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 1,
-        Value::Array(items) => 1 + items.iter().map(count_values).sum::<usize>(),
-        Value::Object(map) => 1 + map.values().map(|value| 1 + count_values(value)).sum::<usize>(),
     }
 }
 

@@ -7,6 +7,7 @@ use crate::LoginError;
 use openidconnect::url::{Url, form_urlencoded};
 use saltern_config::oidc::OidcConfig;
 use saltern_pubsub::panic;
+use saltern_wire::Decoder;
 use saltern_wire::io::{Io, read_secret};
 use saltern_wire::lock::Mutex;
 use serde::Deserialize;
@@ -155,7 +156,7 @@ impl ProviderClient {
         options.push(("data-raw", encoded));
 
         let (status, body) = self.send(url.as_str(), options).await?;
-        match serde_json::from_slice::<Rejection>(&body) {
+        match Decoder::MESSAGE.json::<Rejection>(&body) {
             Ok(rejection) => Ok(Err(rejection)),
             Err(_) => parse_success(url.as_str(), status, &body).map(Ok),
         }
@@ -206,7 +207,7 @@ fn parse_success<T: DeserializeOwned>(
     body: &[u8],
 ) -> Result<T, LoginError> {
     let parsed = match status {
-        200 => serde_json::from_slice(body).map_err(|error| error.to_string()),
+        200 => Decoder::MESSAGE.json(body).map_err(|error| error.to_string()),
         _ => Err(format!("status {status}")),
     };
     parsed.map_err(|problem| {

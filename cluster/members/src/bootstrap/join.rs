@@ -12,7 +12,7 @@ use saltern_wire::api::{
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::feature_level::{self, NewerVersionError};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
-use saltern_wire::{ClusterId, MasterId, RequestId};
+use saltern_wire::{ClusterId, Decoder, MasterId, RequestId};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -311,12 +311,12 @@ async fn request_grant(
 
     if status.is_success() {
         let answer: Answer<JoinGrant> =
-            serde_json::from_slice(&body).map_err(|error| try_another(&error))?;
+            Decoder::RECORD.json(&body).map_err(|error| try_another(&error))?;
         return Ok(answer.value);
     }
 
     // Another master may help after a temporary error. All other errors are final.
-    let Ok(ApiErrorBody { error: failure }) = serde_json::from_slice(&body) else {
+    let Ok(ApiErrorBody { error: failure }) = Decoder::RECORD.json(&body) else {
         return Err(try_another(&format!("unexpected response with HTTP status {status}")));
     };
 

@@ -131,6 +131,10 @@ impl LinkReceiver for MinionLinkReceiver {
             None => self.inner.recv().await,
         }
     }
+
+    fn set_stranger(&mut self, is_stranger: bool) {
+        self.inner.set_stranger(is_stranger);
+    }
 }
 
 /// The sending half of a minion connection. It blocks while the minions are cut off.

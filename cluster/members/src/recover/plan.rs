@@ -12,7 +12,7 @@ use saltern_fileserver::salvage::{self, ExpectedRevisions};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Stores};
 use saltern_wire::io::Disk;
-use saltern_wire::{ClusterId, LogicalTime, MasterId};
+use saltern_wire::{ClusterId, Decoder, LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -144,11 +144,12 @@ impl SurvivorReport {
     ///
     /// Fails with `InvalidReport` if the text is not such a report.
     pub fn parse(text: &str) -> Result<Self, RecoverError> {
-        let refuse = |error: serde_json::Error| RecoverError::InvalidReport {
+        let refuse = |error: saltern_wire::DecodeError| RecoverError::InvalidReport {
             text: text.chars().take(80).collect(),
             cause: error.to_string(),
         };
-        serde_json::from_str(text.trim().strip_prefix("report").unwrap_or(text).trim())
+        Decoder::RECORD
+            .json(text.trim().strip_prefix("report").unwrap_or(text).trim())
             .map_err(refuse)
     }
 

@@ -12,7 +12,7 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::PillarOrigin;
-use saltern_wire::{Map, Value, decode, encode};
+use saltern_wire::{Decoder, Map, Value, decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -157,6 +157,7 @@ pub(super) enum FromWorker {
 
 impl Encoded for ToWorker {
     const KIND: u8 = 130;
+    const DECODER: Decoder = Decoder::ANSWER;
 }
 
 impl Encoded for FromWorker {

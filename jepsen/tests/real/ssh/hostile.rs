@@ -3,6 +3,7 @@
 
 use super::caller::Caller;
 use anyhow::{Context, bail};
+use saltern_jepsen::attack::poison;
 use saltern_lab::ssh::{SshHost, System};
 use saltern_tunnel::call::{
     ANSWER_BYTES_MAX, Answer, CallReport, LOG_LINES_MAX, PillarQuestion, QUESTION_BYTES_MAX,
@@ -194,6 +195,23 @@ async fn the_messages_of_a_hostile_host_are_bounded() -> anyhow::Result<()> {
     assert!(printed.contains("exceeds the limit"), "{printed}");
     assert_eq!(printed.matches("noise").count(), LOG_LINES_MAX);
     assert_eq!(printed.matches("the rest of this host's log is left out").count(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_private_keys_of_a_library_are_ordinary_in_the_data_of_a_host() -> anyhow::Result<()> {
+    let echo = "echo: {{ grains.get('a') | json }}";
+    let files = [("pillar/top.sls", "base: {'*': [echo]}"), ("pillar/echo.sls", echo)];
+    let attacker = Attacker::start(&files).await?;
+
+    for map in poison::maps() {
+        let pillar = attacker.pillar(json!({"a": map}), None).await?;
+        assert!(pillar.contains("$serde_json::private::"), "{pillar}");
+    }
+
+    let (has_succeeded, printed) = attacker.report(json!(poison::maps())).await?;
+    assert!(has_succeeded, "{printed}");
+    assert!(printed.contains(&poison::nested_text()) && printed.contains(poison::NUMBER_KEY));
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use saltern_modules::lxc::{Container, DEFAULT_PATH, Source, State};
 use saltern_modules::validate::checked_line;
 use saltern_modules::{Args, FunctionError, HostMut};
 use saltern_wire::cloud::{Instance, Tag};
-use saltern_wire::{ClusterId, Map, MinionId, Value};
+use saltern_wire::{ClusterId, Decoder, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::net::Ipv4Addr;
@@ -250,7 +250,7 @@ fn read_label(
 ) -> Result<Option<(Tag, Label)>, FunctionError> {
     let Some(text) = container.label(host)? else { return Ok(None) };
 
-    let label: Option<Label> = serde_json::from_str(&text).ok();
+    let label: Option<Label> = Decoder::RECORD.json(&text).ok();
     let parsed = label.and_then(|label| Some((Tag::parse(&label.tag)?, label)));
     let (tag, label) = parsed
         .ok_or_else(|| container.error("has a damaged file saltern-label; restore or remove it"))?;

@@ -9,7 +9,7 @@ use crate::driver::{Configure, Driver, DriverError, NewMachine};
 use crate::settings::{ConfigError, Key, Settings};
 use saltern_modules::{Access, HostMut, Program};
 use saltern_wire::cloud::{Instance, Tag};
-use saltern_wire::{ClusterId, Map, Value};
+use saltern_wire::{ClusterId, Decoder, Map, Value};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::num::NonZeroU32;
@@ -198,7 +198,7 @@ impl ProgramDriver {
     }
 
     fn parse<T: DeserializeOwned>(&self, output: &str) -> Result<T, DriverError> {
-        serde_json::from_str(output).map_err(|error| self.invalid_output(error))
+        Decoder::RETURN.json(output).map_err(|error| self.invalid_output(error))
     }
 
     /// Converts the program's description of an instance.

@@ -11,7 +11,7 @@ use crate::{
     StateFunction, StateResult, parameters, python,
 };
 use saltern_wire::function::split_command_line;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Decoder, Map, Value};
 use serde_json::json;
 
 const RUN: StateFunction = StateFunction {
@@ -234,7 +234,7 @@ fn stateful_result(report: StateResult, stdout: &str, stderr: &str) -> StateResu
 /// Returns whether the command reported a change, all the fields that it reported, and the output
 /// before those fields. Returns `None` if the output is malformed or `changed` is not a boolean.
 fn parse_stateful_output(stdout: &str) -> Option<(bool, Map, &str)> {
-    let (fields, before): (Map, &str) = if let Ok(object) = serde_json::from_str(stdout) {
+    let (fields, before): (Map, &str) = if let Ok(object) = Decoder::RETURN.json(stdout) {
         (object, "")
     } else {
         let (before, last_line) = stdout.rsplit_once('\n').unwrap_or(("", stdout));

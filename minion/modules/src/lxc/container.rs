@@ -18,6 +18,7 @@ use crate::host::cannot;
 use crate::validate::checked_word;
 use crate::{Access, ArgumentError, FunctionError, Host, HostMut, Program};
 use rustix::fs::OFlags;
+use saltern_wire::Decoder;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs::{File, Metadata, TryLockError};
@@ -389,7 +390,7 @@ impl Container {
         let Some(bytes) = host.read(self.marker_path())? else { return Ok(None) };
 
         let marker: Marker =
-            serde_json::from_slice(&bytes).map_err(cannot("parse", self.marker_path()))?;
+            Decoder::RECORD.json(&bytes).map_err(cannot("parse", self.marker_path()))?;
         Ok((marker.directory == DirectoryId::of(&metadata)).then_some(marker))
     }
 

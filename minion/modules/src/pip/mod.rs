@@ -21,7 +21,7 @@ pub(crate) use states::STATES;
 use crate::host::cannot;
 use crate::limit::COMMAND_ARGUMENTS;
 use crate::{Access, Args, ArgumentError, FunctionError, Host, Limit, Program};
-use saltern_wire::Value;
+use saltern_wire::{Decoder, Value};
 use std::collections::BTreeMap;
 
 /// The features of Salt's `pip` and `virtualenv` modules that are not built in.
@@ -142,7 +142,7 @@ impl Pip {
 
 /// Parses pip's JSON output.
 fn parse(output: &str) -> Result<Value, FunctionError> {
-    serde_json::from_str(output).map_err(cannot("parse the output of", "pip"))
+    Decoder::RETURN.json(output).map_err(cannot("parse the output of", "pip"))
 }
 
 /// Collects the packages in the JSON array `list`. `name` and `version` are JSON pointers to those

@@ -8,6 +8,7 @@ use saltern_host::host::cannot;
 use saltern_host::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, python,
 };
+use saltern_wire::Decoder;
 use serde_json::{Value, json};
 
 /// The connection parameters. Each row has the state argument, the configuration option that is
@@ -75,7 +76,8 @@ impl Psql {
             "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog; \
              SELECT coalesce(json_agg(q), '[]') FROM ({query}) q; END;"
         );
-        serde_json::from_str(&host.output(&self.0.clone().stdin(sql))?)
+        Decoder::RETURN
+            .json(&host.output(&self.0.clone().stdin(sql))?)
             .map_err(cannot("parse the output of", "psql"))
     }
 

@@ -8,8 +8,8 @@ use crate::host::cannot;
 use crate::paths::LastLink;
 use crate::validate::checked_word;
 use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program, parameters};
-use saltern_wire::Value;
 use saltern_wire::catalog::Parameter;
+use saltern_wire::{Decoder, Value};
 use std::path::{Path, PathBuf};
 
 /// The keys of an item of `disks`.
@@ -156,5 +156,5 @@ impl Disk {
 pub(super) fn backing_chain(host: &Host, image: &Path) -> Result<Value, FunctionError> {
     let program = host.tool("qemu-img info --force-share --backing-chain --output=json --");
     let output = host.output(&program.path_arg("", image, Access::ByName))?;
-    serde_json::from_str(&output).map_err(cannot("describe", image))
+    Decoder::RETURN.json(&output).map_err(cannot("describe", image))
 }

@@ -7,6 +7,7 @@
 
 use super::{List, Map, Value, ValueKind, from_json, items, pairs, python_str, to_json};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use saltern_wire::Decoder;
 use saltern_wire::Value as Json;
 
 /// The only key of a JSON object that encodes bytes.
@@ -74,8 +75,8 @@ fn pack_key(key: &Value) -> String {
 
 /// Parses a map key from its JSON text. Text that is not JSON becomes a string key.
 fn unpack_key(text: &str) -> Value {
-    if let Ok(plain) = serde_json::from_str::<&str>(text) {
+    if let Ok(plain) = Decoder::MESSAGE.json::<&str>(text) {
         return plain.into();
     }
-    serde_json::from_str(text).map_or_else(|_| text.into(), |key| from_json(&key, false))
+    Decoder::MESSAGE.json(text).map_or_else(|_| text.into(), |key| from_json(&key, false))
 }

@@ -6,6 +6,7 @@ use crate::data::yaml::{self, KeyLines};
 use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
 use crate::error::{Error, SourceLocation};
 use minijinja::{OutputSpan, OutputSpanKind};
+use saltern_wire::Decoder;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -139,9 +140,10 @@ impl RenderedText {
     /// Parses the text as JSON. Blank text gives an empty map.
     pub(super) fn into_json(self) -> Result<Document, Error> {
         let json =
-            serde_json::from_str(if self.text.trim().is_empty() { "{}" } else { &self.text });
-        let json =
-            json.map_err(|error| self.locate_line(error.line()).error(format!("JSON: {error}")))?;
+            Decoder::RECORD.json(if self.text.trim().is_empty() { "{}" } else { &self.text });
+        let json = json.map_err(|error| {
+            self.locate_line(error.line().unwrap_or(1)).error(format!("JSON: {error}"))
+        })?;
 
         // JSON is also YAML, so the YAML parser can supply the line numbers of the keys.
         let keys =

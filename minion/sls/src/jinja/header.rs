@@ -3,7 +3,7 @@
 //! As in Salt, the header is not part of the output. The template is rendered with an empty line in
 //! its place, so that errors have the right line numbers.
 
-use saltern_wire::Map;
+use saltern_wire::{Decoder, Map};
 use std::borrow::Cow;
 
 /// Returns the options in the header of `source`, and the source from the header's line break on.
@@ -11,7 +11,7 @@ use std::borrow::Cow;
 /// Returns `None` unless the first line is a header with a JSON object. Any other line is text.
 pub(super) fn split(source: &str) -> Option<(Map, &str)> {
     let line = source.lines().next()?;
-    let options: Map = serde_json::from_str(line.strip_prefix("#jinja2:")?).ok()?;
+    let options: Map = Decoder::MESSAGE.json(line.strip_prefix("#jinja2:")?).ok()?;
     Some((options, &source[line.len()..]))
 }
 

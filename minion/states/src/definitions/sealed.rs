@@ -10,10 +10,10 @@ use crate::secrets::KnownSecrets;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_modules::dir::MinionDataDir;
 use saltern_pubsub::clock::SystemEntropy;
-use saltern_wire::Value;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::pillar::PillarDefinitions;
+use saltern_wire::{Decoder, Value};
 use serde_json::json;
 use std::io;
 
@@ -38,7 +38,7 @@ pub(crate) fn load_pillar(dir: &MinionDataDir) -> PillarDefinitions {
     let read = || {
         let sealed = dir.disk().read(&dir.root().join(FILE), FILE_BYTES_MAX).ok()??;
         let plain = sealer(dir)?.open(CONTEXT, &sealed).ok()?;
-        serde_json::from_slice(&plain).ok()
+        Decoder::RECORD.json(&plain).ok()
     };
     read().unwrap_or_default()
 }
@@ -91,7 +91,7 @@ pub(super) fn seal_changes(
 pub(super) fn open_changes(dir: &MinionDataDir, changes: &mut Value) {
     let open = |entry: &Value| -> Option<Value> {
         let sealed = BASE64_STANDARD.decode(entry.get(SEALED_KEY)?.as_str()?).ok()?;
-        serde_json::from_slice(&sealer(dir)?.open(ENTRY_CONTEXT, &sealed).ok()?).ok()
+        Decoder::RECORD.json(&sealer(dir)?.open(ENTRY_CONTEXT, &sealed).ok()?).ok()
     };
     for entry in entries(changes) {
         if let Some(plain) = open(entry) {

@@ -23,7 +23,7 @@ use saltern_sls::compile::{ReactionKind, State};
 use saltern_sls::data::{fnmatch, python_str};
 use saltern_sls::run::{FinishedState, OwedReaction, Run};
 use saltern_wire::io::Disk;
-use saltern_wire::{StateResult, Value, fault_point};
+use saltern_wire::{Decoder, StateResult, Value, fault_point};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::cell::{OnceCell, RefCell};
@@ -500,7 +500,7 @@ fn remove(entries: &mut Vec<Entry>, reactor: Digest, is_done: impl Fn(&Change) -
 /// Reads the record from `data_dir`, with its oldest entry first. A missing file has no entries.
 fn load(data_dir: &Path) -> io::Result<Vec<Entry>> {
     match std::fs::read(data_dir.join(FILE)) {
-        Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+        Ok(bytes) => Ok(Decoder::ANSWER.json(&bytes)?),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(error),
     }

@@ -15,7 +15,7 @@ use saltern_sls::run::FinishedState;
 use saltern_wire::io::Disk as _;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::RETURN_BYTES_MAX;
-use saltern_wire::{JobId, Map, Value, shorten_details};
+use saltern_wire::{Decoder, JobId, Map, Value, shorten_details};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -95,7 +95,7 @@ pub fn with_partial_results(data_dir: &Path, jid: JobId, outcome: Outcome) -> Ou
     // A crash may have cut off the last line, which then fails to parse.
     let lines = BufReader::new(file.take(RETURN_BYTES_MAX as u64)).lines().map_while(Result::ok);
     let mut results: Map =
-        lines.filter_map(|line| serde_json::from_str::<Map>(&line).ok()).flatten().collect();
+        lines.filter_map(|line| Decoder::ANSWER.json::<Map>(&line).ok()).flatten().collect();
     let run_numbers = results.values().filter_map(|entry| entry["__run_num__"].as_u64());
     let Some(last_run_number) = run_numbers.max() else { return outcome };
 

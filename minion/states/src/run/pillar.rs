@@ -13,7 +13,7 @@ use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{Pillar, PillarControls, PillarPart, PillarRequest, set_labels};
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::{Map, decode};
+use saltern_wire::{Decoder, Map, decode};
 use std::rc::Rc;
 
 /// The maximum number of attempts to transfer the pillar. After a failover during a transfer, the
@@ -74,7 +74,8 @@ impl RunContext {
             controls_only: true,
             ..PillarRequest::default()
         };
-        serde_json::from_slice(&self.fetch_for_run(masters, &request).map_err(failed)?)
+        Decoder::RECORD
+            .json(&self.fetch_for_run(masters, &request).map_err(failed)?)
             .map_err(failed)
     }
 

@@ -5,6 +5,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use saltern_modules::source::Algorithm;
 use saltern_pubsub::disk::SystemDisk;
+use saltern_wire::Decoder;
 use saltern_wire::io::Disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -171,7 +172,7 @@ impl Programs {
     fn load<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let path = self.dir.join(name);
         let Some(bytes) = SystemDisk.read(&path, RECORD_BYTES_MAX)? else { return Ok(None) };
-        serde_json::from_slice(&bytes).map(Some).map_err(|error| in_file(&path)(error.into()))
+        Decoder::RECORD.json(&bytes).map(Some).map_err(|error| in_file(&path)(error.into()))
     }
 
     /// Replaces the record `name`. Records are JSON, so that operators can read them.

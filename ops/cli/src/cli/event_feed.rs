@@ -9,6 +9,7 @@
 use super::{CliError, Session};
 use saltern_client::ClientError;
 use saltern_client::sse::Events;
+use saltern_wire::Decoder;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::event::{Cursor, Event};
 use std::time::Duration;
@@ -65,7 +66,7 @@ impl EventFeed {
             if message.id.is_some() {
                 self.from.clone_from(&message.id);
             }
-            match serde_json::from_str::<Event>(&message.data) {
+            match Decoder::ANSWER.json::<Event>(&message.data) {
                 Ok(event) => {
                     if self.is_new(&event) {
                         return Ok(event);

@@ -16,6 +16,7 @@ use crate::termination::{TerminationSignal, termination_signal};
 use saltern_client::sse::Events;
 use saltern_pubsub::clock::SystemClock;
 use saltern_salt_cli::waiting::{POLL_INTERVAL, Wait};
+use saltern_wire::Decoder;
 use saltern_wire::api::{Answer, ApiErrorCode, JobEvent, JobView};
 use saltern_wire::io::Clock;
 use std::time::Duration;
@@ -135,7 +136,7 @@ impl JobFollower {
             Ok(event) => event,
             Err(error) => return Ok(self.handle_broken_stream(error.to_string(), session)),
         };
-        match serde_json::from_str::<JobEvent>(&event.data) {
+        match Decoder::ANSWER.json::<JobEvent>(&event.data) {
             Ok(event) => Ok(FollowEvent::Step(self.apply_event(event, tally))),
             Err(error) => Ok(self.handle_broken_stream(
                 format!("the master sent a malformed event: {error}"),

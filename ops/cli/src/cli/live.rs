@@ -11,7 +11,7 @@ use saltern_client::sse::Events;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::live::{OutputEvent, OutputSource};
 use saltern_wire::text::plural;
-use saltern_wire::{JobId, MinionId};
+use saltern_wire::{Decoder, JobId, MinionId};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -121,7 +121,7 @@ async fn stream(
         let mut events = open(jid, &mut client).await?;
         while let Ok(event) = events.next().await {
             // A newer master may send other kinds of events.
-            let Ok(event) = serde_json::from_str::<OutputEvent>(&event.data) else { continue };
+            let Ok(event) = Decoder::ANSWER.json::<OutputEvent>(&event.data) else { continue };
             if event == OutputEvent::Done {
                 return Ok(());
             }

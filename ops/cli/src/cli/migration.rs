@@ -8,9 +8,9 @@ use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, Screen, document};
 use saltern_lab::markup::escape_xml;
-use saltern_wire::Value;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
 use saltern_wire::text::plural;
+use saltern_wire::{Decoder, Value};
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -251,7 +251,7 @@ pub(super) async fn run_and_parse<T: DeserializeOwned>(
         return Ok(Err(code.unwrap_or(EXIT_INTERNAL)));
     }
 
-    serde_json::from_slice(&output.stdout).map(Ok).map_err(|error| unusable(&error))
+    Decoder::ANSWER.json(&output.stdout).map(Ok).map_err(|error| unusable(&error))
 }
 
 impl Printable for Assessment {

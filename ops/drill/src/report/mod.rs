@@ -19,8 +19,8 @@ use crate::judge::Findings;
 use crate::note::Note;
 use crate::plan::Plan;
 use crate::scenario::Scenario;
-use saltern_wire::Value;
 use saltern_wire::api::Forecast;
+use saltern_wire::{Decoder, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -258,7 +258,7 @@ pub fn read_all(reports: &Path) -> Vec<(PathBuf, Report)> {
                 return None;
             }
             let text = std::fs::read_to_string(&file).ok()?;
-            Some((entry.path(), serde_json::from_str::<Report>(&text).ok()?))
+            Some((entry.path(), Decoder::RECORD.json::<Report>(&text).ok()?))
         })
         .collect();
     runs.sort_by(|(_, one), (_, other)| one.started.cmp(&other.started));

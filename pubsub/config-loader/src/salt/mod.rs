@@ -12,7 +12,7 @@ mod table;
 pub use table::ROWS;
 
 use saltern_wire::target::Glob;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Decoder, Map, Value};
 use serde::Deserialize;
 use std::fmt;
 use std::path::Path;
@@ -111,7 +111,7 @@ impl Row {
 /// Returns the recorded keys of stock Salt.
 pub fn stock_keys() -> &'static StockKeys {
     static KEYS: LazyLock<StockKeys> =
-        LazyLock::new(|| serde_json::from_str(include_str!("stock.json")).unwrap_or_default());
+        LazyLock::new(|| Decoder::RECORD.json(include_str!("stock.json")).unwrap_or_default());
     &KEYS
 }
 

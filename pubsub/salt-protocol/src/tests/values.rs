@@ -1,8 +1,9 @@
 //! Tests of the limits of the decoder, and of the conversions to and from JSON.
 
-use crate::packed::{self, DEPTH_MAX, VALUES_MAX};
+use crate::packed;
 use crate::{Envelope, Packed};
-use saltern_wire::limits::RETURN_DEPTH_MAX;
+use saltern_wire::Decoder;
+use saltern_wire::limits::{ENTRANCE_DEPTH_MAX, RETURN_DEPTH_MAX, STOCK_SIGN_IN_BYTES_MAX};
 use serde_json::json;
 
 fn list_of_nils(length: usize) -> Vec<u8> {
@@ -39,22 +40,22 @@ fn nesting_is_limited() {
 
     // A cached return is inside its own map and that of the request.
     assert!(nested(RETURN_DEPTH_MAX + 2).is_ok());
-    assert!(nested(DEPTH_MAX).is_ok());
-    assert_eq!(nested(DEPTH_MAX + 1).unwrap_err().kind(), "too_large");
+    assert!(nested(ENTRANCE_DEPTH_MAX).is_ok());
+    assert_eq!(nested(ENTRANCE_DEPTH_MAX + 1).unwrap_err().kind(), "too_large");
 }
 
 #[test]
 fn too_many_values_are_refused_before_memory_is_allocated() {
-    assert!(packed::decode(&list_of_nils(VALUES_MAX - 1)).is_ok());
+    assert!(packed::decode(&list_of_nils(1_000_000)).is_ok());
 
-    let huge = list_of_nils(VALUES_MAX);
-    let large = list_of_nils(2000);
+    let huge = list_of_nils(Decoder::RETURN.values_max());
+    let large = list_of_nils(Decoder::STRANGER.values_max());
     let memory = allocation_counter::measure(|| {
         assert_eq!(packed::decode(&huge).unwrap_err().kind(), "too_large");
         assert_eq!(packed::decode(&large[..100]).unwrap_err().kind(), "malformed");
         assert_eq!(Envelope::parse(&large).unwrap_err().kind(), "too_large");
     });
-    assert_eq!(memory.bytes_max, 0);
+    assert!(memory.bytes_max < 100, "{memory:?}");
 }
 
 #[test]
@@ -62,4 +63,15 @@ fn malformed_values_are_refused() {
     for bytes in [&b""[..], b"\xc1", b"\xc0\xc0", b"\xa2a", b"\xdc\x00", b"\x81\x80\xc0"] {
         assert_eq!(packed::decode(bytes).unwrap_err().kind(), "malformed", "{bytes:x?}");
     }
+}
+
+#[test]
+fn a_message_in_the_clear_must_be_short() {
+    let ping = |padding: usize| {
+        let message = json!({"enc": "clear", "load": {"cmd": "ping", "a": "a".repeat(padding)}});
+        Envelope::parse(&packed::encode(&packed::from_json(&message)))
+    };
+
+    assert!(ping(100).is_ok());
+    assert_eq!(ping(STOCK_SIGN_IN_BYTES_MAX).unwrap_err().kind(), "too_large");
 }

@@ -296,6 +296,30 @@ async fn a_length_above_the_limit_ends_the_connection_and_is_counted() {
 }
 
 #[tokio::test]
+async fn a_stranger_keeps_the_small_window() {
+    let limits = ConnectionLimits { handshake_timeout: Duration::from_secs(2), ..patient() };
+    let mut port = Port::open(limits).await;
+    let stream = connect(port.address).await.unwrap();
+    let mut link = port.listener.accept().await.unwrap();
+    link.receiver.set_stranger(true);
+    for _ in 0..2 {
+        link.sender.send(Bytes::new()).await.unwrap();
+    }
+
+    // The master leaves this frame unread, so only the window limits what the peer can write.
+    let header = [[2].as_slice(), &60_000_u64.to_be_bytes()].concat();
+    stream.try_write(&[IoSlice::new(&header)]).unwrap();
+    let mut written = 0;
+    wait_until(|| {
+        written += stream.try_write(&[IoSlice::new(&[0; 30_000])]).unwrap_or(0);
+        port.count("oversized") == 1
+    })
+    .await;
+
+    assert!(written < 64 * 1024, "{written}");
+}
+
+#[tokio::test]
 async fn a_peer_that_does_not_read_is_evicted() {
     let limits = ConnectionLimits { stall_timeout: Duration::from_millis(300), ..patient() };
     let mut port = Port::open(limits).await;

@@ -1,8 +1,7 @@
 //! Reads the requests that other systems send to webhooks and to salt-api.
 
 use super::{ApiError, ApiErrorCode};
-use crate::{Map, Value};
-use percent_encoding::percent_decode_str;
+use crate::{DecodeError, Decoder, Map, Value};
 
 /// The media type of URL-encoded fields.
 pub const FORM: &str = "application/x-www-form-urlencoded";
@@ -19,14 +18,18 @@ pub fn media_type(content_type: &str) -> String {
 /// Builds the data of a webhook's event, with the fields that it has in Salt. The names of the
 /// `headers` are in lower case.
 ///
-/// Fails with `Invalid` if the body claims to be JSON but is not.
+/// Fails with `Invalid` if the body claims to be JSON but is not, or has too many values.
 pub fn event_data<'a>(
     headers: impl Iterator<Item = (&'a str, &'a [u8])>,
     query: &str,
     body: &[u8],
 ) -> Result<Map, ApiError> {
+    let too_large = |error: DecodeError| {
+        ApiError::new(ApiErrorCode::Invalid, format!("{error}; send fewer fields"))
+    };
+
     // Every viewer can read events, so they must not contain credentials.
-    let mut get = parse_form(query);
+    let mut get = Decoder::MESSAGE.form(query).map_err(too_large)?;
     get.retain(|name, _| !is_credential(name));
     let headers: Value = headers
         .filter(|(name, _)| !is_credential(name))
@@ -37,14 +40,14 @@ pub fn event_data<'a>(
     let is_json = media_type == "application/json" || media_type.ends_with("+json");
     let text = String::from_utf8_lossy(body);
     let (post, unparsed) = if is_json && !body.is_empty() {
-        let parsed = serde_json::from_slice::<Value>(body).map_err(|error| {
+        let parsed = Decoder::MESSAGE.json::<Value>(body).map_err(|error| {
             let message =
                 format!("the body is not valid JSON: {error}; correct it or its Content-Type");
             ApiError::new(ApiErrorCode::Invalid, message)
         })?;
         (parsed, "")
     } else if media_type == FORM {
-        (parse_form(&text).into(), "")
+        (Decoder::MESSAGE.form(&text).map_err(too_large)?.into(), "")
     } else {
         (Map::new().into(), &*text)
     };
@@ -55,27 +58,6 @@ pub fn event_data<'a>(
         ("headers".into(), headers),
         ("body".into(), unparsed.into()),
     ]))
-}
-
-/// Parses URL-encoded fields. The values of a repeated name become a list.
-pub fn parse_form(text: &str) -> Map {
-    let decode =
-        |part: &str| percent_decode_str(&part.replace('+', " ")).decode_utf8_lossy().into_owned();
-
-    let mut fields = Map::new();
-    for field in text.split('&').filter(|field| !field.is_empty()) {
-        let (name, value) = field.split_once('=').unwrap_or((field, ""));
-        let value = Value::String(decode(value));
-        let slot = fields.entry(decode(name)).or_insert(Value::Null);
-        if let Value::Array(values) = slot {
-            values.push(value);
-        } else if slot.is_null() {
-            *slot = value;
-        } else {
-            *slot = Value::Array(vec![slot.take(), value]);
-        }
-    }
-    fields
 }
 
 fn is_credential(name: &str) -> bool {

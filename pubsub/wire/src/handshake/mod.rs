@@ -26,6 +26,7 @@ pub mod slot;
 
 pub use noise::{CipherError, ReceiveCipher, SendCipher};
 
+use crate::Decoder;
 use crate::codec::{CodecError, Encoded, decode_bounded, encode};
 use crate::crypto::identity::{
     Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed, Verified,
@@ -142,6 +143,7 @@ struct MasterProof {
 
 impl Encoded for MasterProof {
     const KIND: u8 = 32;
+    const DECODER: Decoder = Decoder::STRANGER;
 }
 
 /// The payload of the third handshake message, with which the minion proves its identity.
@@ -154,6 +156,7 @@ struct MinionProof {
 
 impl Encoded for MinionProof {
     const KIND: u8 = 33;
+    const DECODER: Decoder = Decoder::STRANGER;
 }
 
 /// The conditions that a master must meet for a minion to open a session with it.

@@ -4,7 +4,7 @@
 //! Readers keep this text as it is. So a program can pass on, hash and show a code that only a
 //! later release knows.
 
-use crate::Value;
+use crate::{Decoder, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -27,7 +27,7 @@ pub(crate) fn shorten(coded: &impl Serialize, bytes_max: usize) -> String {
 
 /// Reads a stored form. Returns `None` if this build does not know its code.
 pub(crate) fn read<T: DeserializeOwned>(code: &str) -> Option<T> {
-    serde_json::from_str(code).ok()
+    Decoder::RECORD.json(code).ok()
 }
 
 fn cut(value: &mut Value, bytes_max: usize) {

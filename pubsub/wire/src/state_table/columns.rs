@@ -4,8 +4,9 @@ use super::{
     Column, MIDNIGHT, MOVED, NAME, Numbers, Row, Shape, StateTable, TAG, TEXT_COLUMNS,
     parse_duration, parse_time,
 };
+use crate::decoder::{VALUE_BYTES, memory_of};
 use crate::value::check_return_depth;
-use crate::{Value, cast};
+use crate::{Decoder, Value, cast};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use std::ops::RangeInclusive;
@@ -98,7 +99,8 @@ impl Columns {
     }
 
     /// Builds the table, which must have exactly `bytes` bytes as plain MessagePack. Returns `None`
-    /// if it has not, if the columns are malformed or nest too deeply, or if a tag occurs twice.
+    /// if it has not, if the columns are malformed or exceed the limits of a return, or if a tag
+    /// occurs twice.
     pub(super) fn into_table(self, bytes: usize) -> Option<StateTable> {
         check_return_depth(&self.shapes).ok()?;
         let Value::Array(shapes) = self.shapes else { return None };
@@ -117,6 +119,14 @@ impl Columns {
             };
             rows.push(Row { shape: shape.into(), texts: Default::default(), numbers });
             predicted = numbers.predict_next();
+        }
+
+        // A shape is sent once, but is copied for each of its rows when the table is expanded.
+        let shape_memory: Vec<usize> = shapes.iter().map(|shape| memory_of(&shape.entry)).collect();
+        let mut memory = 0;
+        for row in &rows {
+            memory += VALUE_BYTES + shape_memory.get(row.shape)?;
+            Decoder::RETURN.check_memory(memory).ok()?;
         }
 
         let mut table = StateTable { shapes, rows, text: String::with_capacity(bytes) };

@@ -6,9 +6,9 @@
 
 use super::StateTable;
 use super::columns::Columns;
-use crate::Value;
 use crate::codec::{Encoded, decode, encode};
 use crate::limits::{PACKED_RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
+use crate::{Decoder, Value};
 use flate2::write::DeflateEncoder;
 use flate2::{Compression, Decompress, FlushDecompress, Status};
 use serde::de::DeserializeOwned;
@@ -29,6 +29,7 @@ struct Content<T> {
 
 impl<T: Serialize + DeserializeOwned> Encoded for Content<T> {
     const KIND: u8 = 12;
+    const DECODER: Decoder = Decoder::RETURN;
 }
 
 /// Packs the outcome `head`, which has null in place of `states`. `expanded_bytes` is the length of

@@ -7,7 +7,9 @@
 mod parse;
 mod python;
 
-pub use parse::{TooComplex, from_untrusted_yaml, from_word, from_yaml};
+pub use crate::decoder::yaml::from_yaml;
+pub(crate) use parse::number_or_text;
+pub use parse::{TooComplex, from_word};
 pub use python::{quoted, repr};
 
 use crate::Value;

@@ -8,7 +8,9 @@ use proptest::sample::select;
 use saltern_wire::api::{JobEvent, ReturnView};
 use saltern_wire::failure::{first_reason, reasons};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, Unexpanded, body_weight, expanded_bytes};
-use saltern_wire::limits::{PACKED_RETURN_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_WINDOW_BYTES};
+use saltern_wire::limits::{
+    PACKED_RETURN_BYTES_MAX, RETURN_BYTES_MAX, RETURN_DEPTH_MAX, RETURN_WINDOW_BYTES,
+};
 use saltern_wire::state_run::{fingerprint, outline, was_not_attempted};
 use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::{Value, encode, fuzz, keep};
@@ -185,6 +187,33 @@ fn a_return_that_does_not_fit_a_table_stays_plain() {
     assert!(is_plain(highstate_with("comment", "x".repeat(PACKED_RETURN_BYTES_MAX).into())));
     assert!(is_plain(highstate_with("changes", nested(RETURN_DEPTH_MAX - 1))));
     assert!(!is_plain(highstate_with("changes", nested(RETURN_DEPTH_MAX - 2))));
+}
+
+#[test]
+fn the_longest_state_run_can_be_read() {
+    let bytes_per_state = encode(&highstate(1000)).len() / 1000;
+    let run = highstate((RETURN_BYTES_MAX / bytes_per_state * 9 / 10) as u64);
+
+    let body = run.to_body().unwrap();
+
+    assert!(body.len() > RETURN_BYTES_MAX * 9 / 10);
+    assert!(Outcome::from_body(&body) == Ok(run));
+}
+
+#[test]
+fn a_return_with_too_many_values_is_neither_sent_nor_read() {
+    let list = (0..50).fold(json!(1), |inner, _| json!([inner]));
+    let entry = json!({"result": true, "changes": vec![list; 100]});
+    let with_states = |count: usize| {
+        let value = (0..count).map(|id| (format!("a_|-{id}_|-b_|-c"), entry.clone())).collect();
+        Outcome { value, ..crate::outcome() }
+    };
+    let run = with_states(110);
+
+    let error = run.to_body().unwrap_err();
+    assert!(run.reduced(error.len).to_body().is_ok());
+    assert!(Outcome::from_body(&encode(&run)).is_err());
+    assert!(with_states(90).to_body().is_ok());
 }
 
 #[test]

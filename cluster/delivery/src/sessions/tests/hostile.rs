@@ -3,10 +3,12 @@
 
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
+use saltern_pubsub::channel::SessionError;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart, ReturnVerdict};
+use saltern_wire::limits::STRANGER_MESSAGE_BYTES_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::{Ordinal, Value};
+use saltern_wire::{Map, Ordinal, Value, encode};
 
 /// Returns the number of key submissions that `master` has proposed so far.
 fn count_key_submissions(master: &Master) -> usize {
@@ -179,4 +181,45 @@ async fn a_call_past_its_deadline_is_refused_as_busy() {
             .expired(saltern_consensus::admission::rejections::Queue::Inbox),
         1
     );
+}
+
+/// Returns the message that reports `value` as a grain.
+fn report_of_grain(value: Value) -> ToMaster {
+    let call = Call::Facts(Map::from_iter([("a".to_owned(), value)]));
+    ToMaster::Call { sequence: 1, deadline_ms: 1000, call }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_or_a_long_message_ends_the_session_of_a_pending_minion() {
+    let cluster = SessionTestCluster::new(1).await;
+    let trouble = Some("a".repeat(STRANGER_MESSAGE_BYTES_MAX));
+    let long = ToMaster::Report(saltern_wire::agent::AgentReport { trouble, ..Default::default() });
+
+    for (message, cause) in [(report_of_grain(1.into()), "`Call`"), (long, "exceeds the limit")] {
+        let mut minion = cluster.attach(0, "web-1").await;
+        assert_eq!(minion.key_status().await, KeyStatus::Pending);
+
+        minion.send(message).await;
+
+        let reason = minion.wait_for_bye().await;
+        assert!(reason.contains(cause), "{reason}");
+    }
+    assert_eq!(cluster.masters[0].rejections.refused(Reason::NotAccepted), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_with_too_many_values_is_neither_sent_nor_decoded() {
+    let cluster = SessionTestCluster::new(1).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+    let message = report_of_grain(vec![0; 500_000].into());
+
+    // An agent keeps its session, because it does not send the message.
+    let sent = minion.session.sender.send(&message).await;
+    assert!(matches!(sent, Err(SessionError::Complex { .. })), "{sent:?}");
+    assert!(minion.ping().await);
+
+    minion.session.sender.send_unchecked(&encode(&message)).await.expect("it listens");
+    let reason = minion.wait_for_bye().await;
+    assert!(reason.contains("memory limit"), "{reason}");
+    assert_eq!(cluster.masters[0].rejections.refused(Reason::SessionMalformed), 1);
 }

@@ -38,6 +38,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::fanout::Offer;
 use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Fanout, Transport};
+use saltern_wire::session::ToMaster;
 use saltern_wire::session::{Call, CallError, CallResponse, FanoutGrant, SessionRole};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::Target;

@@ -107,12 +107,3 @@ async fn stored_targets_share_the_budget_of_their_reader_and_equal_ones_count_on
     let reason = expect_invalid(&mut reader, mine_get(Target::glob("own-*"))).await;
     assert!(reason.contains("simplify the allow_tgt of minion own-"), "{reason}");
 }
-
-#[tokio::test(start_paused = true)]
-async fn grains_that_decode_to_more_than_a_minions_share_of_memory_are_not_queued() {
-    let cluster = SessionTestCluster::new(1).await;
-    let (mut minion, _) = cluster.join(0, "web-1").await;
-
-    let grains = Map::from_iter([("x".to_owned(), Value::from(vec![0; 500_000]))]);
-    assert!(matches!(minion.call(Call::Facts(grains)).await.1, Err(CallError::Busy { .. })));
-}

@@ -7,6 +7,7 @@ use crate::worker::protocol::{MasterAccess, WorkerRequest};
 use saltern_bridge::CustomModules;
 use saltern_repository::Listing;
 use saltern_sls::Tree;
+use saltern_wire::Decoder;
 use saltern_wire::files::{Modes, ObjectId, split_path};
 use saltern_wire::lock::Mutex;
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ impl StateFiles {
         }
 
         let request = PreviewRequest::Index { side: self.side, environment: environment.into() };
-        let index: Arc<Index> = Arc::new(serde_json::from_slice(&self.fetch(request)?)?);
+        let index: Arc<Index> = Arc::new(Decoder::ANSWER.json(&self.fetch(request)?)?);
         indexes.insert(environment.into(), Arc::clone(&index));
         Ok(index)
     }

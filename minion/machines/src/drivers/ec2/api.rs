@@ -7,7 +7,7 @@ use crate::drivers::remote::{self, Cache, Request, Trust, items, text};
 use crate::settings::{ConfigError, Settings};
 use saltern_modules::Host;
 use saltern_modules::http::{Response, encode_form};
-use saltern_wire::{Map, Value};
+use saltern_wire::{Decoder, Map, Value};
 use serde::Deserialize;
 
 const API_VERSION: &str = "2016-11-15";
@@ -184,7 +184,7 @@ impl Api {
         let get = |path: &str| fetch("GET", path, "X-aws-ec2-metadata-token", &session);
         let role = get("meta-data/iam/security-credentials/")?;
         let document = get(&format!("meta-data/iam/security-credentials/{role}"))?;
-        serde_json::from_str(&document).map_err(|_| DriverError::Refused(NO_ROLE.into()))
+        Decoder::RETURN.json(&document).map_err(|_| DriverError::Refused(NO_ROLE.into()))
     }
 }
 

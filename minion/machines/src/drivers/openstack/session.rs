@@ -5,7 +5,7 @@ use crate::drivers::remote::{self, Request, Trust, items, text};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_modules::Host;
 use saltern_modules::http::Response;
-use saltern_wire::Value;
+use saltern_wire::{Decoder, Value};
 
 /// The first version of Nova's API that tags a server while creating it. It came with Pike in 2017.
 const MICROVERSION: &str = "compute 2.52";
@@ -146,5 +146,5 @@ pub(super) fn parse_answer(response: &Response, secrets: &[&str]) -> Result<Valu
 
 /// Returns the body of `response`, or null if it is not JSON.
 fn json_body(response: &Response) -> Value {
-    serde_json::from_slice(&response.body).unwrap_or_default()
+    Decoder::RETURN.json(&response.body).unwrap_or_default()
 }

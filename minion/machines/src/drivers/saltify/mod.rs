@@ -12,8 +12,8 @@ use crate::driver::{Configure, Driver, DriverError, NewMachine};
 use crate::settings::{ConfigError, Key, Settings};
 use login::Login;
 use saltern_modules::HostMut;
-use saltern_wire::ClusterId;
 use saltern_wire::cloud::{Instance, MachineId, Tag};
+use saltern_wire::{ClusterId, Decoder};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -175,7 +175,7 @@ impl Saltify {
 impl Record {
     /// Reads the record at `path`. Returns `None` if there is none.
     fn read(path: &Path) -> Result<Option<Self>, DriverError> {
-        match fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        match fs::read(path).and_then(|bytes| Ok(Decoder::RECORD.json(&bytes)?)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             other => other.map(Some).map_err(file_error(path)),
         }

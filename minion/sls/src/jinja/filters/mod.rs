@@ -26,6 +26,7 @@ use crate::data::{
 };
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, ErrorKind, State};
+use saltern_wire::Decoder;
 use std::sync::Arc;
 
 type Result<T = Value> = std::result::Result<T, Error>;
@@ -341,7 +342,8 @@ fn single_quoted(text: &str) -> String {
 pub(super) fn parse_content(kind: &str, content: &str) -> Result {
     let data = match kind {
         "text" => return Ok(content.into()),
-        "json" => serde_json::from_str(content)
+        "json" => Decoder::RECORD
+            .json(content)
             .map(|json| from_json(&json, false))
             .map_err(|cause| template_error(format!("invalid JSON: {cause}")))?,
         "yaml" => load(content, false).map_err(|cause| template_error(cause.to_string()))?,

@@ -19,6 +19,7 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_states::RunLocation;
 use saltern_tunnel::call::{CallReport, CallStart, LOG_LINES_MAX, REPORT_BYTES_MAX};
 use saltern_tunnel::{Stream, Tunnel};
+use saltern_wire::codec::check_limits;
 use saltern_wire::encode;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Outcome;
@@ -141,15 +142,15 @@ async fn run_function(
 
 /// Returns `outcome`, or a failure in its place if the caller would not accept it.
 fn within_limits(outcome: Outcome) -> Outcome {
-    // The report adds a few bytes to the outcome.
-    let fits = encode(&outcome).len() + 64 <= REPORT_BYTES_MAX;
+    let report = encode(&CallReport::Returned(outcome.clone()));
+    let fits = report.len() <= REPORT_BYTES_MAX && check_limits::<CallReport>(&report).is_ok();
     if fits && check_return_depth(&outcome.value).is_ok() {
         return outcome;
     }
 
     let message = format!(
-        "the function has run, but its result exceeds {} MiB or is nested too deeply; make it \
-         return less",
+        "the function has run, but its result exceeds {} MiB, has too many values or is nested \
+         too deeply; make it return less",
         REPORT_BYTES_MAX >> 20
     );
     Outcome { success: false, retcode: 1, value: message.into(), ..outcome }

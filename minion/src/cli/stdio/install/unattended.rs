@@ -14,8 +14,8 @@ use crate::config::{Config, DATA_DIR_DEFAULT};
 use crate::grains;
 use saltern_pubsub::stdio::print_error;
 use saltern_tunnel::install::InstallStart;
-use saltern_wire::MinionId;
 use saltern_wire::cloud::bootstrap::InstallInput;
+use saltern_wire::{Decoder, MinionId};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::process::ExitCode;
@@ -58,7 +58,8 @@ pub(in crate::cli) fn uninstall(id: &MinionId) -> Result<ExitCode, MinionCliErro
 
 /// Reads the JSON document on standard input.
 pub(super) fn read_input<T: DeserializeOwned>() -> Result<T, MinionCliError> {
-    serde_json::from_reader(std::io::stdin()).map_err(|error| {
+    let text = std::io::read_to_string(std::io::stdin());
+    text.and_then(|text| Ok(Decoder::RECORD.json(&text)?)).map_err(|error| {
         MinionCliError::other(format!(
             "cannot read the description of the installation: {error}; use a minion of the \
              masters' version"

@@ -20,7 +20,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::data::from_json;
 use saltern_sls::{Minion, Tree};
 use saltern_wire::io::Disk;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Decoder, Map, Value};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -201,7 +201,7 @@ impl RunContext {
     fn saved_beacon_inputs(&self) -> Option<Inputs> {
         let path = self.bridged.data_dir.join(MODULES_FILE);
         let encoded = SystemDisk.read(&path, MODULES_BYTES_MAX).ok()??;
-        let modules: Modules = rmp_serde::from_slice(&encoded).ok()?;
+        let modules: Modules = Decoder::RECORD.msgpack(&encoded).ok()?;
 
         let keep_key_order = false;
         let [grains, pillar, options] =

@@ -16,9 +16,9 @@ use saltern_modules::Host;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::compile::State;
 use saltern_sls::run::FinishedState;
-use saltern_wire::JobId;
 use saltern_wire::io::Disk;
 use saltern_wire::plan::ChangeCause;
+use saltern_wire::{Decoder, JobId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -71,7 +71,7 @@ impl AppliedRecord {
     pub(super) fn load(data_dir: &Path) -> Self {
         std::fs::read(data_dir.join(FILE))
             .ok()
-            .and_then(|bytes| rmp_serde::from_slice(&bytes).ok())
+            .and_then(|bytes| Decoder::RECORD.msgpack(&bytes).ok())
             .unwrap_or_default()
     }
 

@@ -34,7 +34,7 @@ use saltern_wire::io::draw;
 use saltern_wire::pillar::{PillarRequest, RebootKey};
 use saltern_wire::plan::STARTUP_KEYWORD;
 use saltern_wire::time::human;
-use saltern_wire::{JobId, StateResult, Value, cast};
+use saltern_wire::{Decoder, JobId, StateResult, Value, cast};
 use saved::SavedEngine;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -78,7 +78,7 @@ struct SavedRun<R> {
 
 impl SavedRun<Run> {
     fn decode(bytes: &[u8]) -> Result<Self, FunctionError> {
-        rmp_serde::from_slice(bytes).map_err(|error| {
+        Decoder::ANSWER.msgpack(bytes).map_err(|error| {
             failed(format!("this version of the minion cannot read the saved run ({error})"))
         })
     }
@@ -413,7 +413,7 @@ impl Engine {
         let request =
             PillarRequest { job: Some(jid), reboot_key_only: true, ..PillarRequest::default() };
         let bytes = pillar::fetch(&**masters, &request).map_err(failed)?.bytes;
-        serde_json::from_slice(&bytes).map_err(failed)
+        Decoder::ANSWER.json(&bytes).map_err(failed)
     }
 }
 

@@ -6,7 +6,7 @@
 use saltern_modules::Context;
 use saltern_modules::dir::MinionDataDir;
 use saltern_pubsub::disk::SystemDisk;
-use saltern_wire::JobId;
+use saltern_wire::{Decoder, JobId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -83,7 +83,7 @@ impl PendingReboot {
     }
 
     fn read(path: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+        Decoder::RECORD.json(&std::fs::read(path).ok()?).ok()
     }
 }
 

@@ -15,6 +15,7 @@ use crate::output::style::sanitize;
 use branch::BranchOptions;
 use report::Report;
 use saltern_client::ClientError;
+use saltern_wire::Decoder;
 use saltern_wire::access::Role;
 use saltern_wire::api::branch::{PreviewEvent, PreviewReport, PreviewRequest};
 use saltern_wire::api::preview::PreviewProgress;
@@ -104,7 +105,7 @@ async fn ask(request: &PreviewRequest, session: &mut Session) -> Result<PreviewR
         let event = events.next().await.map_err(|error| ClientError::Refused {
             failure: ApiError::new(ApiErrorCode::Busy, format!("{error}; try again")),
         })?;
-        let event = serde_json::from_str(&event.data).map_err(|error| ClientError::Malformed {
+        let event = Decoder::ANSWER.json(&event.data).map_err(|error| ClientError::Malformed {
             server: server.clone(),
             cause: error.to_string(),
         })?;

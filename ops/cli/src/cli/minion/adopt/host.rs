@@ -20,7 +20,7 @@ use saltern_wire::adoption::{AdoptInput, AdoptOutput, SHADOW_FILE};
 use saltern_wire::api::Presence;
 use saltern_wire::cloud::bootstrap::Bootstrap;
 use saltern_wire::stock::MinionKind::{self, Native, Stock};
-use saltern_wire::{Map, MinionId, Value};
+use saltern_wire::{Decoder, Map, MinionId, Value};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -189,7 +189,8 @@ impl Adoption<'_> {
         // The stock minion's return is authenticated, so it vouches for the new key.
         let script = self.bootstrap.script("adopt install", &json!(input));
         let printed = self.remote.script(STEP, &script).await?;
-        let installed: AdoptOutput = serde_json::from_str(&printed)
+        let installed: AdoptOutput = Decoder::ANSWER
+            .json(&printed)
             .map_err(|error| failure(format!("its output is invalid: {error}")))?;
         self.remote.park(installed.public_key).await?;
         Ok(installed)

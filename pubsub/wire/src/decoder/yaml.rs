@@ -1,0 +1,93 @@
+//! Parses YAML into values. The parser itself limits the depth and the number of values.
+//!
+//! As on the command line, digits become a number only if it prints exactly as it was written.
+
+use crate::limits::VALUE_DEPTH_MAX;
+use crate::value::number_or_text;
+use crate::{Map, Value};
+use serde::Deserialize;
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::{MergeKeyPolicy, NonFiniteFloatPolicy, Options};
+
+/// Parses a YAML document. Only `true` and `false` are booleans, so `yes` and `no` stay strings.
+///
+/// Fails if `text` is not valid YAML or exceeds the parser's default limits.
+pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
+    parse_yaml(text, serde_saphyr::options! { strict_booleans: true })
+}
+
+/// Parses a YAML document from a client like [`from_yaml`], but with `<<` as an ordinary key.
+///
+/// Also fails if it has more than `values_max` values, nests deeper than [`VALUE_DEPTH_MAX`] or
+/// uses aliases, which can expand exponentially.
+pub(crate) fn from_untrusted_yaml(
+    text: &str,
+    values_max: usize,
+) -> Result<Value, Box<serde_saphyr::Error>> {
+    let budget = serde_saphyr::budget! {
+        max_depth: VALUE_DEPTH_MAX,
+        max_aliases: 0,
+        max_nodes: values_max.min(serde_saphyr::Budget::default().max_nodes),
+    };
+    let options = serde_saphyr::options! {
+        strict_booleans: true,
+        merge_keys: MergeKeyPolicy::AsOrdinary,
+        budget: budget,
+    };
+    parse_yaml(text, options)
+}
+
+/// Parses YAML, keeping a number as a string if it would print differently than it was written.
+///
+/// The parser reports either a scalar's type or its source text, but not both, so the text is
+/// parsed twice.
+fn parse_yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
+    // The parser would read a short commit id such as 8e12345 as an infinite number.
+    options.non_finite_float_policy = NonFiniteFloatPolicy::AsString;
+    let first: Value = serde_saphyr::from_str_with_options(text, options.clone())?;
+    Ok(serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
+        SecondPass(&first).deserialize(parser)
+    })?)
+}
+
+/// A deserializer for the second pass over a YAML document. It holds the value from the first pass,
+/// and fetches the source text wherever that value has a number.
+struct SecondPass<'a>(&'a Value);
+
+impl<'de> DeserializeSeed<'de> for SecondPass<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        match self.0 {
+            Value::Number(_) => String::deserialize(parser).map(|word| number_or_text(&word)),
+            Value::Array(_) | Value::Object(_) => parser.deserialize_any(self),
+            Value::String(_) => String::deserialize(parser).map(Value::String),
+            Value::Null | Value::Bool(_) => IgnoredAny::deserialize(parser).map(|_| self.0.clone()),
+        }
+    }
+}
+
+impl<'de> Visitor<'de> for SecondPass<'_> {
+    type Value = Value;
+
+    fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("a list or mapping")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(item) = items.next_element_seed(SecondPass(&self.0[list.len()]))? {
+            list.push(item);
+        }
+        Ok(list.into())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut map = Map::new();
+        while let Some(key) = entries.next_key::<String>()? {
+            let value = entries.next_value_seed(SecondPass(&self.0[&key]))?;
+            map.insert(key, value);
+        }
+        Ok(map.into())
+    }
+}
