@@ -48,6 +48,9 @@ pub const KILLED_RETCODE: i32 = 143;
 pub struct JobSpec {
     /// The ID of the job.
     pub jid: JobId,
+    /// The generation of the cluster in which the job was opened.
+    #[serde(default)]
+    pub generation: u64,
     /// The ID of this minion.
     pub minion: MinionId,
     /// The function to run, as `module.function`.
@@ -109,6 +112,7 @@ impl JobSpec {
 
         Self {
             jid: job.jid,
+            generation: job.generation,
             minion: minion.clone(),
             function: job.function.clone(),
             arguments: job.arguments.clone(),

@@ -33,15 +33,22 @@ fn jid(number: u64) -> JobId {
 fn fuzz_journal() {
     let path = Path::new("/journal");
     let entries = [
-        Entry::Floor { expires: testing::time(1), opened: LogicalTime::ZERO },
+        Entry::Floor { generation: 3, expires: testing::time(1), opened: LogicalTime::ZERO },
         Entry::Accepted {
             jid: jid(2),
+            generation: 3,
             opened: testing::time(2),
             expires: testing::time(9),
             function: "cmd.run".into(),
         },
         Entry::Settled { jid: jid(2) },
-        Entry::Refused { jid: jid(3), expires: testing::time(9), reason: "full".into() },
+        Entry::Refused {
+            jid: jid(3),
+            generation: 3,
+            opened: testing::time(3),
+            expires: testing::time(9),
+            reason: "full".into(),
+        },
     ];
 
     // Save a journal with one to four records as seed inputs.
@@ -199,6 +206,7 @@ fn fuzz_dir_files() {
     // Save one valid example of each file in the data directory as a seed input.
     let spec = JobSpec {
         jid: jid(1),
+        generation: 3,
         minion: MinionId::new("web-1").expect("an id"),
         function: "cmd.run".into(),
         arguments: vec!["ls".into(), 5.into()],

@@ -206,7 +206,8 @@ mod tests {
 
     fn accepted(number: u64) -> Entry {
         let opened = LogicalTime::from_unix_micros(number);
-        Entry::Accepted { jid: jid(number), opened, expires: opened, function: "cmd.run".into() }
+        let function = "cmd.run".into();
+        Entry::Accepted { jid: jid(number), generation: 1, opened, expires: opened, function }
     }
 
     /// Opens the journal and appends an `Accepted` entry for each job in `numbers`.

@@ -4,6 +4,10 @@
 //! The ledger cannot grow forever, so it forgets old jobs. It then raises its *floor*, a time limit
 //! below which all unknown jobs are refused.
 //!
+//! All of its times belong to one *generation* of the cluster. A restored cluster may have an
+//! earlier time than the former one, so a new generation begins without a floor. No job runs twice
+//! because of that, since the jobs of other generations never start.
+//!
 //! **Invariants.** An accepted jid stays in the ledger until, by the cluster's logical time, no
 //! master can offer the job any more. From then on, the job is below the floor. So a job may start
 //! exactly if it is neither in the ledger nor below the floor, and no sequence of offers, restarts
@@ -23,8 +27,8 @@ pub const REMEMBER_AFTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum number of jobs that the minion remembers, which takes about 10 MiB of memory.
 ///
-/// Above this limit, the finished jobs that expire first are forgotten. From then on the minion
-/// refuses every unknown job that expires no later than they do, so that none runs again.
+/// Above this limit, finished jobs are forgotten early: first those that have expired, and then
+/// those that were opened first.
 pub const JOBS_MAX: usize = 100_000;
 
 /// One record in the minion's journal of jobs.
@@ -34,6 +38,8 @@ pub enum Entry {
     Accepted {
         /// The ID of the job.
         jid: JobId,
+        /// The generation of the cluster in which the job was opened.
+        generation: u64,
         /// The cluster time at which the job was created.
         opened: LogicalTime,
         /// The cluster time after which minions may no longer accept the job.
@@ -46,6 +52,8 @@ pub enum Entry {
     Claimed {
         /// The ID of the job.
         jid: JobId,
+        /// The generation of the cluster in which the job was opened.
+        generation: u64,
         /// The cluster time at which the job was created.
         opened: LogicalTime,
         /// The cluster time after which minions may no longer accept the job.
@@ -63,6 +71,10 @@ pub enum Entry {
     Refused {
         /// The ID of the job.
         jid: JobId,
+        /// The generation of the cluster in which the job was opened.
+        generation: u64,
+        /// The cluster time at which the job was created.
+        opened: LogicalTime,
         /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
         /// The reason for the refusal, which is shown to the operator.
@@ -80,6 +92,8 @@ pub enum Entry {
     /// below either of the two times, because the minion can no longer determine whether it already
     /// ran.
     Floor {
+        /// The generation of the cluster to which the times belong.
+        generation: u64,
         /// The latest expiry time at which unknown jobs are refused.
         expires: LogicalTime,
         /// The latest creation time at which unknown jobs are refused.
@@ -112,6 +126,8 @@ pub enum LedgerStatus {
     },
     /// The minion has refused the job and will never start it.
     Refused {
+        /// The cluster time at which the job was created.
+        opened: LogicalTime,
         /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
         /// The reason for the refusal, which is shown to the operator.
@@ -119,18 +135,29 @@ pub enum LedgerStatus {
     },
     /// The masters have committed the job's outcome, or have denied its slot in a batch.
     Settled {
+        /// The cluster time at which the job was created.
+        opened: LogicalTime,
         /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
     },
 }
 
 impl LedgerStatus {
+    fn opened(&self) -> LogicalTime {
+        match self {
+            Self::Accepted { opened, .. }
+            | Self::Claimed { opened, .. }
+            | Self::Refused { opened, .. }
+            | Self::Settled { opened, .. } => *opened,
+        }
+    }
+
     fn expires(&self) -> LogicalTime {
         match self {
             Self::Accepted { expires, .. }
             | Self::Claimed { expires, .. }
             | Self::Refused { expires, .. }
-            | Self::Settled { expires } => *expires,
+            | Self::Settled { expires, .. } => *expires,
         }
     }
 
@@ -157,6 +184,8 @@ impl LedgerStatus {
 /// entries of its journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
+    /// The generation of the cluster to which the times and the floor belong.
+    generation: u64,
     jobs: BTreeMap<JobId, LedgerStatus>,
     /// The latest expiry time at which unknown jobs are refused.
     floor_expires: LogicalTime,
@@ -172,12 +201,14 @@ impl Ledger {
     /// journal.
     pub fn apply(&mut self, entry: &Entry) {
         match entry.clone() {
-            Entry::Accepted { jid, opened, expires, function } => {
+            Entry::Accepted { jid, generation, opened, expires, function } => {
+                self.enter_generation(generation);
                 self.jobs.insert(jid, LedgerStatus::Accepted { opened, expires, function });
             }
 
             // The job waits for the masters to confirm its slot in a batch.
-            Entry::Claimed { jid, opened, expires, function } => {
+            Entry::Claimed { jid, generation, opened, expires, function } => {
+                self.enter_generation(generation);
                 self.jobs.insert(jid, LedgerStatus::Claimed { opened, expires, function });
             }
             Entry::Confirmed { jid } => {
@@ -185,20 +216,25 @@ impl Ledger {
                     status.confirm();
                 }
             }
-            Entry::Refused { jid, expires, reason } => {
-                self.jobs.insert(jid, LedgerStatus::Refused { expires, reason });
+            Entry::Refused { jid, generation, opened, expires, reason } => {
+                self.enter_generation(generation);
+                self.jobs.insert(jid, LedgerStatus::Refused { opened, expires, reason });
             }
 
-            // The masters have the job's outcome. Only the expiry time is still needed.
+            // The masters have the job's outcome. Only its times are still needed. A scheduled
+            // run is dated by the minion's clock, which must not reach the floor.
             Entry::Settled { jid } => {
                 if let Some(status) = self.jobs.get_mut(&jid) {
-                    *status = LedgerStatus::Settled { expires: status.expires() };
+                    let expires = status.expires();
+                    let opened = status.opened().min(expires);
+                    *status = LedgerStatus::Settled { opened, expires };
                 }
             }
 
             // Unknown jobs below these times are never started. This makes a lost journal safe
             // again.
-            Entry::Floor { expires, opened } => {
+            Entry::Floor { generation, expires, opened } => {
+                self.enter_generation(generation);
                 self.floor_expires = self.floor_expires.max(expires);
                 self.floor_opened = self.floor_opened.max(opened);
                 self.lost = false;
@@ -210,6 +246,40 @@ impl Ledger {
                 self.jobs.values_mut().for_each(LedgerStatus::confirm);
             }
         }
+    }
+
+    /// Returns the generation of the cluster to which the ledger belongs. A job of any other
+    /// generation must not start.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Moves the ledger to `generation`, and returns whether that is a change. The generation 0
+    /// stands for an unknown one, and changes nothing.
+    ///
+    /// This drops the floor and the finished jobs. It needs no entry of its own in the journal,
+    /// because each entry that relies on it names the generation.
+    pub fn enter_generation(&mut self, generation: u64) -> bool {
+        if generation == 0 || generation == self.generation {
+            return false;
+        }
+
+        // A lower generation means that the minion was moved to another cluster, or has lost its
+        // master list. It may have run and forgotten jobs of that generation.
+        self.lost |= generation < self.generation;
+        self.generation = generation;
+        self.floor_expires = LogicalTime::ZERO;
+        self.floor_opened = LogicalTime::ZERO;
+
+        // An open job still owes its outcome, but its times must never raise the new floor.
+        self.jobs.retain(|_, status| match status {
+            LedgerStatus::Accepted { expires, .. } | LedgerStatus::Claimed { expires, .. } => {
+                *expires = LogicalTime::ZERO;
+                true
+            }
+            LedgerStatus::Refused { .. } | LedgerStatus::Settled { .. } => false,
+        });
+        true
     }
 
     /// Returns the status of job `jid`, or `None` if the minion has never seen it or has forgotten
@@ -280,9 +350,9 @@ impl Ledger {
     /// Forgets the settled and refused jobs that no master can still offer at the cluster time
     /// `time`. Returns the number of forgotten jobs.
     ///
-    /// If more than [`JOBS_MAX`] jobs remain, also forgets the settled and refused jobs that expire
-    /// first. Raises the floor (the time limit below which unknown jobs are refused) so that no
-    /// forgotten job can run again.
+    /// If more than [`JOBS_MAX`] jobs remain, also forgets other settled and refused jobs. Raises
+    /// the floor (the time limit below which unknown jobs are refused) so that no forgotten job can
+    /// run again, but never so far that it bars a job that is opened after `time`.
     pub fn forget_old_jobs(&mut self, time: LogicalTime) -> usize {
         let before = self.jobs.len();
         let mut floor = self.floor_expires;
@@ -294,33 +364,44 @@ impl Ledger {
             }
             !is_obsolete
         });
+        self.floor_expires = floor;
 
         if self.jobs.len() > JOBS_MAX {
-            let mut closed: Vec<(LogicalTime, JobId)> = self
-                .jobs
-                .iter()
-                .filter(|(_, status)| !status.is_open())
-                .map(|(jid, status)| (status.expires(), *jid))
-                .collect();
-            closed.sort();
-
             // Remove an extra tenth of the limit, so that the next job does not exceed it again.
-            for (expires, jid) in
-                closed.into_iter().take(self.jobs.len() - JOBS_MAX + JOBS_MAX / 10)
-            {
-                floor = floor.max(expires);
-                self.jobs.remove(&jid);
-            }
+            self.forget_early(self.jobs.len() - JOBS_MAX + JOBS_MAX / 10, time);
         }
-
-        self.floor_expires = floor;
         before - self.jobs.len()
+    }
+
+    /// Forgets up to `count` settled or refused jobs that a master may still offer.
+    ///
+    /// A floor at the expiry of a job that lives for days would bar all shorter jobs until then. So
+    /// a job that has not expired at `time` raises the floor only to the time of its opening.
+    fn forget_early(&mut self, count: usize, time: LogicalTime) {
+        let mut closed = Vec::new();
+        for (jid, status) in self.jobs.iter().filter(|(_, status)| !status.is_open()) {
+            let is_live = status.expires() > time;
+            let floor = if is_live { status.opened() } else { status.expires() };
+            closed.push((is_live, floor, *jid));
+        }
+        closed.sort();
+
+        for (is_live, floor, jid) in closed.into_iter().take(count) {
+            if is_live {
+                self.floor_opened = self.floor_opened.max(floor);
+            } else {
+                self.floor_expires = self.floor_expires.max(floor);
+            }
+            self.jobs.remove(&jid);
+        }
     }
 
     /// Returns the shortest list of journal entries that rebuilds this ledger.
     pub fn entries(&self) -> Vec<Entry> {
-        let mut entries =
-            vec![Entry::Floor { expires: self.floor_expires, opened: self.floor_opened }];
+        let generation = self.generation;
+        let floor =
+            Entry::Floor { generation, expires: self.floor_expires, opened: self.floor_opened };
+        let mut entries = vec![floor];
         if self.lost {
             entries.push(Entry::Lost);
         }
@@ -329,20 +410,19 @@ impl Ledger {
             let jid = *jid;
             match status.clone() {
                 LedgerStatus::Accepted { opened, expires, function } => {
-                    entries.push(Entry::Accepted { jid, opened, expires, function });
+                    entries.push(Entry::Accepted { jid, generation, opened, expires, function });
                 }
                 LedgerStatus::Claimed { opened, expires, function } => {
-                    entries.push(Entry::Claimed { jid, opened, expires, function });
+                    entries.push(Entry::Claimed { jid, generation, opened, expires, function });
                 }
-                LedgerStatus::Refused { expires, reason } => {
-                    entries.push(Entry::Refused { jid, expires, reason })
+                LedgerStatus::Refused { opened, expires, reason } => {
+                    entries.push(Entry::Refused { jid, generation, opened, expires, reason })
                 }
-                LedgerStatus::Settled { expires } => {
+                LedgerStatus::Settled { opened, expires } => {
                     // A `Settled` entry only updates a known job, so an `Accepted` entry must come
-                    // first. Only its expiry time matters.
-                    let opened = LogicalTime::ZERO;
+                    // first. Only its times matter.
                     let function = String::new();
-                    entries.push(Entry::Accepted { jid, opened, expires, function });
+                    entries.push(Entry::Accepted { jid, generation, opened, expires, function });
                     entries.push(Entry::Settled { jid });
                 }
             }
@@ -365,7 +445,77 @@ mod tests {
     fn accepted(hours: u32) -> Entry {
         let opened = at(hours);
         let expires = at(hours).plus(HOUR);
-        Entry::Accepted { jid: JobId::mint(opened, 1), opened, expires, function: "cmd.run".into() }
+        let jid = JobId::mint(opened, 1);
+        Entry::Accepted { jid, generation: 1, opened, expires, function: "cmd.run".into() }
+    }
+
+    /// Adds a settled job of generation 1 with these times, and returns its id.
+    fn add_settled(ledger: &mut Ledger, opened: LogicalTime, expires: LogicalTime) -> JobId {
+        let jid = JobId::mint(opened, 1);
+        let function = String::new();
+        ledger.apply(&Entry::Accepted { jid, generation: 1, opened, expires, function });
+        ledger.apply(&Entry::Settled { jid });
+        jid
+    }
+
+    #[test]
+    fn a_ledger_that_is_full_of_batch_jobs_bars_them_but_no_new_short_job() {
+        let mut ledger = Ledger::default();
+        let opened = |number: usize| at(0).plus(Duration::from_secs(5 * number as u64));
+        let week = HOUR * 24 * 7;
+        for number in 0..=JOBS_MAX {
+            add_settled(&mut ledger, opened(number), opened(number).plus(week));
+        }
+
+        let now = opened(JOBS_MAX);
+        let forgotten = ledger.forget_old_jobs(now);
+
+        assert!(forgotten > 0 && ledger.len() <= JOBS_MAX);
+        assert!(!ledger.is_below_floor(now, now.plus(Duration::from_secs(60))));
+        for opened in (0..=JOBS_MAX).map(opened) {
+            let is_known = ledger.get(JobId::mint(opened, 1)).is_some();
+            assert_ne!(is_known, ledger.is_below_floor(opened, opened.plus(week)), "{opened}");
+        }
+    }
+
+    #[test]
+    fn a_ledger_that_is_full_of_expired_jobs_does_not_bar_an_older_deployment() {
+        let mut ledger = Ledger::default();
+        for number in 0..=JOBS_MAX {
+            let opened = at(1).plus(Duration::from_millis(number as u64));
+            add_settled(&mut ledger, opened, opened.plus(HOUR));
+        }
+
+        assert!(ledger.forget_old_jobs(at(3)) > 0);
+        assert!(!ledger.is_below_floor(at(0), at(24 * 90)));
+    }
+
+    #[test]
+    fn no_time_of_an_earlier_generation_bars_the_jobs_of_a_new_one() {
+        let mut ledger = Ledger::default();
+        add_settled(&mut ledger, at(0), at(24 * 7));
+        ledger.apply(&accepted(9000));
+        ledger.forget_old_jobs(at(9000));
+        assert!(ledger.is_below_floor(at(1), at(2)));
+
+        // The job that was running during the restore finishes afterwards.
+        assert!(ledger.enter_generation(1001));
+        assert_eq!(ledger.open_jobs().count(), 1);
+        ledger.apply(&Entry::Settled { jid: JobId::mint(at(9000), 1) });
+        ledger.forget_old_jobs(at(1));
+
+        assert!(ledger.is_empty());
+        assert!(!ledger.is_below_floor(at(1), at(2)));
+    }
+
+    #[test]
+    fn a_ledger_that_returns_to_an_earlier_generation_counts_as_lost() {
+        let mut ledger = Ledger::default();
+        ledger.enter_generation(1001);
+        assert!(!ledger.enter_generation(0) && !ledger.is_lost());
+
+        assert!(ledger.enter_generation(1));
+        assert!(ledger.is_lost());
     }
 
     #[test]
@@ -391,12 +541,14 @@ mod tests {
     #[test]
     fn the_shortest_journal_has_the_same_contents() {
         let mut ledger = Ledger::default();
-        ledger.apply(&Entry::Floor { expires: at(0), opened: at(0) });
+        ledger.apply(&Entry::Floor { generation: 1, expires: at(0), opened: at(0) });
         ledger.apply(&accepted(1));
         ledger.apply(&accepted(2));
         ledger.apply(&Entry::Settled { jid: JobId::mint(at(2), 1) });
         ledger.apply(&Entry::Refused {
             jid: JobId::mint(at(3), 1),
+            generation: 1,
+            opened: at(3),
             expires: at(4),
             reason: "full".into(),
         });

@@ -74,6 +74,7 @@ pub fn reason_of_job(ignored: &IgnoreReason) -> Option<&'static str> {
             JobRefusal::Cluster(_) => "job_of_other_cluster",
             JobRefusal::Generation { .. } => "job_of_old_generation",
         }),
+        IgnoreReason::OtherGeneration { .. } => Some("job_of_old_generation"),
         IgnoreReason::NotAccepted => Some("job_before_acceptance"),
         IgnoreReason::TooOld => Some("job_too_old_to_know"),
         IgnoreReason::JournalLost => Some("job_while_journal_lost"),

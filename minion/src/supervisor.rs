@@ -368,6 +368,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         revisions: spec.revisions.clone(),
         pillar_version: spec.pillar_version,
         runs_after: spec.runs_after.clone(),
+        generation: spec.generation,
         is_startup: spec.is_startup,
         source: spec.source,
         ..RunLocation::local(dir.root().into())

@@ -89,6 +89,7 @@ fn run_engine(mut work: JobSpec, context: Context, masters: Lockstep) -> Functio
         revisions: work.revisions.clone(),
         pillar_version: None,
         runs_after: None,
+        generation: 0,
         is_startup: false,
         source: work.source,
         live: None,

@@ -488,6 +488,10 @@ impl AgentCore {
     /// remaining actions and refuses the affected jobs instead.
     pub(super) fn perform(&mut self, actions: Vec<Action>) {
         for action in actions {
+            if let Some(jid) = action.taken_job() {
+                self.report.forget_ignored(jid);
+            }
+
             match action {
                 Action::Journal(entries) => {
                     if let Err(error) = self.journal.append(&entries, self.rules.ledger()) {
@@ -525,7 +529,12 @@ impl AgentCore {
                                  reason, then submit the job again");
                     self.deliver_from_memory(jid, &outcome);
                 }
-                Action::Ignore(jid, reason) => self.log_ignored(jid, &reason),
+                Action::Ignore(jid, reason) => {
+                    if let Some((jid, cause)) = jid.zip(reason.cause()) {
+                        self.report.record_ignored(jid, cause);
+                    }
+                    self.log_ignored(jid, &reason);
+                }
             }
         }
     }

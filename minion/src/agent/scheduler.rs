@@ -456,6 +456,7 @@ impl AgentCore {
     fn run_spec(&self, id: JobId, call: Invocation, scheduled: ScheduledRun) -> JobSpec {
         JobSpec {
             jid: id,
+            generation: self.rules.trust.generation(),
             minion: self.config.id.clone(),
             // A state run checks the current pillar for a blackout. A function must run without a
             // master, so the minion's last knowledge of a blackout decides.
@@ -627,7 +628,8 @@ impl AgentCore {
         self.perform(actions);
         if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Accepted { .. })) {
             let runs_after = self.runs_before(jid, &spec.function);
-            self.start_run(JobSpec { jid, revisions, runs_after, ..spec });
+            let generation = self.rules.trust.generation();
+            self.start_run(JobSpec { jid, generation, revisions, runs_after, ..spec });
         }
     }
 

@@ -26,6 +26,7 @@ mod slot;
 use crate::ledger::{Entry, Ledger, LedgerStatus};
 use crate::trust::{JobRefusal, Trust};
 use saltern_states::{SaltSettings, policy};
+use saltern_wire::agent::IgnoreCause;
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
@@ -76,6 +77,21 @@ pub enum Action {
     Ignore(Option<JobId>, IgnoreReason),
 }
 
+impl Action {
+    /// Returns the job that the minion takes on or refuses with this step, if any.
+    pub fn taken_job(&self) -> Option<JobId> {
+        match self {
+            Self::RunPure(job) => Some(job.jid),
+            Self::Accept(jid) | Self::Claim(jid) | Self::SendOutcome(jid, _) => Some(*jid),
+            Self::Journal(_)
+            | Self::Start(_)
+            | Self::RunInAgent(_)
+            | Self::Conclude(..)
+            | Self::Ignore(..) => None,
+        }
+    }
+}
+
 /// The reason why the minion ignored the offer of a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IgnoreReason {
@@ -106,6 +122,17 @@ pub enum IgnoreReason {
          skipped; submit it again if it is still needed"
     )]
     TooOld,
+    /// The job belongs to another generation of the cluster than the journal's records do.
+    #[error(
+        "the job belongs to generation {found} of the cluster, but this minion's record of jobs to \
+         generation {own}, so it is skipped; submit it again if it is still needed"
+    )]
+    OtherGeneration {
+        /// The generation in which the job was opened.
+        found: u64,
+        /// The generation of the journal.
+        own: u64,
+    },
     /// The job journal was damaged, so it is unknown which jobs have run. Only jobs created after
     /// the damage are safe to start, and to recognize them the minion needs the cluster time from a
     /// master's next keepalive.
@@ -117,6 +144,29 @@ pub enum IgnoreReason {
     /// Too many pure jobs (jobs without side effects) are running. The field is their number.
     #[error("too many jobs are running ({0}); the master will send the job again")]
     Busy(usize),
+}
+
+impl IgnoreReason {
+    /// Returns the cause to report to the masters. Returns `None` if ignoring the job is normal,
+    /// because it is a repeat or targets other minions.
+    pub fn cause(&self) -> Option<IgnoreCause> {
+        match self {
+            Self::Refused(
+                JobRefusal::NoMasterList
+                | JobRefusal::Malformed(_)
+                | JobRefusal::UnknownSigner(_)
+                | JobRefusal::Forged(_),
+            ) => Some(IgnoreCause::Unverified),
+            Self::Refused(JobRefusal::Cluster(_) | JobRefusal::Generation { .. })
+            | Self::OtherGeneration { .. } => Some(IgnoreCause::OtherGeneration),
+            Self::NotAccepted => Some(IgnoreCause::NotAccepted),
+            Self::Expired => Some(IgnoreCause::Expired),
+            Self::TooOld => Some(IgnoreCause::TooOld),
+            Self::JournalLost => Some(IgnoreCause::JournalLost),
+            Self::Busy(_) => Some(IgnoreCause::Busy),
+            Self::ForOthers | Self::AlreadyOffered => None,
+        }
+    }
 }
 
 /// The minion's capacity for another job, which the agent determines and passes in with each offer.
@@ -145,7 +195,7 @@ pub struct Rules {
     pure_answered: BTreeSet<JobId>,
     /// The ids in `pure_answered`, oldest first, for evicting them.
     pure_order: VecDeque<JobId>,
-    /// The latest cluster time received in a keepalive.
+    /// The latest cluster time received in a keepalive of the ledger's generation.
     time: LogicalTime,
 }
 
@@ -186,15 +236,29 @@ impl Rules {
     /// If the job journal was damaged, this instead returns a journal entry that makes it usable
     /// again. That entry bars all jobs created before this time, because they may already have run.
     pub fn handle_time(&mut self, time: LogicalTime) -> Vec<Action> {
+        let generation = self.follow_generation();
         self.time = self.time.max(time);
         if self.ledger.is_lost() {
-            let entry = Entry::Floor { expires: LogicalTime::ZERO, opened: self.time };
+            let entry = Entry::Floor { generation, expires: LogicalTime::ZERO, opened: self.time };
             self.ledger.apply(&entry);
             return vec![Action::Journal(vec![entry])];
         }
 
         self.ledger.forget_old_jobs(self.time);
         Vec::new()
+    }
+
+    /// Forgets the times and the finished jobs of earlier generations of the cluster, if the master
+    /// list shows a restore or a recovery. Returns the ledger's generation.
+    ///
+    /// Only the CA signs that list, so no single master can make the minion forget anything.
+    fn follow_generation(&mut self) -> u64 {
+        if self.ledger.enter_generation(self.trust.generation()) {
+            self.time = LogicalTime::ZERO;
+            self.pure_answered.clear();
+            self.pure_order.clear();
+        }
+        self.ledger.generation()
     }
 
     /// Decides what to do with a job that a master offers, either in the session or by broadcast.
@@ -247,6 +311,7 @@ impl Rules {
     /// the minion's slot in a batch before the job starts.
     fn decide(&mut self, job: Job, capacity: &JobCapacity) -> Vec<Action> {
         let jid = job.jid;
+        let generation = self.follow_generation();
 
         // A job that is already claimed or started is never refused. In a batch, the masters would
         // ignore the refusal and keep the slot occupied.
@@ -280,6 +345,11 @@ impl Rules {
             Some(LedgerStatus::Claimed { .. } | LedgerStatus::Settled { .. }) => {
                 return vec![Action::Ignore(Some(jid), IgnoreReason::AlreadyOffered)];
             }
+            None if job.generation != generation => {
+                let reason =
+                    IgnoreReason::OtherGeneration { found: job.generation, own: generation };
+                return vec![Action::Ignore(Some(jid), reason)];
+            }
             None if self.ledger.is_lost() => {
                 return vec![Action::Ignore(Some(jid), IgnoreReason::JournalLost)];
             }
@@ -298,7 +368,7 @@ impl Rules {
             .clone()
             .or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()));
         if let Some(reason) = &refusal {
-            let entry = Entry::Refused { jid, expires, reason: reason.clone() };
+            let entry = Entry::Refused { jid, generation, opened, expires, reason: reason.clone() };
             self.ledger.apply(&entry);
             return vec![
                 Action::Journal(vec![entry]),
@@ -308,12 +378,13 @@ impl Rules {
 
         // A batched job starts only after the masters have confirmed its slot.
         if job.batched && !planted::is(Planted::StartBeforeSlotConfirmed) {
-            let entry = Entry::Claimed { jid, opened, expires, function: job.function };
+            let entry = Entry::Claimed { jid, generation, opened, expires, function: job.function };
             self.ledger.apply(&entry);
             return vec![Action::Journal(vec![entry]), Action::Claim(jid)];
         }
 
-        let entry = Entry::Accepted { jid, opened, expires, function: job.function.clone() };
+        let function = job.function.clone();
+        let entry = Entry::Accepted { jid, generation, opened, expires, function };
         self.ledger.apply(&entry);
         vec![Action::Journal(vec![entry]), start_action(job), Action::Accept(jid)]
     }
@@ -328,8 +399,10 @@ impl Rules {
         now: LogicalTime,
     ) -> Vec<Action> {
         // No master ever offers this job, so it counts as expired at once.
+        let generation = self.follow_generation();
         let opened = self.time.max(now);
-        let entry = Entry::Accepted { jid, opened, expires: self.time, function: function.into() };
+        let function = function.into();
+        let entry = Entry::Accepted { jid, generation, opened, expires: self.time, function };
         self.ledger.apply(&entry);
         vec![Action::Journal(vec![entry])]
     }
@@ -375,7 +448,7 @@ impl Rules {
     pub fn handle_unwritable(&mut self, entries: &[Entry], cause: &str) -> Vec<Action> {
         let mut actions = Vec::new();
         for entry in entries {
-            let (jid, expires, reason) = match entry {
+            let (jid, opened, expires, reason) = match entry {
                 // A refusal that is held only in memory could free the slot after a restarted agent
                 // has started the job. So the minion keeps the slot and claims it again.
                 Entry::Confirmed { jid } => {
@@ -383,22 +456,27 @@ impl Rules {
                     actions.push(Action::Claim(*jid));
                     continue;
                 }
-                Entry::Accepted { jid, expires, .. } | Entry::Claimed { jid, expires, .. } => (
+                Entry::Accepted { jid, opened, expires, .. }
+                | Entry::Claimed { jid, opened, expires, .. } => (
                     *jid,
+                    (*opened).min(*expires),
                     *expires,
                     format!(
                         "cannot record the job in the minion's data directory: {cause}; check the \
                          directory's free space and permissions"
                     ),
                 ),
-                Entry::Refused { jid, expires, reason } => (*jid, *expires, reason.clone()),
+                Entry::Refused { jid, opened, expires, reason, .. } => {
+                    (*jid, *opened, *expires, reason.clone())
+                }
                 Entry::Settled { .. } | Entry::Floor { .. } | Entry::Lost => continue,
             };
 
             // Replace the job's unwritten record with a refusal.
             self.ledger.retract(jid);
             actions.push(Action::SendOutcome(jid, Box::new(refused_outcome(&reason))));
-            self.ledger.apply(&Entry::Refused { jid, expires, reason });
+            let generation = self.ledger.generation();
+            self.ledger.apply(&Entry::Refused { jid, generation, opened, expires, reason });
         }
 
         actions

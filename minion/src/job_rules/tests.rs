@@ -158,6 +158,54 @@ fn jobs_signed_by_a_removed_master_are_rejected() {
     assert!(rules.trust.handle_master_list(forged.public_key(), &master_list(9, 9, &[1])).is_err());
 }
 
+/// The former cluster's time was a year ahead, so the minion has forgotten a job whose expiry is
+/// later than that of any job of the restored cluster.
+#[test]
+fn after_a_restore_to_an_earlier_time_a_job_starts_exactly_once() {
+    let capacity = JobCapacity::default();
+    let mut rules = rules();
+    let long_job = Job { ttl_ms: 7 * 24 * 3600 * 1000, ..job(1, "cmd.run") };
+    rules.handle_offer(&offer(&long_job, &master(1)), &capacity);
+    rules.handle_settled(&[long_job.jid]);
+    rules.handle_time(time(365 * 24 * 3600));
+    let mut disk = rules.ledger().entries();
+
+    let ignored = rules.handle_offer(&offer(&job(2, "cmd.run"), &master(1)), &capacity);
+    assert_eq!(ignore_reason(&ignored).and_then(IgnoreReason::cause), Some(IgnoreCause::TooOld));
+
+    rules.trust.handle_master_list(ca().public_key(), &master_list(1003, 1, &[1])).expect("newer");
+    let new_job = Job { generation: 1003, ..job(3, "cmd.run") };
+    let actions = rules.handle_offer(&offer(&new_job, &master(1)), &capacity);
+    assert_eq!(count_starts(&actions), 1);
+    let Some(Action::Journal(entries)) = actions.first() else { panic!("{actions:?}") };
+    disk.extend(entries.clone());
+    rules.handle_time(time(4));
+    assert_eq!(rules.time(), time(4));
+
+    // Neither job starts again after a restart.
+    let mut ledger = Ledger::default();
+    disk.iter().for_each(|entry| ledger.apply(entry));
+    let mut restarted = Rules::new(rules.trust.clone(), ledger);
+    restarted.handle_ordinal(Some(ORDINAL));
+    for job in [&new_job, &long_job] {
+        assert_eq!(count_starts(&restarted.handle_offer(&offer(job, &master(1)), &capacity)), 0);
+    }
+}
+
+#[test]
+fn a_master_cannot_make_the_minion_forget_jobs_by_naming_a_later_generation() {
+    let capacity = JobCapacity::default();
+    let mut rules = rules();
+    let first = job(1, "cmd.run");
+    rules.handle_offer(&offer(&first, &master(1)), &capacity);
+    rules.handle_settled(&[first.jid]);
+
+    let later = Job { generation: 4, ..job(2, "cmd.run") };
+    for job in [&later, &first] {
+        assert_eq!(count_starts(&rules.handle_offer(&offer(job, &master(1)), &capacity)), 0);
+    }
+}
+
 /// A cluster that is restored from a backup has a new id and a higher generation, but the same CA.
 /// A minion switches to its master list, and from then on rejects the old cluster.
 #[test]

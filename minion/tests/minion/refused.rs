@@ -3,6 +3,7 @@
 
 use crate::common::FakeCluster;
 use saltern_minion::AgentHandle;
+use saltern_wire::agent::IgnoreCause;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Offer;
 use saltern_wire::job::Job;
@@ -112,6 +113,16 @@ async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
 
     for (reason, expected_count) in expected_counts {
         assert_eq!(count(&counts, reason), expected_count, "{reason}: {counts}");
+    }
+
+    // The masters are told why each job was ignored.
+    let reported = cluster.state().ignored.clone();
+    for ignored in [
+        (forged.jid, IgnoreCause::Unverified),
+        (old.jid, IgnoreCause::OtherGeneration),
+        (expired.jid, IgnoreCause::Expired),
+    ] {
+        assert!(reported.contains(&ignored), "{ignored:?} in {reported:?}");
     }
 
     assert!(!dir.path().join("ran").exists(), "no invalid job may run");

@@ -25,6 +25,9 @@ const OTHERS_MAX: usize = 8;
 /// master holds the report of every minion, and because a minion with a pending key sends it too.
 const REPORT_TEXT_BYTES_MAX: usize = 400;
 
+/// The maximum number of ignored jobs in an [`AgentReport`]. The latest are retained.
+const IGNORED_MAX: usize = 32;
+
 /// The status that an agent (a running minion process) sends to a master when it opens a session,
 /// and again after every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,9 +63,59 @@ pub struct AgentReport {
     /// The numbers of the minion's own schedules and beacons that do not work.
     #[serde(default, skip_serializing_if = "MinionProblems::is_empty")]
     pub problems: MinionProblems,
+    /// The jobs for this minion that the agent has ignored, each with the cause, latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignored: Vec<(JobId, IgnoreCause)>,
     /// The status of a stock minion. Only the gateway sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stock: Option<crate::stock::StockReport>,
+}
+
+/// The reason why a minion has ignored a job that was meant for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IgnoreCause {
+    /// The minion does not know the master that signed the job, or the signature is invalid.
+    Unverified,
+    /// The job belongs to another cluster, or to another generation of this one.
+    OtherGeneration,
+    /// The minion had not been told that its key is accepted.
+    NotAccepted,
+    /// The job's time to live had run out.
+    Expired,
+    /// The job is older than the records in the minion's journal.
+    TooOld,
+    /// The minion's journal was damaged, and is not usable again yet.
+    JournalLost,
+    /// The minion was running too many jobs.
+    Busy,
+}
+
+impl IgnoreCause {
+    /// Describes the cause as a clause whose `it` is the job.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Unverified => "the minion cannot verify its signature",
+            Self::OtherGeneration => "the cluster was restored or recovered in the meantime",
+            Self::NotAccepted => "the minion did not know that its key is accepted",
+            Self::Expired => "it had expired when it arrived",
+            Self::TooOld => "it is too old for the minion to know whether it has already run",
+            Self::JournalLost => "the minion's record of its jobs is damaged",
+            Self::Busy => "the minion was running too many jobs",
+        }
+    }
+
+    /// Returns whether the minion will also ignore every further offer of the job.
+    pub fn is_final(self) -> bool {
+        match self {
+            Self::OtherGeneration | Self::TooOld => true,
+            Self::Unverified
+            | Self::NotAccepted
+            | Self::Expired
+            | Self::JournalLost
+            | Self::Busy => false,
+        }
+    }
 }
 
 /// The numbers of a minion's own schedules and beacons that do not work, as the minion reports
@@ -115,6 +168,21 @@ impl AgentReport {
         }
     }
 
+    /// Records that the agent has ignored the job `jid`. The same cause again changes nothing, so
+    /// that repeated offers do not make the agent send its report again.
+    pub fn record_ignored(&mut self, jid: JobId, cause: IgnoreCause) {
+        if !self.ignored.contains(&(jid, cause)) {
+            self.forget_ignored(jid);
+            self.ignored.insert(0, (jid, cause));
+            self.ignored.truncate(IGNORED_MAX);
+        }
+    }
+
+    /// Forgets that the agent has ignored the job `jid`, which it has now taken after all.
+    pub fn forget_ignored(&mut self, jid: JobId) {
+        self.ignored.retain(|(ignored, _)| *ignored != jid);
+    }
+
     /// Returns whether `other` is the report of a different agent (minion process) whose random
     /// start-up number this agent has not recorded yet.
     pub fn is_unaware_of(&self, other: &Self) -> bool {
@@ -143,6 +211,7 @@ impl AgentReport {
             congestion_refusal: self.congestion_refusal.as_deref().map(sanitize),
             progress: self.progress.as_ref().map(|(jid, text)| (*jid, sanitize(text))),
             reboot: self.reboot,
+            ignored: self.ignored.iter().copied().take(IGNORED_MAX).collect(),
             fanout_error: self.fanout_error.as_deref().map(sanitize),
             transport: TransportStatus {
                 kind: self.transport.kind,

@@ -67,6 +67,8 @@ pub struct RunLocation {
     pub live: Option<LiveOutput>,
     /// The jobs that must end before this one runs states. If it is set, `queue` defaults to true.
     pub runs_after: Option<Vec<saltern_wire::JobId>>,
+    /// The generation of the cluster in which the job was opened, or 0 if there is no job.
+    pub generation: u64,
     /// Whether every start of the agent causes this run, so that a reboot in it could loop.
     pub is_startup: bool,
     /// The source of the call, which decides whether a rollout's hold stops its state runs.
@@ -84,6 +86,7 @@ impl RunLocation {
             pillar_version: None,
             live: None,
             runs_after: None,
+            generation: 0,
             is_startup: false,
             source: RunSource::Operator,
         }

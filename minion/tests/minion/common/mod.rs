@@ -629,6 +629,7 @@ async fn serve_session(
                 Ok(ToMaster::Report(report)) => {
                     // A minion that cannot reach the broadcasts gets a keepalive in its session.
                     let mut state = context.state.lock();
+                    state.ignored.clone_from(&report.ignored);
                     if report.fanout_error.is_some() {
                         to_send.push(ToMinion::Keepalive(Keepalive {
                             cluster: CLUSTER,

@@ -34,6 +34,8 @@ pub struct FakeClusterState {
     pub facts: Option<Map>,
     /// The number of times that the minion has reported its answers to templates.
     pub answer_reports: u32,
+    /// The ignored jobs in the minion's latest report.
+    pub ignored: Vec<(JobId, saltern_wire::agent::IgnoreCause)>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
     /// The committed events, without repetitions.
     pub events: Vec<NumberedEvent>,
@@ -100,6 +102,7 @@ impl Default for FakeClusterState {
             controls: Ok(PillarControls::default()),
             control_requests: 0,
             answer_reports: 0,
+            ignored: Vec::new(),
             call_error: None,
             attaches: 0,
             credit_requests: Vec::new(),

@@ -46,13 +46,29 @@ pub(super) struct AppliedRecord {
     /// The ID of the job that began or finished applying a plan, or that last deployed a set of
     /// states. The map key is a digest of `begun <plan>`, of `done <plan>` or of the deployment's
     /// scope.
-    jobs: BTreeMap<Digest, JobId>,
+    jobs: BTreeMap<Digest, OrderedJob>,
     /// The resources that become leftovers when the state tree no longer mentions them.
     #[serde(default)]
     pub(super) managed: ManagedResources,
     /// The job that last applied each SLS, by the digest of the SLS's name.
     #[serde(default)]
     pub(super) sls_uses: BTreeMap<Digest, SlsUse>,
+}
+
+/// A job's place in the order of jobs. Job ids can be compared only within one generation, because
+/// a restored cluster may have an earlier time than the former one.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OrderedJob {
+    /// The generation of the cluster in which the job was opened.
+    pub(super) generation: u64,
+    pub(super) jid: JobId,
+}
+
+impl OrderedJob {
+    /// Returns whether this job is known to have been opened after `other`.
+    pub(super) fn is_newer_than(self, other: Self) -> bool {
+        self.generation == other.generation && self.jid > other.jid
+    }
 }
 
 /// The record of one managed resource, such as a file, package or service. Several states may
@@ -75,14 +91,14 @@ impl AppliedRecord {
             .unwrap_or_default()
     }
 
-    /// Records `jid` as the job for `subject`, a digest that stands for an event such as the start
+    /// Records `job` as the job for `subject`, a digest that stands for an event such as the start
     /// of a plan. Returns only once the record has been synced to disk.
     pub(super) fn record_job_durably(
         data_dir: &Path,
         subject: Digest,
-        jid: JobId,
+        job: OrderedJob,
     ) -> io::Result<()> {
-        Self::update_durably(data_dir, |applied| applied.record_job(subject, jid))
+        Self::update_durably(data_dir, |applied| applied.record_job(subject, job))
     }
 
     /// Applies `change` to the record, and returns only once it has been synced to disk.
@@ -112,17 +128,19 @@ impl AppliedRecord {
 
     /// Returns the job recorded for `subject`, a digest that stands for the start of a plan, its
     /// completion, or the deployment of one set of states.
-    pub(super) fn job(&self, subject: Digest) -> Option<JobId> {
+    pub(super) fn job(&self, subject: Digest) -> Option<OrderedJob> {
         self.jobs.get(&subject).copied()
     }
 
-    /// Records `jid` as the job for `subject`. Drops the oldest job first if the record is full.
-    pub(super) fn record_job(&mut self, subject: Digest, jid: JobId) {
+    /// Records `job` as the job for `subject`. Drops the oldest job first if the record is full.
+    pub(super) fn record_job(&mut self, subject: Digest, job: OrderedJob) {
         if self.jobs.len() >= JOBS_MAX {
-            let oldest = self.jobs.values().min().copied();
+            let age =
+                |recorded: &&OrderedJob| (recorded.generation == job.generation, recorded.jid);
+            let oldest = self.jobs.values().min_by_key(age).copied();
             self.jobs.retain(|_, recorded| Some(*recorded) != oldest);
         }
-        self.jobs.insert(subject, jid);
+        self.jobs.insert(subject, job);
     }
 
     /// Updates the record with the finished states of a real run (not a dry run).

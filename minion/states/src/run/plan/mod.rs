@@ -25,7 +25,7 @@ pub(super) use inputs::RecordingTree;
 
 use super::engine::Engine;
 use super::lock::RunLock;
-use applied::AppliedRecord;
+use applied::{AppliedRecord, OrderedJob};
 use digest::DigestKey;
 use guard::{Guard, PlanStateHash};
 use inputs::Inputs;
@@ -184,10 +184,10 @@ impl Engine {
         let [begun_key, done_key] = ["begun", "done"]
             .map(|step| self.digest_key().digest_bytes(format!("{step} {}", id.jid)));
         let applied = AppliedRecord::load(&self.data_dir);
-        if let Some(earlier) = applied.job(done_key) {
+        if let Some(OrderedJob { jid: earlier, .. }) = applied.job(done_key) {
             return Ok(already_applied_result(id, earlier));
         }
-        if let Some(earlier) = applied.job(begun_key) {
+        if let Some(OrderedJob { jid: earlier, .. }) = applied.job(begun_key) {
             return Err(format!(
                 "{REFUSED}job {earlier} has already applied part of this plan on this minion; \
                  make a new plan"
@@ -228,9 +228,11 @@ impl Engine {
 
         // Record the start before the first change, so that a crash cannot lead to a second
         // attempt.
-        AppliedRecord::record_job_durably(&self.data_dir, begun_key, jid).map_err(|error| {
-            format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
-        })?;
+        AppliedRecord::record_job_durably(&self.data_dir, begun_key, self.ordered(jid)).map_err(
+            |error| {
+                format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
+            },
+        )?;
         let returned = self.apply_and_record(low, lock, Some(guard));
         self.record_plan_if_done(id, &returned);
         Ok(returned)
@@ -261,7 +263,9 @@ impl Engine {
             && !self.host.is_stopped()
         {
             let done_key = self.digest_key().digest_bytes(format!("done {}", id.jid));
-            AppliedRecord::update(&self.data_dir, |applied| applied.record_job(done_key, jid));
+            AppliedRecord::update(&self.data_dir, |applied| {
+                applied.record_job(done_key, self.ordered(jid))
+            });
         }
     }
 
@@ -286,15 +290,17 @@ impl Engine {
 
         let scope_key = self.digest_key().digest_value(&scope.into());
         if let Some(jid) = self.host.context.job {
-            if let Some(newer) =
-                AppliedRecord::load(&self.data_dir).job(scope_key).filter(|last| *last > jid)
+            let own = self.ordered(jid);
+            if let Some(OrderedJob { jid: newer, .. }) = AppliedRecord::load(&self.data_dir)
+                .job(scope_key)
+                .filter(|last| last.is_newer_than(own))
             {
                 return Err(format!(
                     "{REFUSED}the newer deployment {newer} has already run on this minion; no \
                      action is needed"
                 ));
             }
-            AppliedRecord::update(&self.data_dir, |applied| applied.record_job(scope_key, jid));
+            AppliedRecord::update(&self.data_dir, |applied| applied.record_job(scope_key, own));
         }
 
         Ok(self.apply_and_record(low, lock, None))

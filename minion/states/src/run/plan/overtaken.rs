@@ -10,7 +10,7 @@
 //! **Invariant.** A job that was kept for an offline minion, or is automatic, never applies an SLS
 //! that a newer job has applied at other revisions.
 
-use super::applied::AppliedRecord;
+use super::applied::{AppliedRecord, OrderedJob};
 use super::{Digest, REFUSED};
 use crate::run::engine::Engine;
 use saltern_sls::compile::Low;
@@ -26,12 +26,17 @@ const SLS_MAX: usize = 20_000;
 /// One job's use of one SLS.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct SlsUse {
-    jid: JobId,
+    job: OrderedJob,
     /// The digest of the revisions of the SLS's environment and of the pillar.
     revisions: Digest,
 }
 
 impl Engine {
+    /// Returns the place of `jid`, the id of the job that this engine runs, in the order of jobs.
+    pub(super) fn ordered(&self, jid: JobId) -> OrderedJob {
+        OrderedJob { generation: self.run_context.location.generation, jid }
+    }
+
     /// Fails with the reason if this is a real run of a kept or an automatic job, and a newer job
     /// has applied one of the SLS in `low` at other revisions.
     pub(super) fn refuse_if_overtaken(&self, low: &Low) -> Result<(), String> {
@@ -43,13 +48,13 @@ impl Engine {
         let applied = AppliedRecord::load(&self.data_dir);
         for (sls, own) in self.sls_uses(low) {
             if let Some(last) = applied.sls_uses.get(&self.digest_key().digest_bytes(&sls))
-                && last.jid > own.jid
+                && last.job.is_newer_than(own.job)
                 && last.revisions != own.revisions
             {
                 return Err(format!(
                     "{REFUSED}no state was applied, because the newer job {} has already applied \
                      SLS '{sls}' at another revision; submit this job again if it is still needed",
-                    last.jid
+                    last.job.jid
                 ));
             }
         }
@@ -92,7 +97,7 @@ impl Engine {
                 && let Some(files) = self.revision_of(state)
             {
                 let revisions = self.digest_key().digest_value(&json!([files, pinned.pillar]));
-                uses.insert(state.sls.clone(), SlsUse { jid, revisions });
+                uses.insert(state.sls.clone(), SlsUse { job: self.ordered(jid), revisions });
             }
         }
         uses
