@@ -143,6 +143,8 @@ pub enum Command {
     Gateway(crate::gateway::GatewayCommand),
     /// A repair of the replicated state after a bug.
     Repair(RepairCommand),
+    /// A comparison of the cluster's time with the masters' clocks, or the confirmation of a jump.
+    Clock(crate::clock::ClockCommand),
 }
 
 /// A change to the saved commands.
@@ -971,6 +973,9 @@ pub enum Effect {
         /// The name of the automation.
         id: AutomationId,
     },
+    /// A jump of the masters' clocks was recorded, corrected or confirmed. This changes which open
+    /// jobs may be offered, and until when.
+    ClockChanged,
     /// A snapshot replaced all tables, or a bad row was discarded. Anything may have changed, and
     /// no other effects report the details, so subscribers must read the tables again.
     SnapshotInstalled,

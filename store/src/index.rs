@@ -5,6 +5,7 @@
 //! the tables are opened.
 
 use crate::bad_row::BadRow;
+use crate::clock::ClusterClock;
 use crate::error::StoreError;
 use crate::fair_limit::FairLimit;
 use crate::feature_level;
@@ -174,6 +175,8 @@ pub(crate) struct Index {
     /// The last applied Raft membership, as the caller encoded it.
     pub(crate) membership: Option<Vec<u8>>,
     pub(crate) time: LogicalTime,
+    /// The relation between `time` and the masters' clocks.
+    pub(crate) clock: Arc<ClusterClock>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) ca: Option<CaRow>,
     pub(crate) master_list: Option<Signed<MasterList>>,
@@ -256,6 +259,7 @@ impl Index {
             position: meta::bytes(kv, meta::POSITION)?,
             membership: meta::bytes(kv, meta::MEMBERSHIP)?,
             time: LogicalTime::from_unix_micros(number_or(meta::TIME, 0)?),
+            clock: Arc::new(meta::clock(kv)?),
             settings: Arc::new(meta::settings(kv)?),
             ca: meta::ca(kv)?,
             master_list: meta::master_list(kv)?,
@@ -332,6 +336,12 @@ impl Index {
     pub(crate) fn usable_revisions(&self, tree: TreeKind) -> impl Iterator<Item = ObjectId> {
         let rows = self.environments.values().filter(move |row| row.tree == tree);
         rows.flat_map(|row| &row.revisions).map(|revision| revision.commit)
+    }
+
+    /// Returns whether no further minion may start the open job `job` for now, because the job has
+    /// expired if the unconfirmed jump of the masters' clocks is real.
+    pub(crate) fn is_suspended(&self, job: &OpenJob) -> bool {
+        self.clock.suspends(job.opened, job.expires, self.time)
     }
 
     /// Returns the ids of the minions `ordinals`, sorted.
@@ -417,7 +427,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         token: row.token,
         rule: spec.cause.as_ref().map(|cause| cause.rule.clone()),
         peer: spec.peer.clone(),
-        expires: spec.expires(),
+        expires: row.postponed_until.unwrap_or_else(|| spec.expires()),
         revisions: OpenJob::revisions_of(&spec),
         accepted: RoaringBitmap::new(),
         partial: returns::incomplete(kv, jid)?,

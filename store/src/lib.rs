@@ -39,6 +39,7 @@
 pub mod archive;
 pub mod bad_row;
 pub mod check;
+pub mod clock;
 pub mod command;
 pub mod dir;
 pub mod error;

@@ -178,6 +178,7 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         | Command::Pillar(_)
         | Command::Freeze(_)
         | Command::Saved(_)
+        | Command::Clock(_)
         | Command::Files(FilesCommand::Resume { .. })
         | Command::Audit(_)
         | Command::Secret(_) => SpaceLevel::Full,

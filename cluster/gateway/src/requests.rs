@@ -14,6 +14,7 @@ use saltern_pubsub::zmq::stock::RequestConnection;
 use saltern_salt_protocol::{
     Crypticle, Envelope, Packed, ProtocolError, Request, SealedRequest, bad_load, ping_reply,
 };
+use saltern_wire::LogicalTime;
 use saltern_wire::io::draw;
 use saltern_wire::session::CallError;
 use saltern_wire::stock::{Finding, QueryAnswer};
@@ -190,7 +191,11 @@ fn check_freshness(
         return Ok(());
     }
 
-    let offset = (services.context.consensus.now().unix_micros() / 1_000_000).abs_diff(request.ts);
+    // During an unconfirmed jump of the masters' clocks, either of the two times may be right.
+    let consensus = &services.context.consensus;
+    let offset_from = |time: LogicalTime| (time.unix_micros() / 1_000_000).abs_diff(request.ts);
+    let offset =
+        offset_from(consensus.now()).min(offset_from(consensus.time_for(LogicalTime::ZERO)));
     if offset > CLOCK_OFFSET_MAX && !matches!(cmd, "_return" | "_register_resources") {
         return Err(format!("the time of a request of {id} is off by {offset} s; set its clock"));
     }

@@ -221,6 +221,7 @@ async fn tick_periodically(consensus: Consensus) {
         round = round.wrapping_add(1);
         let due = consensus.tables().needs_ticks()
             || consensus.tables().has_expired_freeze(consensus.now())
+            || consensus.has_unrecorded_clock_change()
             || round.is_multiple_of(TICK_IDLE_SWEEPS);
         if is_active_leader(&consensus)
             && (due || is_overdue(&consensus))

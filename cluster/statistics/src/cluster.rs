@@ -5,7 +5,7 @@
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::space::{SpaceLevel, SpaceMonitorConfig, measure_disk};
 use saltern_wire::io::Clock;
-use saltern_wire::{MasterId, MinionId, Ordinal};
+use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     fn clock(&self) -> &Arc<dyn Clock>;
 
     /// Returns the median of the masters' clocks in milliseconds since the Unix epoch, or `None`
-    /// while the clocks of a majority are not known.
+    /// while the clocks of a majority are not known. If the median is far from the cluster's time,
+    /// returns that time instead, so that wrong clocks neither delete nor misplace rows.
     fn agreed_now_ms(&self) -> Option<u64>;
 
     /// Returns whether the replicated state says that `ordinal` is not, or is no longer, the number
@@ -61,7 +62,14 @@ impl Cluster for Member {
     }
 
     fn agreed_now_ms(&self) -> Option<u64> {
-        self.consensus.median_clock().map(|time| time.unix_micros() / 1000)
+        let median = self.consensus.median_clock()?;
+        Some(self.consensus.plausible_time(median).unix_micros() / 1000)
+    }
+
+    fn now_ms(&self) -> u64 {
+        let own = || LogicalTime::from_unix_micros(self.clock().wall_unix_micros());
+        let clock = self.consensus.median_clock().unwrap_or_else(own);
+        self.consensus.plausible_time(clock).unix_micros() / 1000
     }
 
     fn is_obsolete(&self, ordinal: Ordinal, minion: &MinionId) -> bool {

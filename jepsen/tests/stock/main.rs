@@ -4,6 +4,7 @@
 //! one minion of Salt 3008. The module `long` repeats the checks with every release, and only
 //! `ops/test --all` runs it.
 
+mod clock;
 mod commands;
 mod failover;
 mod fleet;

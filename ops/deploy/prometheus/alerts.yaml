@@ -17,6 +17,35 @@ groups:
             then restart or reconnect the masters that are unreachable.
           runbook: ops/docs/runbook/quorum-lost.md
 
+      - alert: SalternClockJumped
+        expr: >-
+          max by (job) (saltern_clock_jump_seconds
+          and on (job, instance) saltern_quorum_fresh == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the masters' clocks have jumped ahead"
+          description: >-
+            The cluster's time does not follow the masters' clocks, and older tokens and waiting jobs
+            may be suspended. If the clocks are wrong, correct them. If the cluster was really off,
+            run `saltern cluster confirm-clock`.
+          runbook: ops/docs/runbook/clock.md
+
+      - alert: SalternClockOffset
+        expr: >-
+          max by (job) (abs(saltern_clock_offset_seconds)
+          and on (job, instance) saltern_clock_jump_seconds == 0) > 300
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the cluster's time differs from the masters' clocks"
+          description: >-
+            The masters' clocks and the cluster's time differ by more than 5 minutes. Check the
+            clocks with `saltern doctor`.
+          runbook: ops/docs/runbook/clock.md
+
       - alert: SalternNoFailureTolerance
         expr: max by (job) (saltern_failure_tolerance) == 0 and max by (job) (saltern_raft_voters) >= 3
         for: 2m

@@ -648,6 +648,42 @@ tests:
                 still needed, start it with `saltern schedule run`.
               runbook: ops/docs/runbook/schedule.md
 
+  - name: the clocks jump ahead, and are later set far back
+    interval: 1m
+    input_series:
+      - series: saltern_clock_jump_seconds{job="saltern", instance="m1"}
+        values: 0x5 2592000x30 0x60
+      - series: saltern_clock_offset_seconds{job="saltern", instance="m1"}
+        values: 0x5 2592000x30 -86400x60
+      - series: saltern_quorum_fresh{job="saltern", instance="m1"}
+        values: 1x97
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SalternClockJumped
+      - eval_time: 30m
+        alertname: SalternClockJumped
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: the masters' clocks have jumped ahead"
+              description: >-
+                The cluster's time does not follow the masters' clocks, and older tokens and waiting
+                jobs may be suspended. If the clocks are wrong, correct them. If the cluster was really
+                off, run `saltern cluster confirm-clock`.
+              runbook: ops/docs/runbook/clock.md
+      - eval_time: 30m
+        alertname: SalternClockOffset
+      - eval_time: 60m
+        alertname: SalternClockOffset
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "saltern: the cluster's time differs from the masters' clocks"
+              description: >-
+                The masters' clocks and the cluster's time differ by more than 5 minutes. Check the
+                clocks with `saltern doctor`.
+              runbook: ops/docs/runbook/clock.md
+
   - name: the schedule shop is ahead of the clock
     interval: 1m
     input_series:

@@ -11,11 +11,13 @@
 
 use super::automation::{rollout, workflow};
 use super::{ApplyError, Transaction, batch, login, names};
+use crate::clock::ClusterClock;
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::access::{self, ApiTokenRow};
 use crate::table::job;
+use crate::table::login::StoredLogin;
 use crate::table::overlay::Read;
 use crate::table::timeline::{self, TimerKind};
 use roaring::RoaringBitmap;
@@ -135,6 +137,42 @@ pub(super) fn put_token(tx: &mut Transaction<'_>, id: TokenId, row: ApiTokenRow)
     tx.index.access.insert(id, row);
 }
 
+/// Moves the expiry of each token and login by the size that the jump in `clock` had when it was
+/// created.
+pub(super) fn postpone_expiries(tx: &mut Transaction<'_>, clock: &ClusterClock) {
+    for (id, row) in tx.index.access.clone() {
+        for login_id in tx.index.logins.of_owner(id) {
+            let Some(login) = tx.index.logins.get(login_id) else { continue };
+            let expires = login.expires.plus(clock.jump_at(login.created));
+            if expires != login.expires {
+                tx.index.logins.delete(&mut tx.overlay, login_id);
+                tx.index.logins.put(&mut tx.overlay, login_id, StoredLogin { expires, ..login });
+            }
+        }
+
+        let expires = row.expires.plus(clock.jump_at(row.created));
+        if expires != row.expires {
+            put_token(tx, id, ApiTokenRow { expires, ..row });
+        }
+    }
+}
+
+/// Checks that the token of `actor`, if it has one, is not suspended at `time` by a jump of the
+/// masters' clocks. Unlike an expired token, a suspended one keeps the work that it has started.
+///
+/// Fails with `Denied` otherwise.
+pub(super) fn require_not_suspended(
+    index: &Index,
+    time: LogicalTime,
+    actor: &Actor,
+) -> Result<(), CommandError> {
+    let row = actor.token.and_then(|id| index.access.get(&id));
+    if !row.is_some_and(|row| index.clock.suspends(row.created, row.expires, time)) {
+        return Ok(());
+    }
+    Err(AccessRefusal::TokenSuspended { name: actor.name.clone() }.into())
+}
+
 /// Deletes the tokens `ids`, and ends their work under the name `by`.
 ///
 /// Fails only on a storage error.
@@ -235,6 +273,9 @@ pub(crate) fn authorize(
     actor: &Actor,
     command: &Command,
 ) -> Result<Result<(), CommandError>, StoreError> {
+    if let Err(refused) = require_not_suspended(index, time, actor) {
+        return Ok(Err(refused));
+    }
     let granted = match current_grant(index, time, actor) {
         Ok(granted) => granted,
         Err(refused) => return Ok(Err(refused)),
@@ -266,6 +307,7 @@ pub(crate) fn authorize(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
         )
         | Command::Tick
+        | Command::Clock(_)
         | Command::Key(_)
         | Command::Minion(_)
         | Command::Mine(_)

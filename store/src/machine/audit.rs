@@ -9,7 +9,7 @@
 //! - Each entry is retained for `audit_keep_seconds`, however much is written after it, and is
 //!   deleted soon afterwards.
 
-use super::tick::time_before;
+use super::tick::retention_cutoff;
 use super::{ApplyError, Transaction, names};
 use crate::command::{
     AccessCommand, Applied, AuditCommand, AutomationCommand, Command, JobCommand, KeyCommand,
@@ -168,7 +168,7 @@ fn is_routine(command: &Command) -> bool {
             matches!(command, AutomationCommand::Step(_) | AutomationCommand::MoveCursors(_))
         }
         Command::Files(_) | Command::Repair(_) => false,
-        Command::Pillar(_) | Command::Freeze(_) | Command::Saved(_) => false,
+        Command::Pillar(_) | Command::Freeze(_) | Command::Saved(_) | Command::Clock(_) => false,
         Command::Key(_)
         | Command::Job(_)
         | Command::Master(_)
@@ -190,7 +190,7 @@ pub(super) fn apply(_: &AuditCommand) -> Result<Reply, ApplyError> {
 pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
     let Some(cutoff) =
-        time_before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds))
+        retention_cutoff(tx, Duration::from_secs(tx.index.settings.audit_keep_seconds))
     else {
         return Ok(());
     };
@@ -290,6 +290,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
         Command::Settings(SettingsCommand::Set { name, value }) => {
             ("config.set", AuditTarget::Name(format!("{name} = {value}")))
         }
+        Command::Clock(command) => super::clock::describe(*command),
         Command::Level { level } => ("level.raise", AuditTarget::name(level)),
         // `Want`, `Draw` and `Rotate` request, announce and activate a new version (epoch) of the
         // secret that all masters share.

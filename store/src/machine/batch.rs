@@ -64,17 +64,32 @@ pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before
     }
 
     for (jid, open_job) in &mut tx.index.open {
-        let Some(batch) = &mut open_job.batch else { continue };
-        let new_deadline = batch.slot_deadline(time, open_job.expires);
-        for (ordinal, deadline) in &mut batch.slot_deadlines {
-            let subject = table::slot_subject(*jid, Ordinal(*ordinal));
-            timeline::delete(&mut tx.overlay, TimerKind::SlotTimeout, *deadline, &subject);
-            timeline::put(&mut tx.overlay, TimerKind::SlotTimeout, new_deadline, &subject);
-            let row = ProgressRow { progress: Progress::Waiting, since: time };
-            table::put_progress(&mut tx.overlay, *jid, Ordinal(*ordinal), row);
-            *deadline = new_deadline;
-        }
+        restart_slot_timeouts(&mut tx.overlay, open_job, *jid, time);
     }
+}
+
+/// Starts the timeouts of all offered slots of the job `jid` again at `time`.
+fn restart_slot_timeouts(
+    overlay: &mut Overlay,
+    open_job: &mut OpenJob,
+    jid: JobId,
+    time: LogicalTime,
+) {
+    let Some(batch) = &mut open_job.batch else { return };
+    let new_deadline = batch.slot_deadline(time, open_job.expires);
+    for (ordinal, deadline) in &mut batch.slot_deadlines {
+        let subject = table::slot_subject(jid, Ordinal(*ordinal));
+        timeline::delete(overlay, TimerKind::SlotTimeout, *deadline, &subject);
+        timeline::put(overlay, TimerKind::SlotTimeout, new_deadline, &subject);
+        let row = ProgressRow { progress: Progress::Waiting, since: time };
+        table::put_progress(overlay, jid, Ordinal(*ordinal), row);
+        *deadline = new_deadline;
+    }
+}
+
+/// Returns whether the job `jid` is open, and suspended by a jump of the masters' clocks.
+fn is_suspended(tx: &Transaction<'_>, jid: JobId) -> bool {
+    tx.index.open.get(&jid).is_some_and(|open_job| tx.index.is_suspended(open_job))
 }
 
 /// Checks a batch policy against the limits.
@@ -116,9 +131,10 @@ pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreE
 }
 
 /// Offers a batched job to the next queued minions, as many as the batch size has free slots for.
-/// Does nothing if the job is not batched, is paused, waits for its window or has expired.
+/// Does nothing if the job is not batched, is paused or suspended, waits for its window or has
+/// expired.
 fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
-    if waits_for_window(tx, jid) {
+    if waits_for_window(tx, jid) || is_suspended(tx, jid) {
         return;
     }
 
@@ -450,11 +466,20 @@ pub(super) fn expire_slot(
         .get(&jid)
         .and_then(|open_job| open_job.batch.as_ref())
         .and_then(|batch| batch.slot_deadlines.get(&ordinal.0));
-    if current_deadline == Some(&deadline) {
-        job::settle(tx, jid, ordinal, Progress::Expired)?;
-        job::close_if_done(tx, jid)?;
+    if current_deadline != Some(&deadline) {
+        return Ok(());
     }
-    Ok(())
+
+    // A suspended job is not offered, so the minion has not missed its slot.
+    if is_suspended(tx, jid)
+        && let Some(open_job) = tx.index.open.get_mut(&jid)
+    {
+        restart_slot_timeouts(&mut tx.overlay, open_job, jid, tx.time);
+        return Ok(());
+    }
+
+    job::settle(tx, jid, ordinal, Progress::Expired)?;
+    job::close_if_done(tx, jid)
 }
 
 /// Frees a slot of a batched job whose `batch_wait` ended at `until`, and offers it to the next

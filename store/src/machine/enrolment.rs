@@ -7,6 +7,7 @@
 
 use super::access::TTL_MS_MAX;
 use super::{ApplyError, Transaction, key, names};
+use crate::clock::ClusterClock;
 use crate::error::StoreError;
 use crate::table::enrolment as table;
 use crate::table::timeline::{self, TimerKind};
@@ -86,6 +87,24 @@ pub(super) fn put_enrolment(
     Ok(())
 }
 
+/// Moves the expiry of each enrolment secret by the size that the jump in `clock` had when the
+/// secret was created.
+///
+/// Fails if the secrets cannot be read.
+pub(super) fn postpone_expiries(
+    tx: &mut Transaction<'_>,
+    clock: &ClusterClock,
+) -> Result<(), StoreError> {
+    for enrolment in table::all(&tx.overlay)? {
+        let delay = clock.jump_at(enrolment.created);
+        let expires = enrolment.expires.map(|expires| expires.plus(delay));
+        if expires != enrolment.expires {
+            put_enrolment(tx, Enrolment { expires, ..enrolment })?;
+        }
+    }
+    Ok(())
+}
+
 /// Deletes an enrolment secret and its expiry timer. Returns the secret, or `None` if it did not
 /// exist.
 ///
@@ -151,7 +170,10 @@ fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Resul
         let id = secret_id_of(key);
         let grain = grain.clone();
         let minions = minions.clone();
-        put_enrolment(tx, Enrolment { id, key: *key, grain, minions, uses: *uses, expires })?;
+        put_enrolment(
+            tx,
+            Enrolment { id, key: *key, grain, minions, uses: *uses, created: tx.time, expires },
+        )?;
     }
 
     Ok(())
@@ -169,9 +191,10 @@ fn redeem(
 
     // Both the secret and a pending key must exist, and the proof must be valid for them.
     let candidate = table::get(&tx.overlay, proof.id)?.zip(pending_key);
-    let Some((enrolment, key)) = candidate
-        .filter(|(enrolment, key)| enrolment.admits(minion, &key.public_key, proof, tx.time))
-    else {
+    let Some((enrolment, key)) = candidate.filter(|(enrolment, key)| {
+        let time = tx.index.clock.time_for(enrolment.created, tx.time);
+        enrolment.admits(minion, &key.public_key, proof, time)
+    }) else {
         return Err(KeyRefusal::NotEnrolled { minion: minion.clone() }.into());
     };
 

@@ -9,7 +9,7 @@
 //! - Rows are deleted oldest first, and no reader can hold them back.
 //! - The events of a row are part of the replicated state. Changing them needs a new feature level.
 
-use super::tick::time_before;
+use super::tick::retention_cutoff;
 use super::{ApplyError, Transaction, names, retention};
 use crate::command::{CommandError, Effect, EventCommand, Reply};
 use crate::error::StoreError;
@@ -118,7 +118,7 @@ pub(super) fn record(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 /// Fails only on a storage error.
 pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     let period = tx.index.settings.event_retention();
-    let Some(end) = time_before(tx.time, period) else { return Ok(()) };
+    let Some(end) = retention_cutoff(tx, period) else { return Ok(()) };
 
     // Events expire in the same buckets as jobs, so they go no later than the jobs that they name.
     let bucket = retention::bucket_micros(period);
@@ -216,6 +216,7 @@ fn push_events(events: &mut Vec<StoredEvent>, index: &Index, effect: &Effect) {
         Effect::JobAccepted { .. }
         | Effect::Settled { .. }
         | Effect::Automation { .. }
+        | Effect::ClockChanged
         | Effect::SnapshotInstalled => {}
     }
 }

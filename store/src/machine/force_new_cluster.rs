@@ -71,6 +71,11 @@ pub(super) fn apply(
         // The backup may be older than a token's revocation, so the operator must issue new API
         // tokens.
         super::access::delete_all_tokens(tx);
+
+        // The former cluster's time may have been ahead of this one's. Serial numbers follow that
+        // time, so stock minions would ignore all publications under the former key.
+        super::gateway::renew_publication_key(tx)?;
+        super::clock::reset(tx);
     }
 
     // Replace all masters with the new one. A bad row grants nothing, so it need not stop a restore.

@@ -10,6 +10,7 @@
 //!   from freezing.
 
 use super::{ApplyError, Transaction, names};
+use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, FreezeAction, FreezeCommand, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -95,6 +96,19 @@ pub(super) fn expire(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), Sto
         announce(tx, FreezeChange::Expired, expired, None);
     }
     Ok(())
+}
+
+/// Moves the end of each freeze by the size that the jump in `clock` had when the freeze began.
+pub(super) fn postpone_expiries(tx: &mut Transaction<'_>, clock: &ClusterClock) {
+    for (id, mut row) in tx.index.freezes.clone() {
+        let delay = clock.jump_at(row.freeze.since);
+        let Some(until) = row.freeze.until.filter(|_| !delay.is_zero()) else { continue };
+
+        timeline::delete(&mut tx.overlay, TimerKind::Freeze, until, &id.to_be_bytes());
+        timeline::put(&mut tx.overlay, TimerKind::Freeze, until.plus(delay), &id.to_be_bytes());
+        row.freeze.until = Some(until.plus(delay));
+        freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
+    }
 }
 
 /// Removes a minion whose key is gone from all freezes.

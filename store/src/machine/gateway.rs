@@ -98,6 +98,12 @@ pub(super) fn handle_revocation(
     let has_stock_key = record.stock.is_some() || record.parked.is_some();
     let Some(ordinal) = record.ordinal.filter(|_| has_stock_key) else { return Ok(()) };
     gateway::delete_claims(&mut tx.overlay, ordinal);
+    renew_publication_key(tx)
+}
+
+/// Renews the key for publications, if there is one. Each stock minion then signs in again, and
+/// forgets the highest serial number that it has seen. Fails only on a storage error.
+pub(super) fn renew_publication_key(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     if let Some(key) = gateway::key(&tx.overlay)? {
         gateway::put_key(&mut tx.overlay, &GatewayKey { epoch: tx.time.unix_micros(), ..key });
     }
@@ -261,7 +267,8 @@ fn claim(tx: &mut Transaction<'_>, claim: Claim) -> Result<bool, StoreError> {
     }
 
     let mut claims = gateway::claims(&tx.overlay, minion)?;
-    if !open.waiting.contains(minion.0) || tx.time >= open.expires {
+    let has_expired = tx.index.clock.time_for(open.opened, tx.time) >= open.expires;
+    if !open.waiting.contains(minion.0) || has_expired {
         return Ok(open.accepted.contains(minion.0) && claims.contains(&claim));
     }
 

@@ -17,6 +17,7 @@
 
 use super::automation::{rollout, workflow};
 use super::{ApplyError, Transaction, batch, deployment};
+use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::fair_limit::FairLimitError;
@@ -89,6 +90,7 @@ pub(super) fn open(
         window: batch_policy.and_then(|_| super::automation::window::of_job(tx, &decoded_job)),
         token,
         scope,
+        postponed_until: None,
     };
 
     job::put(&mut tx.overlay, jid, &row);
@@ -187,13 +189,19 @@ pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Jo
 }
 
 /// Records that minions have accepted jobs. Ignores each pair in `accepted` whose job is not open
-/// or whose minion is not waiting for it. Never fails.
+/// or whose minion is not waiting for it, and each claim of a slot in a suspended batch. Never
+/// fails.
 pub(super) fn accept(
     tx: &mut Transaction<'_>,
     accepted: &[(JobId, Ordinal)],
 ) -> Result<Reply, ApplyError> {
     let mut changed = Vec::new();
     for (jid, ordinal) in accepted {
+        let batch = tx.index.open.get(jid).filter(|open| open.batch.is_some());
+        if batch.is_some_and(|open| tx.index.is_suspended(open)) {
+            continue;
+        }
+
         let Some(open) = tx.index.open.get_mut(jid) else { continue };
         if !open.waiting.remove(ordinal.0) {
             continue;
@@ -211,6 +219,30 @@ pub(super) fn accept(
     }
 
     Ok(Reply::Done)
+}
+
+/// Moves the expiry of each open job by the size that the jump in `clock` had when the job was
+/// opened.
+///
+/// Fails if the row of such a job cannot be read.
+pub(super) fn postpone_expiries(
+    tx: &mut Transaction<'_>,
+    clock: &ClusterClock,
+) -> Result<(), StoreError> {
+    for (jid, open) in &mut tx.index.open {
+        let delay = clock.jump_at(open.opened);
+        if delay.is_zero() || open.expires <= tx.time {
+            continue;
+        }
+        let Some(row) = job::get(&tx.overlay, *jid)? else { continue };
+
+        let subject = jid.to_bytes();
+        timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, open.expires, &subject);
+        open.expires = open.expires.plus(delay);
+        timeline::put(&mut tx.overlay, TimerKind::AcceptDeadline, open.expires, &subject);
+        job::put(&mut tx.overlay, *jid, &JobRow { postponed_until: Some(open.expires), ..row });
+    }
+    Ok(())
 }
 
 /// Marks a minion as unreachable in every open job that waits for it. The minion cannot return any

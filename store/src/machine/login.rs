@@ -132,7 +132,7 @@ pub(super) fn actor_of(index: &Index, owner: &LoginOwner) -> Actor {
 /// sign-in would still be valid at `now`.
 pub(crate) fn is_user_current(index: &Index, identity: &Identity, now: LogicalTime) -> bool {
     index.access.get(&identity.token_id()).is_some_and(|row| {
-        now.plus(USER_GRACE) < row.expires
+        index.clock.time_for(row.created, now).plus(USER_GRACE) < row.expires
             && row.identity == Some(index.access_rules.relevant(identity))
     })
 }
@@ -169,8 +169,9 @@ fn expiry_of_ordinary_token(
     tx: &Transaction<'_>,
     id: TokenId,
 ) -> Result<LogicalTime, CommandError> {
+    let is_valid = |row: &ApiTokenRow| tx.index.clock.time_for(row.created, tx.time) < row.expires;
     match tx.index.access.get(&id) {
-        Some(row) if row.identity.is_none() && tx.time < row.expires => Ok(row.expires),
+        Some(row) if row.identity.is_none() && is_valid(row) => Ok(row.expires),
         Some(_) | None => Err(AccessRefusal::CannotSignIn { token: id }.into()),
     }
 }
@@ -209,11 +210,16 @@ fn refresh_user(
 
     // Earlier logins may have a longer lifetime than the current rules give.
     let expires = existing.map_or(expires, |row| row.expires.max(expires));
+
+    // A jump of the clocks that came before this sign-in must not count against the user.
+    let is_after_jumps =
+        |created: &LogicalTime| tx.index.clock.time_for(*created, tx.time) == tx.time;
+    let created = existing.map(|row| row.created).filter(is_after_jumps).unwrap_or(tx.time);
     let row = ApiTokenRow {
         public_key: None,
         name,
         grant,
-        created: existing.map_or(tx.time, |row| row.created),
+        created,
         created_by: names::SIGN_IN.into(),
         expires,
         identity: Some(tx.index.access_rules.relevant(identity)),

@@ -8,6 +8,7 @@
 //! it has caught up and is serving. After that, no join request can change anything about it.
 
 use super::{ApplyError, Transaction};
+use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, MasterCommand, Reply};
 use crate::error::StoreError;
 use crate::table::master::{self, JoinTokenRow, MasterRow};
@@ -208,7 +209,11 @@ fn create_join_token(
     }
 
     let expires = tx.time.plus(Duration::from_millis(ttl_ms));
-    master::put_token(&mut tx.overlay, secret_hash, JoinTokenRow { expires, uses });
+    master::put_token(
+        &mut tx.overlay,
+        secret_hash,
+        JoinTokenRow { created: tx.time, expires, uses },
+    );
     timeline::put(&mut tx.overlay, TimerKind::JoinToken, expires, secret_hash);
     Ok(Reply::Token { expires })
 }
@@ -238,7 +243,7 @@ fn join(
     // Check that the token exists and has not expired.
 
     let token = master::token(&tx.overlay, secret_hash)?.ok_or(MasterRefusal::JoinTokenUnknown)?;
-    if token.expires <= tx.time {
+    if token.expires <= tx.index.clock.time_for(token.created, tx.time) {
         return Err(MasterRefusal::JoinTokenExpired { expired: token.expires }.into());
     }
 
@@ -377,6 +382,26 @@ fn assign_master_id(tx: &mut Transaction<'_>, row: &MasterRow) -> MasterId {
     put_next_master(tx, id.0 + 1);
     master::put(&mut tx.overlay, id, row);
     id
+}
+
+/// Moves the expiry of each join token by the size that the jump in `clock` had when the token was
+/// created.
+///
+/// Fails if the tokens cannot be read.
+pub(super) fn postpone_expiries(
+    tx: &mut Transaction<'_>,
+    clock: &ClusterClock,
+) -> Result<(), StoreError> {
+    for (secret_hash, _) in master::all_tokens(&tx.overlay)? {
+        let Some(token) = master::token(&tx.overlay, &secret_hash)? else { continue };
+        let expires = token.expires.plus(clock.jump_at(token.created));
+        if expires != token.expires {
+            delete_join_token(tx, token.expires, &secret_hash);
+            master::put_token(&mut tx.overlay, &secret_hash, JoinTokenRow { expires, ..token });
+            timeline::put(&mut tx.overlay, TimerKind::JoinToken, expires, &secret_hash);
+        }
+    }
+    Ok(())
 }
 
 /// Counts one use of a join token, and deletes the token after its last use.

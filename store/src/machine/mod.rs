@@ -33,6 +33,7 @@ pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod automation;
 mod batch;
+mod clock;
 mod deployment;
 mod enrolment;
 mod event;
@@ -210,6 +211,7 @@ pub(crate) fn apply(
     // Minions cannot claim batch slots while nothing is committed, so a long gap since the previous
     // entry restarts the slots' timeouts.
     batch::restart_slot_timeouts_after_stall(tx, previous_time);
+    clock::record_downtime(tx, previous_time);
 
     // A retried request gets its stored response and is not executed again.
     if let Some(request) = proposal.request
@@ -268,6 +270,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
     let token = proposal.actor.as_ref().and_then(|actor| actor.token);
     match command {
         Command::Tick => tick::tick(tx),
+        Command::Clock(command) => clock::apply(tx, *command),
         Command::Key(command) => key::apply(tx, command),
         Command::Minion(command) => minion::apply(tx, command),
         Command::Job(JobCommand::Open { job }) => job::open(tx, job, None, token),

@@ -85,6 +85,7 @@ pub(super) fn delete_expired_jobs(
     let Some(latest_due) = cutoff_micros.checked_sub(1).map(LogicalTime::from_unix_micros) else {
         return Ok(());
     };
+    let latest_due = tx.index.clock.latest_stamp(latest_due);
 
     // Delete the due jobs' timers, and note in the transaction's cache that the jobs are gone.
     let due = timeline::upto(

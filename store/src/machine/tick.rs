@@ -56,7 +56,7 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
 
         // A timer is due once the delay of its kind has passed since its time. Its `subject`
         // identifies what it is for, such as a job.
-        let Some(cutoff) = time_before(tx.time, expiry_delay(tx.index, kind)) else { continue };
+        let Some(cutoff) = retention_cutoff(tx, expiry_delay(tx.index, kind)) else { continue };
         for (time, subject) in
             timeline::upto(&tx.overlay, &tx.overlay.horizons, kind, cutoff, due_max(kind))?
         {
@@ -156,6 +156,12 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
     }
 }
 
+/// Returns the latest timestamp that is at least `age` old, or `None` if there is none. Whatever
+/// was recorded during a confirmed jump of the clocks is younger than its timestamp says.
+pub(super) fn retention_cutoff(tx: &Transaction<'_>, age: Duration) -> Option<LogicalTime> {
+    time_before(tx.time, age).map(|real| tx.index.clock.latest_stamp(real))
+}
+
 /// Returns `now` minus `duration`, or `None` if that would be before the Unix epoch.
 pub(super) fn time_before(now: LogicalTime, duration: Duration) -> Option<LogicalTime> {
     let duration = u64::try_from(duration.as_micros()).ok()?;
@@ -245,6 +251,9 @@ pub(crate) fn next_due(read: &impl Read, index: &Index) -> Result<Option<Logical
     for kind in TimerKind::ALL {
         for (time, _) in timeline::first(read, &index.horizons, kind, 1)? {
             let delay = expiry_delay(index, kind);
+
+            // A timer without a delay holds a deadline, and any other one a timestamp.
+            let time = if delay.is_zero() { time } else { index.clock.real_time(time) };
             let due = if kind == TimerKind::Retention {
                 retention::deletion_time(time, delay)
             } else {

@@ -43,6 +43,10 @@ pub(crate) struct JobRow {
     /// and waits for offline minions). A newer deployment of the same scope supersedes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) scope: Option<String>,
+    /// The expiry that replaces the signed one, if the job was opened during a jump of the masters'
+    /// clocks that has been confirmed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) postponed_until: Option<LogicalTime>,
 }
 
 impl JobRow {

@@ -1,6 +1,7 @@
 //! The table of single named values: the state machine's position, counters that only increase, the
 //! settings, and the cluster's identity and membership.
 
+use crate::clock::ClusterClock;
 use crate::error::StoreError;
 use crate::kv::{Key, Table};
 use crate::table::chain;
@@ -59,6 +60,7 @@ pub(crate) const MASTER_LIST: &str = "directory";
 const SECRETS: &str = "secrets";
 const AUDIT: &str = "audit";
 const CA_CUSTODY: &str = "ca_custody";
+const CLOCK: &str = "clock";
 const PLAN: &str = "plan";
 const PURGED_EVENTS: &str = "purged_events";
 
@@ -144,6 +146,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
             super::decode_value::<crate::gateway::GatewayKey>(Table::Meta, row).map(drop)
         }
         PLAN => super::decode_value::<PlanRow>(Table::Meta, row).map(drop),
+        CLOCK => super::decode_value::<ClusterClock>(Table::Meta, row).map(drop),
         _ => Err(super::bad_key(Table::Meta)),
     }
 }
@@ -322,6 +325,18 @@ pub(crate) fn purged_events(read: &impl Read) -> Result<PurgedEvents, StoreError
 
 pub(crate) fn put_purged_events(overlay: &mut Overlay, purged: &PurgedEvents) {
     overlay.put(Table::Meta, key(PURGED_EVENTS), saltern_wire::encode(purged));
+}
+
+/// Returns the record of downtime and of jumps of the masters' clocks.
+///
+/// Fails if the row cannot be read or decoded.
+pub(crate) fn clock(read: &impl Read) -> Result<ClusterClock, StoreError> {
+    Ok(super::get(read, Table::Meta, &key(CLOCK))?.unwrap_or_default())
+}
+
+/// Stores the record of downtime and of jumps of the masters' clocks.
+pub(crate) fn put_clock(overlay: &mut Overlay, clock: &ClusterClock) {
+    overlay.put(Table::Meta, key(CLOCK), saltern_wire::encode(clock));
 }
 
 #[cfg(test)]

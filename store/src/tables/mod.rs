@@ -25,6 +25,7 @@ pub mod reclaim;
 pub use apply::entry_being_applied;
 
 use crate::bad_row::BadRow;
+use crate::clock::ClusterClock;
 use crate::command::{Applied, Command, Effect, Proposal, Reply};
 use crate::error::StoreError;
 use crate::health::StoreHealth;
@@ -128,12 +129,15 @@ struct LatestApplied {
     applied: AtomicU64,
     time_us: AtomicU64,
     level: AtomicU32,
+    /// The record of the clock. Its lock is held only to copy the pointer.
+    clock: Mutex<Arc<ClusterClock>>,
 }
 
 impl LatestApplied {
     fn set(&self, index: &Index) {
         self.level.store(index.level, Ordering::Release);
         self.time_us.store(index.time.unix_micros(), Ordering::Release);
+        *self.clock.lock() = Arc::clone(&index.clock);
         self.applied.store(index.applied, Ordering::Release);
     }
 }
@@ -301,6 +305,12 @@ impl Tables {
     /// Returns the cluster's logical time as of the last applied entry.
     pub fn time(&self) -> LogicalTime {
         LogicalTime::from_unix_micros(self.latest.time_us.load(Ordering::Acquire))
+    }
+
+    /// Returns the record of downtime and of jumps of the masters' clocks. Does not wait while
+    /// entries are applied.
+    pub fn clock(&self) -> Arc<ClusterClock> {
+        Arc::clone(&self.latest.clock.lock())
     }
 
     /// Returns the cluster's feature level, which determines the features that all masters must

@@ -112,7 +112,12 @@ impl Tables {
         let jobs = || live.index.open.values().filter(|job| job.rule.as_ref() == Some(id));
         let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
         for job in jobs() {
-            for minion in &(&job.waiting | &job.accepted) | &job.queued {
+            // No further minion starts a suspended job, so the job must not hold up its schedule.
+            let mut unfinished = job.accepted.clone();
+            if !live.index.is_suspended(job) {
+                unfinished |= &job.waiting | &job.queued;
+            }
+            for minion in unfinished {
                 *counts.entry(minion).or_default() += 1;
             }
         }
@@ -120,6 +125,7 @@ impl Tables {
         busy.minions = at_limit.map(|(minion, _)| minion).collect();
 
         let batches = jobs().filter(|job| job.batch.is_some() && !job.queued.is_empty());
+        let batches = batches.filter(|job| !live.index.is_suspended(job));
         busy.has_unfinished_batches = batches.count() as u64 >= u64::from(jobs_max);
 
         for job in jobs() {

@@ -45,6 +45,13 @@ impl Tables {
         live.index.open.get(jid).and_then(open_batch_view)
     }
 
+    /// Returns whether the job `jid` is open, but is not offered because it has expired if the
+    /// unconfirmed jump of the masters' clocks is real.
+    pub fn is_suspended(&self, jid: &JobId) -> bool {
+        let live = self.live();
+        live.index.open.get(jid).is_some_and(|open| live.index.is_suspended(open))
+    }
+
     /// Returns whether the job `jid` is still open and has been killed.
     pub fn is_killed(&self, jid: &JobId) -> bool {
         let live = self.live();

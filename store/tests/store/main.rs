@@ -16,6 +16,7 @@ mod bad_rows;
 mod batch;
 mod binaries;
 mod chains;
+mod clock;
 mod crashes;
 mod deployments;
 mod entry;

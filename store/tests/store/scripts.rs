@@ -117,6 +117,7 @@ impl ScriptRunner {
             Effect::Key { record, deleted: false } => format!("key {}", format_key(record)),
             Effect::Key { record, deleted: true } => format!("key {} is gone", format_key(record)),
             Effect::JobOpened { jid, .. } => format!("job {} is open", self.job_name(*jid)),
+            Effect::ClockChanged => "clock changed".into(),
             Effect::JobAccepted { accepted } => {
                 let all = accepted.iter().map(|(jid, ordinal)| {
                     format!("{} by {}", self.job_name(*jid), self.minion_name(*ordinal))

@@ -37,6 +37,7 @@ use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::Role;
 use saltern_wire::api::ApiErrorCode;
+use saltern_wire::cast;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,7 +118,8 @@ impl Session {
     /// Returns whether the session has neither expired nor been signed out. Returns `false` if
     /// this master cannot read its tables.
     fn is_active(&self, api: &Api) -> bool {
-        if self.has_expired(api.consensus.now()) {
+        let began = self.until.unix_micros().saturating_sub(cast::micros(SESSION_LIFETIME));
+        if self.has_expired(api.consensus.time_for(LogicalTime::from_unix_micros(began))) {
             return false;
         }
         let signed_out = api.consensus.tables().has_signed_out(&self.id(), self.until);

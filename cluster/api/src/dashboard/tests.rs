@@ -141,6 +141,7 @@ const PARTIAL_COVERAGE: Option<Coverage> = Some(Coverage { masters_heard: 1, mas
 pub(super) fn cluster_status(text: &str) -> ClusterStatus {
     ClusterStatus {
         cluster: ClusterId::from_bytes([1; 16]),
+        clock: None,
         ca_fingerprint: PublicKey([7; 32]).fingerprint(),
         quorum: true,
         failure_tolerance: 0,

@@ -390,6 +390,17 @@ impl Authenticator {
             return Err(denied(message));
         }
 
+        let is_suspended = |created, expires| replica.time_for(created) >= expires;
+        if is_suspended(record.created, record.expires)
+            || login.is_some_and(|login| is_suspended(login.created, login.expires))
+        {
+            return Err(denied(format!(
+                "the token or login of {} has expired if the masters' clocks are right, which have \
+                 jumped ahead; sign in again, or ask an admin to run `saltern doctor` on a master",
+                record.name
+            )));
+        }
+
         Ok(Operator {
             scope: record.grant.read_scope(),
             name: record.name,

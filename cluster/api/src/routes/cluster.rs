@@ -101,6 +101,7 @@ member_status(api, &raft, &file_survey, newest_log_index, record, gateway)})
             timing: Some(saltern_members::regions::tasks::status(&api.consensus, &master_list)),
             master_list: (master_list.generation, master_list.version),
             level: tables.level(),
+            clock: Some(super::clock::status(api)),
             warnings,
             backup: api.schedule.as_ref().map(|schedule| schedule.status(master_list.cluster)),
         })

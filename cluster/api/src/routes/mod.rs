@@ -30,6 +30,7 @@ mod bad_rows;
 mod binaries;
 mod certificates;
 pub mod changes;
+pub mod clock;
 pub mod cluster;
 pub mod config;
 pub mod drill;

@@ -2,10 +2,11 @@
 
 use super::openapi::Route;
 use super::{
-    access, adoption, audit, automation, binaries, changes, cluster, config, drill, drill_reports,
-    enrolment, event, event_history, files, forecast, freeze, gateway, history, host, inventory,
-    job, job_control, key, login, machine, member, mine, minion, moves, oidc, orchestration,
-    output, pillar, preview, rollout, saved_command, scrape, snapshot, token, webhook,
+    access, adoption, audit, automation, binaries, changes, clock, cluster, config, drill,
+    drill_reports, enrolment, event, event_history, files, forecast, freeze, gateway, history,
+    host, inventory, job, job_control, key, login, machine, member, mine, minion, moves, oidc,
+    orchestration, output, pillar, preview, rollout, saved_command, scrape, snapshot, token,
+    webhook,
 };
 use crate::http::json::Json;
 use saltern_wire::Value;
@@ -375,6 +376,11 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/cluster/discard-row",
             super::bad_rows::discard,
             "Delete a stored row that cannot be used",
+        ),
+        Route::post(
+            "/v1/cluster/confirm-clock",
+            clock::confirm,
+            "Confirm that the masters' clocks are right after a jump",
         ),
         Route::post(
             "/v1/cluster/rotate-secrets",

@@ -72,6 +72,7 @@ pub(super) fn collect(
     }
     warnings.extend(hidden_sls_files(api));
     warnings.extend(super::certificates::warnings(api));
+    warnings.extend(super::clock::warning(super::clock::status(api)));
 
     let automations = api.consensus.tables().automations();
     let now = api.consensus.now();

@@ -22,6 +22,7 @@
 
 mod attempts;
 mod catch_up;
+mod clock_jumps;
 mod confirm;
 mod denials;
 mod disk_space;
@@ -65,7 +66,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{Notify, Semaphore, broadcast, watch};
 
 /// The maximum time for a proposal, including retries. After that, its outcome is reported as
 /// unknown.
@@ -125,6 +126,8 @@ struct Inner {
     started: Duration,
     contact: Mutex<FreshnessTracker>,
     stamper: Mutex<Stamper>,
+    /// The permit for writing the masters' clocks to the log.
+    recording_clocks: Semaphore,
     /// The result of the latest probe of each peer.
     probes: Mutex<BTreeMap<MasterId, ProbeResult>>,
     missed_probe: Notify,
@@ -180,6 +183,7 @@ impl Consensus {
             started,
             contact: Mutex::new(FreshnessTracker::new(started)),
             stamper: Mutex::new(stamper),
+            recording_clocks: Semaphore::new(1),
             probes: Mutex::default(),
             missed_probe: Notify::new(),
             latencies: Mutex::default(),
@@ -349,6 +353,7 @@ impl Consensus {
 
         // The entry needs a reliable timestamp. Give up if the waiting has used up the timeout.
         self.synchronize_clock().await;
+        self.record_clocks(deadline).await?;
         let remaining = deadline.saturating_sub(self.0.clock.monotonic());
         if remaining.is_zero() {
             self.0.rejections.count_expired(crate::admission::rejections::Queue::Lane);
@@ -627,7 +632,8 @@ impl Consensus {
     /// the median.
     pub fn adjust_to_median_clock(&self) {
         if let Some(median) = self.median_clock() {
-            self.0.stamper.lock().handle_median(median, self.0.clock.monotonic());
+            let downtime_max = self.plausible_downtime();
+            self.0.stamper.lock().handle_median(median, downtime_max, self.0.clock.monotonic());
         }
     }
 

@@ -50,6 +50,11 @@ pub trait Replica: Send + Sync + 'static {
     /// Returns the cluster's logical time, estimated from the last applied entry and this machine's
     /// monotonic clock.
     fn now(&self) -> LogicalTime;
+    /// Returns the time against which to check the expiry of a token or a job that was created at
+    /// `created`. It is ahead of [`Self::now`] if the masters' clocks have jumped since then.
+    fn time_for(&self, created: LogicalTime) -> LogicalTime {
+        self.tables().clock().time_for(created, self.now().max(self.tables().time()))
+    }
     /// Returns the median of the masters' wall clocks, or `None` while the clocks of a majority are
     /// not known. An implementation without links between masters returns its logical time.
     fn median_clock(&self) -> Option<LogicalTime> {
@@ -118,6 +123,10 @@ impl Replica for Consensus {
 
     fn now(&self) -> LogicalTime {
         Consensus::now(self)
+    }
+
+    fn time_for(&self, created: LogicalTime) -> LogicalTime {
+        Consensus::time_for(self, created)
     }
 
     fn median_clock(&self) -> Option<LogicalTime> {

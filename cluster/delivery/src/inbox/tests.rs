@@ -112,6 +112,7 @@ impl InboxFixture {
                 | Command::Webhook(_)
                 | Command::Freeze(_)
                 | Command::Saved(_)
+                | Command::Clock(_)
                 | Command::Gateway(_)
                 | Command::Repair(_)
                 | Command::Automation(_)

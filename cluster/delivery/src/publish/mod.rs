@@ -28,8 +28,8 @@ use roaring::RoaringBitmap;
 use saltern_consensus::period;
 use saltern_consensus::raft::subscribers::LAG_MAX;
 use saltern_consensus::replica::Replica;
+use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
-use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::frame::SealError;
@@ -274,6 +274,7 @@ impl PublishTask {
                     // The snapshot may include the revocation of a minion's key.
                     self.rekey_due = true;
                 }
+                Effect::ClockChanged => self.reload_from_tables(),
                 Effect::Files { .. }
                 | Effect::Event(_)
                 | Effect::Freeze { .. }
@@ -365,7 +366,9 @@ impl PublishTask {
 
         let now = self.clock.monotonic();
         self.ledger.open(jid, waiting.clone(), opened, job.expires(), now + self.reoffer_delay());
-        let Some(offer) = self.offer_of(signed, job.expires()) else { return };
+        let Some(offer) = self.offer_of(signed, self.time_to_live(opened, job.expires())) else {
+            return;
+        };
 
         // Use the fan-out, the socket that broadcasts to all minions, if the job targets enough of
         // the attached ones. A fault point lets tests inject a crash or a pause.
@@ -403,10 +406,15 @@ impl PublishTask {
         self.offer(&DueOffer { jid, opened: offers.opened, minions });
     }
 
-    /// Builds the message that offers the job `signed` to a minion, valid until the cluster time
-    /// `until`. Returns `None` if that time has passed.
-    fn offer_of(&self, signed: &Signed<Job>, until: LogicalTime) -> Option<Offer> {
-        let remaining = until.since(self.replica.now());
+    /// Returns the time that is left of a job that lives from `opened` until `expires`. None is
+    /// left while a jump of the masters' clocks suspends the job.
+    fn time_to_live(&self, opened: LogicalTime, expires: LogicalTime) -> Duration {
+        expires.since(self.replica.time_for(opened))
+    }
+
+    /// Builds the message that offers the job `signed` to a minion, valid for the time `remaining`.
+    /// Returns `None` if no time remains.
+    fn offer_of(&self, signed: &Signed<Job>, remaining: Duration) -> Option<Offer> {
         let remaining_ms = cast::millis(remaining);
         (remaining_ms > 0).then(|| Offer { job: signed.clone(), remaining_ms })
     }
@@ -429,8 +437,10 @@ impl PublishTask {
         let now = self.clock.monotonic();
 
         // Each group of minions has its own deadline for the offer.
+        let time_to_live = self.time_to_live(offers.opened, offers.expires);
         for (until, group) in offers.groups {
-            let Some(offer) = self.offer_of(&signed, until) else { continue };
+            let remaining = until.since(self.replica.now()).min(time_to_live);
+            let Some(offer) = self.offer_of(&signed, remaining) else { continue };
             let message = Arc::new(ToMinion::Offer(offer));
             for (admission, send_queue) in self.sessions.roster().targeted(&(group & &due.minions))
             {
@@ -527,33 +537,26 @@ impl PublishTask {
     /// from the tables. This runs at start-up and whenever applied log entries were missed.
     fn reload_from_tables(&mut self) {
         self.sessions.verify_all();
-        match self.read_ledger() {
-            Ok(ledger) => {
-                let before = std::mem::replace(&mut self.ledger, ledger);
-                self.ledger.inherit_newcomers(before);
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot read the open jobs from the cluster state, so \
-                                         minions may miss jobs; check this master's disk")
-            }
-        }
+        let ledger = self.read_ledger();
+        let before = std::mem::replace(&mut self.ledger, ledger);
+        self.ledger.inherit_newcomers(before);
         self.sweep();
     }
 
     /// Reads all open jobs from the tables, with the minions that have yet to accept them. Every
     /// job is due to be offered at once.
-    fn read_ledger(&mut self) -> Result<Ledger, StoreError> {
+    fn read_ledger(&mut self) -> Ledger {
         let tables = self.replica.tables();
         let mut ledger = Ledger::default();
         for jid in tables.open_jobs() {
-            let (Some(stored), Some(waiting)) = (tables.job(&jid)?, tables.waiting_for(&jid))
+            let (Some(offers), Some(waiting)) = (tables.offers_of(&jid), tables.waiting_for(&jid))
             else {
                 continue;
             };
-            ledger.open(jid, waiting, stored.opened, stored.job.expires(), Duration::ZERO);
+            ledger.open(jid, waiting, offers.opened, offers.expires, Duration::ZERO);
             self.newest_job = self.newest_job.max(Some(jid));
         }
-        Ok(ledger)
+        ledger
     }
 
     /// Checks whether this master has gained or lost its quorum, and announces a change. Returns

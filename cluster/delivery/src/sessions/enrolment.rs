@@ -41,7 +41,9 @@ pub(super) async fn try_redeem(
     let replica = &shared.replica;
     let is_valid = |proof: &&EnrolmentProof| {
         let enrolment = replica.tables().enrolment(proof.id).ok().flatten();
-        enrolment.is_some_and(|enrolment| enrolment.admits(minion, key, proof, replica.now()))
+        enrolment.is_some_and(|enrolment| {
+            enrolment.admits(minion, key, proof, replica.time_for(enrolment.created))
+        })
     };
 
     // Catch up first, because the token may have just been created on another master.

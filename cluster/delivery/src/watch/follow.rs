@@ -202,6 +202,7 @@ impl JobFollower {
                 | Effect::Released { .. }
                 | Effect::JobStatusChanged { .. }
                 | Effect::JobAccepted { .. }
+                | Effect::ClockChanged
                 | Effect::Facts { .. }
                 | Effect::Mine { .. }
                 | Effect::MasterList { .. }

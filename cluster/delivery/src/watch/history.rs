@@ -43,6 +43,8 @@ pub struct HistoryFacts {
     pub ttl_ms: u64,
     /// Whether the job runs in batches.
     pub batched: bool,
+    /// Whether the job is not offered, because of an unconfirmed jump of the masters' clocks.
+    pub is_suspended: bool,
     /// The minion's progress in the job, and the time at which that last changed.
     pub progress: (Progress, LogicalTime),
     /// The time at which the minion's current incarnation (its installation) was first recorded.
@@ -100,6 +102,7 @@ pub fn gather_facts(
             batch.policy.slot_timeout_ms.saturating_sub(OFFER_CUTOFF_MS)
         }),
         batched: stored.batch.is_some(),
+        is_suspended: tables.is_suspended(&jid),
         progress,
         enrolled: tables.facts(minion)?.map(|facts| facts.enrolled),
         recorded_return,
@@ -118,6 +121,8 @@ pub fn history(facts: &HistoryFacts) -> JobHistory {
     let mut steps = vec![opened_step(facts)];
     steps.extend(slot_step(facts));
     steps.extend(progress_steps(facts));
+    let (obstacle, obstacle_remedy) = obstacle(facts).unzip();
+    steps.extend(obstacle);
 
     if facts.conflicts > 0 {
         let text = format!(
@@ -138,12 +143,50 @@ pub fn history(facts: &HistoryFacts) -> JobHistory {
         steps.push(step(None, HistoryStepKind::Presence, trouble));
     }
 
-    let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(facts));
+    let remedy =
+        cloned.map(|_| remedy_for_clone(minion)).or(obstacle_remedy).or_else(|| remedy(facts));
     JobHistory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
 }
 
 fn step(at: Option<LogicalTime>, step: HistoryStepKind, text: impl Into<String>) -> HistoryStep {
     HistoryStep { at, step, text: text.into() }
+}
+
+/// Returns the step and the remedy for a job that has not started because the minion has ignored
+/// it, or because it is suspended. Returns `None` for any other job.
+fn obstacle(facts: &HistoryFacts) -> Option<(HistoryStep, String)> {
+    let HistoryFacts { jid, minion, function, progress: (progress, _), .. } = facts;
+    if facts.is_suspended && matches!(progress, Progress::Waiting | Progress::Held) {
+        let text = "the job is suspended: the masters' clocks have jumped ahead, and the job has \
+                    expired if they are right";
+        let remedy = "correct the clocks to let the job continue; see `saltern doctor`";
+        return Some((step(None, HistoryStepKind::Delivery, text), remedy.into()));
+    }
+
+    let cause = facts.whereabouts.ignore_cause(*jid)?;
+    let remedy = match progress {
+        Progress::Waiting if !cause.is_final() => format!(
+            "wait for the next offer, or check the log on {minion} with `journalctl -u \
+             saltern-minion`"
+        ),
+        Progress::Waiting | Progress::Expired => {
+            format!(
+                "if it is still needed, run the job again with `saltern run -L {minion} {function}`"
+            )
+        }
+        Progress::Held
+        | Progress::Accepted
+        | Progress::Returned
+        | Progress::Failed
+        | Progress::Interrupted
+        | Progress::Unreachable
+        | Progress::Cancelled
+        | Progress::Superseded
+        | Progress::Skipped
+        | Progress::Killed => return None,
+    };
+    let text = format!("{minion} received the job but ignored it, because {}", cause.text());
+    Some((step(None, HistoryStepKind::Delivery, text), remedy))
 }
 
 /// Returns the first step of a history, which describes the job's submission.
@@ -466,6 +509,7 @@ mod tests {
             targeted: 2,
             ttl_ms: 60_000,
             batched: false,
+            is_suspended: false,
             progress: (Progress::Waiting, at(0)),
             enrolled: None,
             recorded_return: None,
@@ -483,6 +527,7 @@ mod tests {
                 congestion_refusal: None,
                 progress: None,
                 reboot: None,
+                ignored: Vec::new(),
             },
             attached_to: Some("m2".into()),
             offer_again_ms: 2_000,

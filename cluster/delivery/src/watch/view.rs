@@ -308,9 +308,16 @@ pub fn missing(
         Some(time) => Some(format!("rebooting, expected back by {time}")),
         None => activity(progress, &whereabouts, jid),
     };
-    let reason = match &activity {
-        Some(activity) => format!("delivered, still {activity}"),
-        None => reason(progress, &whereabouts),
+    let is_unstarted = matches!(progress, Progress::Waiting | Progress::Held);
+    let ignored = whereabouts.ignore_cause(jid);
+    let ignored = ignored.filter(|_| matches!(progress, Progress::Waiting | Progress::Expired));
+    let reason = match (&activity, ignored) {
+        (Some(activity), _) => format!("delivered, still {activity}"),
+        (None, Some(cause)) => format!("ignored, because {}", cause.text()),
+        (None, None) if is_unstarted && tables.is_suspended(&jid) => {
+            "suspended: the masters' clocks have jumped".into()
+        }
+        (None, None) => reason(progress, &whereabouts),
     };
     let presence =
         (depends_on_presence || progress == Progress::Held).then_some(whereabouts.presence);
@@ -413,6 +420,7 @@ mod tests {
                 congestion_refusal: None,
                 progress: None,
                 reboot: None,
+                ignored: Vec::new(),
             };
             assert_eq!(reason(progress, &whereabouts), expected_reason);
         }

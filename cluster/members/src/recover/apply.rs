@@ -25,6 +25,7 @@ use saltern_consensus::pki::keyring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
 use saltern_fileserver::salvage::{ExpectedRevisions, Losses};
+use saltern_store::clock::ClockVerdict;
 use saltern_store::kv::Engine;
 use saltern_store::view::CertificateAuthority;
 use saltern_store::{Stores, Tables};
@@ -138,6 +139,13 @@ pub fn apply(
     let generation =
         if is_only_voter { master_list.generation } else { master_list.generation + 1 };
     let state_secret = derive_state_secret(&root_key, credentials.cluster, generation);
+
+    // A clock that has jumped is left to the recovered master, which waits for a confirmation.
+    let wall_time = LogicalTime::from_unix_micros(clock.wall_unix_micros());
+    let now = match stores.tables.clock().compare(stores.tables.time(), wall_time) {
+        ClockVerdict::Plausible => wall_time,
+        ClockVerdict::KnownJump | ClockVerdict::NewJump(_) => stores.tables.time(),
+    };
     let new_cluster = NewCluster {
         cluster: credentials.cluster,
         succeeds: master_list.succeeds,
@@ -152,7 +160,7 @@ pub fn apply(
         ca_certificate_pem: ca.certificate_pem,
         state_secret,
         secrets,
-        now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
+        now,
     };
 
     // Prepare the new credentials and collect the files. Then append the recovery's entries, unless

@@ -252,6 +252,7 @@ mod tests {
         "POST /v1/cluster/transfer-leader",
         "POST /v1/cluster/activate-level",
         "POST /v1/cluster/discard-row",
+        "POST /v1/cluster/confirm-clock",
         "POST /v1/cluster/rotate-secrets",
         "POST /v1/master/stop",
         "GET /v1/config",

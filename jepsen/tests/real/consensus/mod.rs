@@ -2,6 +2,7 @@
 //! regions.
 
 mod bad_records;
+mod clock_jumps;
 mod consistent_lists;
 mod corruption;
 mod current_data;

@@ -50,6 +50,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("automation-show", single::<AutomationView>()),
         ("beacon-list", list::<MinionEntry>()),
         ("cluster-change", single::<cluster::member::Change>()),
+        ("cluster-confirm-clock", single::<saltern_wire::api::clock::ClockStatus>()),
         ("cluster-forecast", single::<Forecast>()),
         ("cluster-join-token", single::<JoinTokenView>()),
         ("cluster-secrets", single::<SecretsView>()),

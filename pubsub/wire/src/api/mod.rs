@@ -18,6 +18,7 @@ pub mod automation;
 mod backup;
 pub mod branch;
 pub mod changes;
+pub mod clock;
 mod device_login;
 pub mod drill;
 pub mod drill_reports;
@@ -655,6 +656,10 @@ pub struct ClusterStatus {
     /// The cluster's Raft timing profile. Absent if the responding master does not report it.
     #[serde(default)]
     pub timing: Option<TimingStatus>,
+    /// The cluster's time, compared with the masters' clocks. Absent if the responding master does
+    /// not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<clock::ClockStatus>,
     /// Problems with the cluster's settings and file sources.
     #[serde(default)]
     pub warnings: Vec<ClusterWarning>,

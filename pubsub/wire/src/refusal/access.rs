@@ -44,6 +44,11 @@ pub enum AccessRefusal {
     #[error("token {token} ({name}) has expired or was revoked; ask an admin for a new one")]
     TokenEnded { token: TokenId, name: String },
     #[error(
+        "the token of {name} has expired if the masters' clocks are right, which have jumped \
+         ahead; ask an admin to run `saltern doctor` on a master"
+    )]
+    TokenSuspended { name: String },
+    #[error(
         "the cluster has reached the limit of {max} logins; ask an admin to lower token_expire, \
          and to sign users out with `saltern token revoke`"
     )]
@@ -80,9 +85,10 @@ impl AccessRefusal {
             Self::TooManyTokens { .. } | Self::TooManyLogins { .. } | Self::TooManyUsers { .. } => {
                 RefusalKind::Limit
             }
-            Self::TokenEnded { .. } | Self::CannotSignIn { .. } | Self::NoRuleMatches { .. } => {
-                RefusalKind::Denied
-            }
+            Self::TokenEnded { .. }
+            | Self::TokenSuspended { .. }
+            | Self::CannotSignIn { .. }
+            | Self::NoRuleMatches { .. } => RefusalKind::Denied,
         }
     }
 }

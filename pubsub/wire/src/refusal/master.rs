@@ -1,4 +1,4 @@
-//! The refusals of commands on masters, join tokens or the feature level.
+//! The refusals of commands on masters, their clocks, join tokens or the feature level.
 
 use super::RefusalKind;
 use crate::limits::NAME_BYTES_MAX;
@@ -6,7 +6,7 @@ use crate::time::human_millis;
 use crate::{ClusterId, LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 
-/// The reason why a command on masters, join tokens or the feature level is refused.
+/// The reason why a command on masters, their clocks, join tokens or the feature level is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MasterRefusal {
     #[error(
@@ -26,6 +26,11 @@ pub enum MasterRefusal {
          new one with `saltern cluster join-token`"
     )]
     JoinDuringRotation,
+    #[error(
+        "the masters' clocks have changed, so the jump was not confirmed; check them again with \
+         `saltern doctor`"
+    )]
+    ClockJumpChanged,
     #[error(
         "cannot activate feature level {level}: {name} supports only level {supported}; upgrade it \
          first"
@@ -176,6 +181,7 @@ impl MasterRefusal {
             | Self::GenerationTooLow { .. }
             | Self::AlreadyInitialised { .. }
             | Self::JoinTokenExists
+            | Self::ClockJumpChanged
             | Self::NameTaken { .. }
             | Self::AlreadyJoined { .. }
             | Self::RejoinNameTaken { .. }

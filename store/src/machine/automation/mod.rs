@@ -55,6 +55,8 @@ use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
+pub(super) use schedule::reset_all as reset_schedules;
+
 /// Applies a command on automations, on behalf of `actor`.
 ///
 /// Fails with `Conflict` if the command was computed from a row that has changed since, and with

@@ -80,18 +80,31 @@ pub(super) fn run(
 ///
 /// Fails with `NotFound` if there is no such schedule.
 pub(super) fn reset(tx: &mut Transaction<'_>, id: &AutomationId) -> Result<(), CommandError> {
-    let mut row = schedule_row(tx, id)?;
-    row.automation.began = Cursor::after_entry(tx.log_index);
-    row.automation.cursor = row.automation.began;
-    super::store_new_version(tx, row);
+    let row = schedule_row(tx, id)?;
+    begin_again(tx, row);
     Ok(())
 }
 
+/// Makes every schedule continue from the current time.
+pub(in crate::machine) fn reset_all(tx: &mut Transaction<'_>) {
+    let schedules = tx.index.automations.rows.values().filter(|row| is_schedule(row));
+    for row in schedules.cloned().collect::<Vec<_>>() {
+        begin_again(tx, row);
+    }
+}
+
+fn begin_again(tx: &mut Transaction<'_>, mut row: AutomationRow) {
+    row.automation.began = Cursor::after_entry(tx.log_index);
+    row.automation.cursor = row.automation.began;
+    super::store_new_version(tx, row);
+}
+
+fn is_schedule(row: &AutomationRow) -> bool {
+    matches!(row.automation.definition.kind, DefinitionKind::Schedule(_))
+}
+
 fn schedule_row(tx: &Transaction<'_>, id: &AutomationId) -> Result<AutomationRow, CommandError> {
-    let is_schedule = |row: &&AutomationRow| {
-        matches!(row.automation.definition.kind, DefinitionKind::Schedule(_))
-    };
-    tx.index.automations.rows.get(id).filter(is_schedule).cloned().ok_or_else(|| {
+    tx.index.automations.rows.get(id).filter(|row| is_schedule(row)).cloned().ok_or_else(|| {
         CommandError::Automation(AutomationRefusal::ScheduleNotFound {
             name: format!("{:.255}", id.0),
         })

@@ -64,6 +64,11 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
     if let Some(jid) = step.id.runner()
         && let Some(open) = tx.index.automations.cloud.operations.get(&jid).cloned()
     {
+        if let DefinitionKind::Runner(started) = &row.automation.definition.kind
+            && let Some(actor) = &started.actor
+        {
+            access::require_not_suspended(tx.index, tx.time, actor)?;
+        }
         return cloud::step(tx, &row, open, step);
     }
     window::check_step(tx, &row, step)?;

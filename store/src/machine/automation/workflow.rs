@@ -119,12 +119,16 @@ pub(in crate::machine) fn expire(
 
 /// Applies a step that has passed the fence, or stops the workflow if its starter is gone.
 ///
-/// Fails with `Limit` if the step may succeed later.
+/// Fails with `Limit` if the step may succeed later, and with `Denied` while the starter's token is
+/// suspended.
 pub(super) fn step(
     tx: &mut Transaction<'_>,
     workflow: &Workflow,
     step: &Step,
 ) -> Result<(), ApplyError> {
+    if let Starter::Operator(actor) = &workflow.starter {
+        access::require_not_suspended(tx.index, tx.time, actor)?;
+    }
     if let Err(reason) = current_grant(tx.index, tx.time, workflow) {
         return Ok(interrupt(tx, workflow, &Interruption::Denied(reason.into()))?);
     }

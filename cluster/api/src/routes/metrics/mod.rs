@@ -11,6 +11,7 @@
 mod automations;
 mod backup;
 mod certificates;
+mod clock;
 mod drift;
 mod events;
 mod files;
@@ -179,6 +180,7 @@ impl Metrics {
         files::register(&mut registry, api);
         events::register(&mut registry, api);
         freezes::register(&mut registry, api);
+        clock::register(&mut registry, api);
         health::register(&mut registry, api, hosts);
         rollouts::register(&mut registry, api);
         machines::register(&mut registry, api);

@@ -11,6 +11,7 @@
 use saltern_consensus::mesh::presence::{
     AttachCapacity, AttachedMinion, Departure, PresenceAck, PresenceUpdate,
 };
+use saltern_wire::agent::IgnoreCause;
 use saltern_wire::agent::{AgentReport, MinionProblems};
 use saltern_wire::api::Presence as Presentness;
 use saltern_wire::cast;
@@ -62,6 +63,15 @@ pub struct MinionPresence {
     pub progress: Option<(saltern_wire::JobId, String)>,
     /// The reboot that the minion announced last, even if it has disconnected since.
     pub reboot: Option<AnnouncedReboot>,
+    /// The latest jobs that the minion has ignored, each with the cause.
+    pub ignored: Vec<(saltern_wire::JobId, IgnoreCause)>,
+}
+
+impl MinionPresence {
+    /// Returns why the minion has ignored the job `jid`, or `None` if it reports no such thing.
+    pub fn ignore_cause(&self, jid: saltern_wire::JobId) -> Option<IgnoreCause> {
+        self.ignored.iter().find(|(ignored, _)| *ignored == jid).map(|(_, cause)| *cause)
+    }
 }
 
 /// The job for which a host reboots, and the time in milliseconds that it may take to come back.
@@ -523,6 +533,7 @@ impl PresenceTable {
             congestion_refusal: session.agent.congestion_refusal.clone(),
             progress: session.agent.progress.clone(),
             reboot: session.agent.reboot,
+            ignored: session.agent.ignored.clone(),
         };
 
         // Prefer a session at this master to any session at a peer.
@@ -567,6 +578,7 @@ impl PresenceTable {
             congestion_refusal: None,
             progress: None,
             reboot: departure.and_then(|(_, _, reboot)| *reboot),
+            ignored: Vec::new(),
         }
     }
 

@@ -95,6 +95,35 @@ async fn a_freeze_is_published_at_once_and_spares_other_minions() {
     assert!(keepalive.unrestricted.contains(Ordinal(frozen.0 + 1)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn every_master_tells_why_a_minion_has_ignored_a_job() {
+    use saltern_wire::agent::{AgentReport, IgnoreCause};
+
+    let cluster = SessionTestCluster::new(2).await;
+    let (mut minion, _) = cluster.join(1, "web").await;
+    let jid = cluster.submit(0, "*", 60_000).await;
+    minion.wait_for_offer().await;
+
+    let ignored = vec![(jid, IgnoreCause::TooOld)];
+    minion.send(ToMaster::Report(AgentReport { number: 1, ignored, ..Default::default() })).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    for master in &cluster.masters {
+        let replica = master.consensus.replica();
+        let all = crate::watch::Returns::All(1 << 20);
+        let view = crate::watch::job_view(replica.tables(), &master.presence, jid, &all);
+        let reason = &view.unwrap().unwrap().missing[0].reason;
+        assert_eq!(*reason, format!("ignored, because {}", IgnoreCause::TooOld.text()));
+
+        let presence = master.presence.where_is(&id("web"));
+        let facts =
+            crate::watch::history::gather_facts(replica.tables(), presence, None, jid, &id("web"));
+        let history = crate::watch::history::history(&facts.unwrap().unwrap());
+        assert!(history.steps.iter().any(|step| step.text.contains("ignored it, because it is")));
+        assert!(history.remedy.unwrap().contains("run the job again"));
+    }
+}
+
 /// Checks the reason that the view of a job gives for each minion without a return, before and
 /// after the job expires.
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 //! implements a group of related subcommands.
 
 mod activate_level;
+mod confirm_clock;
 mod discard_row;
 mod forecast;
 pub(super) mod member;
@@ -136,6 +137,17 @@ pub enum ClusterCommand {
         #[arg(short = 'y', long)]
         yes: bool,
     },
+    /// Confirm that the masters' clocks are right, after a long downtime
+    ///
+    /// The cluster's time does not follow clocks that are suddenly more than 12 hours ahead. This
+    /// command moves it forward, so that old jobs, tokens, freezes and history expire. It cannot be
+    /// undone. If the clocks are wrong, correct them instead.
+    #[command(name = "confirm-clock", after_help = "Example:\n  saltern cluster confirm-clock")]
+    ConfirmClock {
+        /// Do not ask for confirmation
+        #[arg(short = 'y', long)]
+        yes: bool,
+    },
     /// Replace the cluster encryption key on every master, without downtime
     ///
     /// Unused join tokens become invalid, and users of the web UI have to sign in again.
@@ -181,6 +193,7 @@ pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, C
             activate_level::run(level, yes, session).await
         }
         ClusterCommand::DiscardRow { row, yes } => discard_row::run(row, yes, session).await,
+        ClusterCommand::ConfirmClock { yes } => confirm_clock::run(yes, session).await,
         ClusterCommand::RotateSecrets { show, yes } => secret::run(show, yes, session).await,
     }
 }

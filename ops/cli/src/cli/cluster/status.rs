@@ -332,6 +332,7 @@ mod tests {
     fn page() -> Status {
         let status = ClusterStatus {
             cluster: ClusterId::from_bytes([1; 16]),
+            clock: None,
             ca_fingerprint: Fingerprint([2; 32]),
             quorum: false,
             failure_tolerance: 0,

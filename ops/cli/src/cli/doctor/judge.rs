@@ -154,8 +154,18 @@ pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &st
     findings.push(judge_round_trips(status, answered_by));
     findings.extend(judge_profile(status));
     findings.extend(judge_backups(status, answered_by));
+    findings.extend(judge_cluster_time(status));
     findings.extend(status.warnings.iter().map(judge_warning));
     findings
+}
+
+/// Reports that the cluster's time agrees with the masters' clocks. Returns `None` if that is not
+/// known, or if the cluster itself warns that they differ.
+fn judge_cluster_time(status: &ClusterStatus) -> Option<Finding> {
+    let is_compared = status.clock.is_some_and(|clock| clock.clocks.is_some());
+    let differs = status.warnings.iter().any(|warning| warning.check == "clock");
+    let text = "the cluster's time matches the masters' clocks";
+    (is_compared && !differs).then(|| Finding::ok("clock", "cluster", text))
 }
 
 /// Converts a warning that the cluster itself reports into a finding.

@@ -301,7 +301,7 @@ impl Printable for Enrolments {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["ID", "SECRET", "MINIONS", "USES LEFT", "EXPIRES"]);
-        for Enrolment { id, grain, minions, uses, expires, key: _ } in &self.0 {
+        for Enrolment { id, grain, minions, uses, expires, key: _, created: _ } in &self.0 {
             table.row([
                 id.to_string(),
                 grain.as_ref().map_or_else(|| "token".into(), |grain| format!("grain {grain}")),

@@ -67,6 +67,7 @@ pub(super) fn claim(tx: &mut Transaction<'_>, row: MachineRow) -> Result<(), Sto
             grain: None,
             minions: name.to_string(),
             uses: Some(1),
+            created: tx.time,
             expires: Some(tx.time.plus(Duration::from_millis(WAIT_MS_MAX))),
         };
         enrolment::put_enrolment(tx, secret)?;

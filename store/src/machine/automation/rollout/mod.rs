@@ -28,6 +28,7 @@ pub(in crate::machine) use stages::{lose_unreachable, record_last_results, revie
 pub(super) use step::step;
 
 use super::{window, workflow};
+use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -313,6 +314,24 @@ pub(in crate::machine) fn advance_all(tx: &mut Transaction<'_>) -> Result<(), St
     current.into_iter().try_for_each(|jid| job::close_if_done(tx, jid))
 }
 
+/// Moves the end of each soak time, and the recorded expiry of each current job, by the size that
+/// the jump in `clock` had when it began.
+pub(in crate::machine) fn postpone_deadlines(tx: &mut Transaction<'_>, clock: &ClusterClock) {
+    let rollouts = tx.index.automations.rollouts.values();
+    let affected = rollouts.filter(|rollout| !clock.jump_at(rollout.since).is_zero());
+    for mut rollout in affected.cloned().collect::<Vec<Rollout>>() {
+        if rollout.soak_end().is_some() {
+            rollout.since = rollout.since.plus(clock.jump_at(rollout.since));
+        }
+        if let Some(job) = rollout.jobs.last_mut()
+            && let Some(open) = tx.index.open.get(&job.jid).filter(|open| tx.time < open.expires)
+        {
+            job.expires = job.expires.plus(clock.jump_at(open.opened));
+        }
+        table::rollout::put(&mut tx.overlay, &mut tx.index.automations.rollouts, rollout);
+    }
+}
+
 /// Advances the current jobs, since a freeze may have expired, and deletes the records that have
 /// outlived `keep_jobs_seconds`. The periodic `Tick` command calls this.
 ///
@@ -321,7 +340,7 @@ pub(in crate::machine) fn tick(tx: &mut Transaction<'_>) -> Result<(), StoreErro
     let retention = Duration::from_secs(tx.index.settings.keep_jobs_seconds);
     let mut expired = Vec::new();
     for (id, rollout) in &tx.index.automations.rollouts {
-        let last_change = rollout.dismissed.unwrap_or(rollout.since);
+        let last_change = tx.index.clock.real_time(rollout.dismissed.unwrap_or(rollout.since));
         if is_history(tx.index, rollout) && tx.time.since(last_change) > retention {
             expired.push(*id);
         }

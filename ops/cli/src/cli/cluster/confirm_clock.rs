@@ -1,0 +1,54 @@
+//! `saltern cluster confirm-clock`: moves the cluster's time forward after a long downtime.
+
+use super::{CliError, Session};
+use crate::output::table::Table;
+use crate::output::{Printable, document};
+use saltern_wire::Value;
+use saltern_wire::api::ClusterStatus;
+use saltern_wire::api::clock::{ClockStatus, ConfirmClockRequest};
+use saltern_wire::time::human_millis;
+use std::time::Duration;
+
+/// Confirms the jump of the masters' clocks, and returns the exit code 0.
+///
+/// Unless `yes` is set, first asks the operator. Fails if no jump waits for a confirmation.
+pub(super) async fn run(yes: bool, session: &mut Session) -> Result<u8, CliError> {
+    let response = session.client.get("/v1/cluster/status", "").await?;
+    let status: ClusterStatus = session.unwrap_response(response)?;
+    let Some(ClockStatus { time, jump_ms: Some(jump_ms), .. }) = status.clock else {
+        let message = "no jump of the masters' clocks waits for a confirmation; check the clocks \
+                       with `saltern doctor`";
+        return Err(CliError::Usage(message.into()));
+    };
+
+    if !yes {
+        session.confirm(&format!(
+            "This moves the cluster's time forward by {}, from {time} to {}. Jobs, tokens, freezes \
+             and history that expire in between are gone for good.",
+            human_millis(jump_ms),
+            time.plus(Duration::from_millis(jump_ms))
+        ))?;
+    }
+
+    let request = ConfirmClockRequest { jump_ms };
+    let response = session.client.post("/v1/cluster/confirm-clock", &request).await?;
+    let confirmed: ClockStatus = session.unwrap_response(response)?;
+    session.screen.show(&confirmed)?;
+    Ok(0)
+}
+
+impl Printable for ClockStatus {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        format!("the cluster's time is now {}\n", self.time)
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["TIME"]);
+        table.row([self.time.to_string()]);
+        table
+    }
+}
