@@ -15,6 +15,7 @@ mod tidy {
     pub mod source;
     mod structure;
     mod test_selection;
+    mod wording;
 }
 
 use std::collections::{BTreeMap, BTreeSet};

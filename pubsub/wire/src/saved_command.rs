@@ -8,7 +8,7 @@ use crate::access::Grant;
 use crate::codec::Encoded;
 use crate::submission::SubmitJobRequest;
 use crate::target::TargetKind;
-use crate::word::{WordKind, check_word};
+use crate::word::{WordError, WordKind, check_word};
 use crate::{LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -59,11 +59,11 @@ impl Encoded for SavedCommand {
 }
 
 /// The reason why a command cannot be saved.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SaveCommandError {
     /// The name is not a plain word. The value is the explanation.
-    #[error("{0}")]
-    Name(String),
+    #[error(transparent)]
+    Name(WordError),
     /// The description is too long, or has more than one line.
     #[error(
         "invalid description of the saved command; write one line of at most \
@@ -78,7 +78,7 @@ pub enum SaveCommandError {
     TooLarge(usize),
     /// The job has this option, which the web UI could neither show nor obey.
     #[error("a saved command cannot have the option {0}; remove it from the job")]
-    Option(&'static str),
+    Option(String),
 }
 
 impl SaveCommandRequest {
@@ -86,8 +86,7 @@ impl SaveCommandRequest {
     ///
     /// Fails with the first of them that is invalid.
     pub fn check(&self) -> Result<(), SaveCommandError> {
-        check_word(WordKind::SavedCommandName, &self.name)
-            .map_err(|error| SaveCommandError::Name(error.to_string()))?;
+        check_word(WordKind::SavedCommandName, &self.name).map_err(SaveCommandError::Name)?;
         if self.description.len() > DESCRIPTION_BYTES_MAX
             || self.description.contains(char::is_control)
         {
@@ -101,7 +100,7 @@ impl SaveCommandRequest {
             ("batch.minions_min", job.batch.is_some_and(|batch| batch.minions_min > 0)),
         ] {
             if is_set {
-                return Err(SaveCommandError::Option(option));
+                return Err(SaveCommandError::Option(option.into()));
             }
         }
 
@@ -182,7 +181,7 @@ mod tests {
 
         let mut subset = request("uptime");
         subset.job.subset = Some(1);
-        assert_eq!(subset.check(), Err(SaveCommandError::Option("subset")));
+        assert_eq!(subset.check(), Err(SaveCommandError::Option("subset".into())));
     }
 
     #[test]

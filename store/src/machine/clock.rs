@@ -26,10 +26,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: ClockCommand) -> Result<R
 /// Returns the action and the target of `command` for the audit log.
 pub(super) fn describe(command: ClockCommand) -> (&'static str, AuditTarget) {
     match command {
-        ClockCommand::Compare { clocks } => ("clock.compare", AuditTarget::name(clocks)),
-        ClockCommand::Confirm { jump_ms } => {
-            ("clock.confirm", AuditTarget::Name(format!("jump_ms = {jump_ms}")))
-        }
+        ClockCommand::Compare { clocks } => ("clock.compare", AuditTarget::Clocks { clocks }),
+        ClockCommand::Confirm { jump_ms } => ("clock.confirm", AuditTarget::ClockJump { jump_ms }),
     }
 }
 

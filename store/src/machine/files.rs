@@ -289,7 +289,7 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
     }
 }
 
-/// Describes a push for the audit log. The text gives the environment's old and new revision, and
+/// Describes a push for the audit log. It has the environment's old and new revision, and
 /// the old and new commit of the first of its sources (such as a git remote) that changed.
 fn describe_advance(index: &Index, advance: &Advance) -> AuditTarget {
     let row = index.environments.get(&(advance.tree, advance.environment.clone()));

@@ -21,6 +21,8 @@
 //!   sign-in that no access rule allows, which revokes its user.
 //! - No value that a minion, a webhook or a caller chose freely is decoded here, except for the
 //!   arguments on which permissions depend. Commands bring summaries of such values (ADR 109).
+//! - No sentence is stored or hashed. Refusals, reasons and audit entries are codes with values,
+//!   whose text is made when it is shown. The few stored words are in [`names`].
 //! - The result does not depend on how commands are grouped into apply calls.
 //! - The work per command is bounded: by the constants in [`tick`] for a tick, and by the size of a
 //!   log entry for other commands.
@@ -81,6 +83,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::build_table::LogOnly;
 use saltern_wire::refusal::RepairRefusal;
+use saltern_wire::testing::rewording;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -189,6 +192,15 @@ impl<'a> Transaction<'a> {
 /// Fails if this replica's tables cannot be read or are corrupt, or if the entry needs a newer
 /// build.
 pub(crate) fn apply(
+    tx: &mut Transaction<'_>,
+    log_index: u64,
+    proposal: &Proposal,
+) -> Result<Applied, StoreError> {
+    rewording::forbidden(|| apply_proposal(tx, log_index, proposal))
+}
+
+/// Does the work of [`apply`].
+fn apply_proposal(
     tx: &mut Transaction<'_>,
     log_index: u64,
     proposal: &Proposal,

@@ -12,6 +12,9 @@ use saltern_wire::{MasterId, MinionId, Value};
 /// The user under whose name the cluster itself ends jobs.
 pub(crate) const CLUSTER_USER: &str = "the cluster";
 
+/// The name of an operator whose own name is not known.
+pub(super) const UNKNOWN_OPERATOR: &str = "an operator";
+
 /// The creator of a token that stands for a user.
 pub(super) const SIGN_IN: &str = "sign-in";
 

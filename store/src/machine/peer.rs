@@ -82,7 +82,7 @@ pub(crate) fn is_callee(
 /// Checks that `caller` may have one more open job. All callers together share a quarter of
 /// `open_jobs_max`, and never take a slot from the last quarter, which is left to operators.
 ///
-/// Fails with a message for the caller.
+/// Fails if the caller, or all peers together, have too many open jobs.
 pub(crate) fn check_slot(index: &Index, caller: &MinionId) -> Result<(), JobRefusal> {
     if index.open_jobs_by_peer.held_by(caller) >= OPEN_JOBS_MAX {
         return Err(JobRefusal::TooManyOfPeer { minion: caller.clone() });

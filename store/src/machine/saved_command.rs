@@ -58,7 +58,7 @@ fn save(
     let SaveCommandRequest { name, description, job, replace } = request;
     check_depth(job.arguments.iter().chain(job.keywords.values()))
         .map_err(CommandError::TooDeep)?;
-    request.check().map_err(|_| JobRefusal::InvalidSavedCommand)?;
+    request.check().map_err(JobRefusal::InvalidSavedCommand)?;
 
     let exists = saved_command::get(&tx.overlay, name)?.is_some();
     if exists && !replace {

@@ -140,7 +140,8 @@ fn new_rules_end_the_workflows_and_runner_calls_that_they_forbid() {
 
     replica.run(set_rules(&[DB])).unwrap();
     assert_eq!(replica.tables.workflows().len(), 0);
-    let record = format!("{:?}", replica.tables.runner_result(&orchestration));
+    let record =
+        serde_json::json!(replica.tables.runner_result(&orchestration).unwrap()).to_string();
     assert!(record.contains("has lost the permissions under which it ran"), "{record}");
     assert!(matches!(replica.tables.runner_result(&jid), Ok(Some(ActionOutcome::Failed(_)))));
 }

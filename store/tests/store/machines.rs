@@ -406,6 +406,62 @@ fn operations_on_one_machine_run_in_the_order_of_their_start() {
 }
 
 #[test]
+fn a_name_that_differs_only_in_case_fails_and_the_others_are_not_attempted() {
+    let mut world = World::new();
+    world.run(apply(&["a"]));
+
+    let operation = world.run(apply(&["A", "b"]));
+
+    assert_task_failed(&operation, 0, "the name differs from machine a only in case");
+    let error = &operation.salt_value()["b"]["Error"];
+    assert_eq!(error, "not attempted, because another part of the request failed");
+}
+
+#[test]
+fn an_unusable_inspection_is_explained_in_the_task_and_in_the_event() {
+    let mut world = World::new();
+    let jid = world.start(apply(&["a"]));
+    let (job, _) = world.open_next_job(jid).unwrap();
+
+    world.answer(job, json!(7));
+
+    let expected = format!(
+        "cannot look up profile \"web\": job {job} failed on cloud minion hv: the return has an \
+         unknown format"
+    );
+    assert_task_failed(&world.drive(jid), 0, &expected);
+    let is_return = |tag: &str| tag == format!("salt/run/{jid}/ret");
+    let page = world.replica.tables.events_after(Cursor::default(), 1000, &is_return).unwrap();
+    assert_eq!(page.events[0].data["return"], format!("a: {expected}"));
+}
+
+#[test]
+fn a_machine_whose_destruction_has_failed_is_not_created_again() {
+    let mut world = World::new();
+    world.run(apply(&["a"]));
+    world.forced.insert("a", Outcome::Refused("protected".into()));
+    world.run(json!({"destroy": ["a"]}));
+
+    assert_task_failed(&world.run(apply(&["a"])), 0, "the destruction of this machine has failed");
+}
+
+#[test]
+fn an_unrecorded_instance_blocks_its_name_while_it_exists() {
+    let mut world = World::new();
+    let id = MachineId::from_bytes([9; 16]);
+    let prune = json!({"prune": [id]});
+    let jid = world.new_jid();
+    let refused = world.replica.run(start_command(jid, prune.clone())).unwrap_err();
+    assert!(refused.to_string().contains("no orphan has the id"), "{refused}");
+
+    world.instances.push(instance(9, id, "a"));
+    assert_task_failed(&world.run(apply(&["a"])), 0, "run `saltern machine prune` first");
+
+    world.instances.clear();
+    assert_eq!(json!(world.run(prune).tasks[0].comment), "the machine is no longer an orphan");
+}
+
+#[test]
 fn a_failed_listing_is_not_an_empty_one() {
     let mut world = World::new();
     world.run(apply(&["a"]));

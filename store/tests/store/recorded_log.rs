@@ -26,6 +26,7 @@ use saltern_wire::event::{Cause, Cursor};
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::{Job, Outcome};
+use saltern_wire::testing::rewording;
 use saltern_wire::{JobId, Ordinal};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -342,6 +343,15 @@ fn one_log_gives_the_same_results_with_two_catalogs() {
     let with_real_catalog = replay(&log);
 
     assert_eq!(with_other_catalog(|| replay(&log)), with_real_catalog);
+}
+
+#[test]
+fn one_log_gives_the_same_results_with_another_catalog_and_reworded_messages() {
+    let log = record();
+
+    let as_released = replay(&log);
+
+    assert_eq!(rewording::reworded(|| with_other_catalog(|| replay(&log))), as_released);
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::stock::MinionKind;
 use crate::target::TargetKind;
 use crate::text::plural;
 use crate::time::human_millis;
-use crate::{JobId, MasterId, MinionId};
+use crate::{JobId, LogicalTime, MasterId, MinionId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -90,8 +90,8 @@ pub enum AuditTarget {
     Loop { rule: AutomationId, reactions: u64 },
     #[error("{target}, for event {event}")]
     ForEvent { target: Box<AuditTarget>, event: Cursor },
-    #[error("{target}, for {cause}")]
-    ForCause { target: Box<AuditTarget>, cause: Box<Cause> },
+    #[error("{target}, for {}", Cause { due_ms: Some(*due_ms), ..Cause::of(schedule.clone()) })]
+    ForOccurrence { target: Box<AuditTarget>, schedule: AutomationId, due_ms: u64 },
     #[error("{target}, for {} {jid}", kind.noun())]
     ForWorkflow { target: Box<AuditTarget>, kind: WorkflowKind, jid: JobId },
     #[error("{}: {minions}", plural(*count, "key"))]
@@ -115,6 +115,10 @@ pub enum AuditTarget {
     Sources { tree: TreeKind, environment: Environment, kind: SourceKind },
     #[error("{count} lost revisions")]
     LostRevisions { count: usize },
+    #[error("jump_ms = {jump_ms}")]
+    ClockJump { jump_ms: u64 },
+    #[error("{clocks}")]
+    Clocks { clocks: LogicalTime },
     #[error(
         "{tree}/{environment}: revision {} to {}{}",
         from.map_or("none".into(), |from| from.short()),

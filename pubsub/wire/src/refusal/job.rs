@@ -3,7 +3,7 @@
 use super::RefusalKind;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use crate::peer::OPEN_JOBS_MAX;
-use crate::saved_command::SAVED_COMMANDS_MAX;
+use crate::saved_command::{SAVED_COMMANDS_MAX, SaveCommandError};
 use crate::time::human_millis;
 use crate::{ClusterId, JobId, MasterId, MinionId};
 use serde::{Deserialize, Serialize};
@@ -34,11 +34,8 @@ pub enum JobRefusal {
          to finish, or raise the setting"
     )]
     PeerShareUsed { max: u32 },
-    #[error(
-        "the name, description or job of the saved command is invalid; see `saltern command save \
-         --help`"
-    )]
-    InvalidSavedCommand,
+    #[error(transparent)]
+    InvalidSavedCommand(SaveCommandError),
     #[error(
         "invalid batch size {size}; specify at least 1 minion, or a percentage above 0% and up to \
          100%"
@@ -122,7 +119,7 @@ impl JobRefusal {
     pub(super) fn kind(&self) -> RefusalKind {
         match self {
             Self::Undecodable
-            | Self::InvalidSavedCommand
+            | Self::InvalidSavedCommand(_)
             | Self::InvalidBatchSize { .. }
             | Self::BatchWaitTooLong { .. }
             | Self::InvalidSlotTimeout { .. }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MasterRefusal {
     #[error(
-        "cannot verify the new master list: it is damaged, or the cluster's CA has not signed it"
+        "cannot verify the new master list: the signature does not match the data or the signer's \
+         key"
     )]
     ListNotVerified,
     #[error(

@@ -331,7 +331,7 @@ pub(super) fn too_many_runners(caller: &str) -> CommandError {
     })
 }
 
-/// Ends each call in progress that `is_selected` accepts with the error `message`.
+/// Ends each call in progress that `is_selected` accepts with the error `reason`.
 fn fail_calls(
     tx: &mut Transaction<'_>,
     reason: &Reason,

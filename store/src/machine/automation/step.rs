@@ -498,7 +498,7 @@ fn audit_call(
     let (action, target) = runner::describe(call);
     let target = Box::new(target);
     let target = match cause.due_ms {
-        Some(_) => AuditTarget::ForCause { target, cause: Box::new(cause.clone()) },
+        Some(due_ms) => AuditTarget::ForOccurrence { target, schedule: cause.rule.clone(), due_ms },
         None => AuditTarget::ForEvent { target, event: cause.event },
     };
     audit::record_rule_action(tx, &cause.rule, action, &target, &outcome)

@@ -28,7 +28,7 @@ pub(super) trait Reply: Sized {
     /// Returns the content of `reply`, or `None` if it is not a reply to this kind of job.
     fn of(reply: DriverReply) -> Option<Self>;
 
-    /// Fails with a message for the operator if a part of the reply is too large to store.
+    /// Fails if a part of the reply is too large to store.
     fn check_limits(&self) -> Result<(), CloudReason>;
 }
 

@@ -18,7 +18,7 @@ use crate::error::StoreError;
 use crate::index::OpenJob;
 use crate::machine::automation::window;
 use crate::machine::automation::workflow::{self, CLUSTER_USER};
-use crate::machine::{Transaction, batch, hold, job};
+use crate::machine::{Transaction, batch, hold, job, names};
 use crate::table;
 use roaring::RoaringBitmap;
 use saltern_wire::automation::rollout::record::Stage;
@@ -138,7 +138,7 @@ pub(super) fn update(tx: &mut Transaction<'_>, rollout: &mut Rollout) -> Result<
 
     // The rollout ends its own jobs only when it leaves them, so an operator has killed this one.
     if tx.index.open.get(&jid).is_some_and(|open| open.is_killed()) {
-        let by = killer_of(tx, jid).unwrap_or_else(|| "an operator".to_owned());
+        let by = killer_of(tx, jid).unwrap_or_else(|| names::UNKNOWN_OPERATOR.to_owned());
         return abort(tx, rollout, StopReason::Killed(by));
     }
 
