@@ -11,6 +11,7 @@ use crate::fair_limit::FairLimit;
 use crate::feature_level;
 use crate::kv::Kv;
 use crate::table::access::{self, ApiTokenRow};
+use crate::table::account::Accounts;
 use crate::table::automation::{self, Automations};
 use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
@@ -228,6 +229,8 @@ pub(crate) struct Index {
     pub(crate) freezes: Freezes,
     /// The holds that rollouts have on minions.
     pub(crate) holds: Holds,
+    /// The bytes that count against the quota of each minion, token and webhook.
+    pub(crate) accounts: Accounts,
     /// The bad rows that are missing from the other fields.
     pub(crate) left_out: Arc<LeftOutRows>,
 }
@@ -289,6 +292,7 @@ impl Index {
             environments: environment::all(usable)?,
             freezes: freeze::all(usable)?,
             holds: hold::all(usable)?,
+            accounts: Accounts::load(usable)?,
             left_out: Arc::default(),
         };
 

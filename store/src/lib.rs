@@ -59,6 +59,7 @@ mod machine;
 mod mark;
 pub mod pillar;
 mod priority;
+pub mod quota;
 pub mod repair;
 pub mod returns;
 pub mod secret;

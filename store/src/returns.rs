@@ -28,6 +28,10 @@ use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Value, cast,
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The size in bytes up to which a return keeps its output when its minion is over its quota. The
+/// record that would replace it is not much smaller.
+pub const KEPT_RETURN_BYTES_MAX: usize = 1024;
+
 /// The maximum number of states that are tracked individually for one failure or plan.
 const TRACKED_STATES_MAX: usize = 128;
 
@@ -228,6 +232,36 @@ impl ProposedReturn {
         let summary = decode_opaque_summary(&part.body, part.parts, &part.digest, needs);
         Self::Whole(part, summary)
     }
+
+    /// Replaces the item, which must be the first part of its return, by a whole return with
+    /// `reason` in place of its output. A small return stays as it is.
+    ///
+    /// The digest stays that of the original, so a repetition of the original is a duplicate.
+    pub(crate) fn decode_opaque_and_drop_output(self, reason: &str, needs: &SummaryNeeds) -> Self {
+        let (part, run, outcome) = match self {
+            Self::Assembled { .. } => return self,
+            Self::Whole(ref part, _) if part.body.len() <= KEPT_RETURN_BYTES_MAX => return self,
+            Self::Whole(part, Ok(summary)) => {
+                let outcome = decode_opaque_body(&part.body, 1).map(|outcome| outcome.head);
+                (part, Some(summary.run), outcome)
+            }
+            Self::Whole(part, Err(defect)) => (part, None, Err(defect)),
+            Self::Part(part) => {
+                let outcome = Outcome::from_first_part(&part.body).ok_or(ReturnDefect::Unreadable);
+                (part, None, outcome)
+            }
+        };
+
+        let outcome = outcome.map(|outcome| outcome.without_output(reason));
+        let body = outcome.as_ref().map(saltern_wire::encode).unwrap_or_default();
+        let summary = outcome.and_then(|_| {
+            let summary = decode_opaque_summary(&body, 1, blake3::hash(&body).as_bytes(), needs)?;
+
+            // The host's health follows the original, if this master has seen all of it.
+            Ok(ReturnSummary { run: run.unwrap_or(summary.run), ..summary })
+        });
+        Self::Whole(ReturnPart { part: 0, parts: 1, body, ..part }, summary)
+    }
 }
 
 impl From<ReturnPart> for ProposedReturn {
@@ -313,7 +347,7 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, watched: &BTreeSet<u64>) -> Opti
     if outcome.was_not_attempted() {
         return None;
     }
-    let success = outcome.head.success && outcome.head.kind == OutcomeKind::Finished;
+    let success = outcome.head.success && outcome.head.kind.has_finished();
     let Some(states) = outcome.outline() else {
         let failed = || RunSummary { error: first_error(outcome), ..RunSummary::default() };
         return (!success).then(failed);

@@ -373,7 +373,8 @@ saltern_config_loader::keys! {
             snapshot_entries: u64,
 
             /// The size of new Raft log entries, in MiB, after which the master takes a snapshot
-            /// even if `snapshot_entries` is not reached.
+            /// even if `snapshot_entries` is not reached. A master with little free
+            /// disk space uses a lower limit.
             #[key(Integer, default = "256")]
             log_compact_mib: u64,
 
@@ -382,7 +383,8 @@ saltern_config_loader::keys! {
             #[key(Integer, default = "2000")]
             log_keep_entries: u64,
 
-            /// The maximum size of the entries that `log_keep_entries` keeps, in MiB.
+            /// The maximum size of the entries that `log_keep_entries` keeps, in MiB. A master
+            /// with little free disk space keeps less.
             #[key(Integer, default = "64")]
             log_keep_mib: u64,
         }

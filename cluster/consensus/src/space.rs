@@ -206,6 +206,11 @@ impl DiskSpace {
     pub fn level(&self) -> SpaceLevel {
         SpaceLevel::of(self.free_bytes, self.reserve_bytes)
     }
+
+    /// Returns the free space above the reserve, in bytes.
+    pub fn spare_bytes(&self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes)
+    }
 }
 
 impl fmt::Display for DiskSpace {

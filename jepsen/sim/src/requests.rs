@@ -419,7 +419,9 @@ fn propose_error_to_api(error: ProposeError) -> ApiError {
         ProposeError::Unreadable(_) => ApiErrorCode::Invalid,
         ProposeError::NoQuorum => ApiErrorCode::NoQuorum,
         ProposeError::Unknown | ProposeError::Stopped => ApiErrorCode::Unknown,
-        ProposeError::Busy | ProposeError::NoDiskSpace(_) => ApiErrorCode::Busy,
+        ProposeError::Busy | ProposeError::NoDiskSpace(_) | ProposeError::OverQuota(_) => {
+            ApiErrorCode::Busy
+        }
     };
     ApiError::new(code, error.to_string())
 }

@@ -186,6 +186,19 @@ groups:
             directory, or enlarge it.
           runbook: ops/docs/runbook/disk-full.md
 
+      - alert: SalternOverQuota
+        expr: max by (job, account) (saltern_over_quota_bytes) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.account }} has used up its quota of stored bytes"
+          description: >-
+            The masters refuse its writes, or drop the output of a minion's jobs. Nobody else is
+            affected. Run `saltern doctor` to see its quota, then stop the cause or raise the
+            setting.
+          runbook: ops/docs/runbook/quota.md
+
       - alert: SalternMinionsOffline
         expr: job:saltern_minions_connected:ratio < 0.95
         for: 10m

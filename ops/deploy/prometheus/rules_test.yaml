@@ -1526,6 +1526,30 @@ tests:
                 returner.
               runbook: ops/docs/runbook/returner.md
 
+  - name: a minion is over its quota, and one alert names it
+    interval: 1m
+    input_series:
+      - series: saltern_over_quota_bytes{job="saltern", instance="m1", account=""}
+        values: 0x10
+      - series: saltern_over_quota_bytes{job="saltern", instance="m1", account="minion web-1"}
+        values: _x5 1100000000x5
+      - series: saltern_over_quota_bytes{job="saltern", instance="m2", account="minion web-1"}
+        values: _x5 1100000000x5
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SalternOverQuota
+      - eval_time: 8m
+        alertname: SalternOverQuota
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, account: minion web-1 }
+            exp_annotations:
+              summary: "saltern: minion web-1 has used up its quota of stored bytes"
+              description: >-
+                The masters refuse its writes, or drop the output of a minion's jobs. Nobody else is
+                affected. Run `saltern doctor` to see its quota, then stop the cause or raise the
+                setting.
+              runbook: ops/docs/runbook/quota.md
+
   - name: one master stores no statistics for long, and another only briefly
     interval: 1m
     input_series:

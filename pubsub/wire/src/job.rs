@@ -217,6 +217,16 @@ pub enum OutcomeKind {
     Interrupted,
     /// The minion refused to start the job. [`Outcome::value`] holds the reason.
     Refused,
+    /// The function ran to completion, but its minion was over its quota. [`Outcome::success`] and
+    /// [`Outcome::retcode`] are the function's own, and [`Outcome::value`] holds the reason.
+    OutputDropped,
+}
+
+impl OutcomeKind {
+    /// Returns whether the function ran to completion, even if its output was not kept.
+    pub fn has_finished(self) -> bool {
+        matches!(self, Self::Finished | Self::OutputDropped)
+    }
 }
 
 /// The result of one job on one minion.
@@ -259,6 +269,26 @@ impl Outcome {
     /// Decodes the complete body of a return. Fails if it is malformed.
     pub fn from_body(body: &[u8]) -> Result<Self, CodecError> {
         Unexpanded::decode(body).map(Unexpanded::<Self>::expand)
+    }
+
+    /// Reads the kind, the success and the exit code from `first_part`, the beginning of a body
+    /// that is not packed. The value and the duration come later, and are left empty.
+    ///
+    /// Returns `None` if the bytes are not the beginning of an outcome.
+    pub fn from_first_part(first_part: &[u8]) -> Option<Self> {
+        // These are the MessagePack string `value`, and the rest of an outcome whose value is null.
+        const VALUE_KEY: &[u8] = b"\xa5value";
+        const EMPTY_REST: &[u8] = b"\xa5value\xc0\xabduration_ms\x00";
+
+        let end = first_part.windows(VALUE_KEY.len()).position(|bytes| bytes == VALUE_KEY)?;
+        crate::decode(&[&first_part[..end], EMPTY_REST].concat()).ok()
+    }
+
+    /// Returns this outcome with `reason` in place of its value.
+    #[must_use]
+    pub fn without_output(&self, reason: &str) -> Self {
+        let kind = if self.kind.has_finished() { OutcomeKind::OutputDropped } else { self.kind };
+        Self { kind, value: reason.into(), ..*self }
     }
 
     /// Returns the replacement for this outcome, whose encoded size of `len` bytes is over the
@@ -507,6 +537,16 @@ mod tests {
             value: Value::String("x".repeat(len)),
             duration_ms: 1,
         }
+    }
+
+    #[test]
+    fn the_first_part_tells_how_the_function_ended() {
+        let failed = Outcome { success: false, retcode: -9, ..outcome(RETURN_PART_BYTES_MAX) };
+        let parts = ReturnPart::split(JobId::mint(LogicalTime::ZERO, 0), &failed).expect("fits");
+
+        let head = Outcome { value: Value::Null, duration_ms: 0, ..failed };
+        assert_eq!(Outcome::from_first_part(&parts[0].body), Some(head));
+        assert_eq!(Outcome::from_first_part(&parts[1].body), None);
     }
 
     #[test]

@@ -94,6 +94,9 @@ pub enum ChangeCause {
 /// The internal keyword argument that marks the job of a minion's [`StartupStates`].
 pub const STARTUP_KEYWORD: &str = "__startup__";
 
+/// The user of the job of a minion's [`StartupStates`].
+pub const STARTUP_USER: &str = "startup_states";
+
 /// Salt's `startup_states`: the states that are applied to a minion when it starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartupStates {

@@ -101,6 +101,8 @@ pub enum Table {
     /// Name → an automation and its memory, event id and rule → the record of a reaction, and jid →
     /// the result of a runner call.
     Automations,
+    /// Lifetime, period, account → the bytes that a minion, token or webhook was charged.
+    Accounts,
     /// Hour, minion ordinal (its number), time → a row of a host's statistics. This table and the
     /// following ones are part of the database of statistics, which is not replicated by Raft.
     StatisticsFine,
@@ -121,7 +123,7 @@ impl Table {
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
     /// The tables of the database that holds the replicated state. New ones go at the end.
-    pub const OF_STATE: [Self; 23] = [
+    pub const OF_STATE: [Self; 24] = [
         Self::Meta,
         Self::Keys,
         Self::Denied,
@@ -145,6 +147,7 @@ impl Table {
         Self::Events,
         Self::Webhooks,
         Self::Automations,
+        Self::Accounts,
     ];
 
     /// The tables of the database that holds the statistics of hosts.
@@ -185,6 +188,7 @@ impl Table {
             Self::Events => "events",
             Self::Webhooks => "webhooks",
             Self::Automations => "automations",
+            Self::Accounts => "accounts",
             Self::StatisticsFine => "statistics_fine",
             Self::StatisticsCoarse => "statistics_coarse",
             Self::StatisticsHosts => "statistics_hosts",

@@ -20,7 +20,6 @@ use crate::returns::{RunSummary, Summarized};
 use crate::table::health::{self, Failure, HealthRow, PlanFinding, StateSet};
 use crate::table::{job, meta};
 use saltern_wire::api::host::StateRun;
-use saltern_wire::job::OutcomeKind;
 use saltern_wire::state_run::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Ordinal};
 
@@ -49,7 +48,7 @@ pub(super) fn record_return(
     let (success, states) = match summary {
         Ok(summary) => {
             let Some(states) = summary.run.as_deref() else { return Ok(()) };
-            (summary.success && summary.kind == OutcomeKind::Finished, states)
+            (summary.success && summary.kind.has_finished(), states)
         }
         Err(_) => (false, &unusable),
     };

@@ -16,12 +16,13 @@
 //! `Index::open` mirrors the states in which a return is outstanding.
 
 use super::automation::{rollout, workflow};
-use super::{ApplyError, Transaction, batch, deployment};
+use super::{ApplyError, Transaction, batch, deployment, quota};
 use crate::clock::ClusterClock;
 use crate::command::{CommandError, Effect, Reply};
 use crate::error::StoreError;
 use crate::fair_limit::FairLimitError;
 use crate::index::{BatchProgress, OpenJob};
+use crate::table::account::Lifetime;
 use crate::table::job::{self, JobEndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, TimerKind};
 use crate::table::{master, meta};
@@ -94,6 +95,7 @@ pub(super) fn open(
     };
 
     job::put(&mut tx.overlay, jid, &row);
+    quota::meter_targets(tx, row.expected.len());
     let expires = decoded_job.expires();
     timeline::put(&mut tx.overlay, TimerKind::AcceptDeadline, expires, &jid.to_bytes());
     if tx.index.newest_job.is_none_or(|newest| newest < jid) {
@@ -189,8 +191,8 @@ pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Jo
 }
 
 /// Records that minions have accepted jobs. Ignores each pair in `accepted` whose job is not open
-/// or whose minion is not waiting for it, and each claim of a slot in a suspended batch. Never
-/// fails.
+/// or whose minion is not waiting for it, and each claim of a slot in a suspended batch. Fails only
+/// on a storage error.
 pub(super) fn accept(
     tx: &mut Transaction<'_>,
     accepted: &[(JobId, Ordinal)],
@@ -202,11 +204,14 @@ pub(super) fn accept(
             continue;
         }
 
-        let Some(open) = tx.index.open.get_mut(jid) else { continue };
-        if !open.waiting.remove(ordinal.0) {
+        // The job's opener has paid for a real acceptance. The minion pays for any other.
+        let open = tx.index.open.get_mut(jid).filter(|open| open.waiting.contains(ordinal.0));
+        let Some(open) = open else {
+            quota::charge_minion(tx, *ordinal, Lifetime::Log, quota::ITEM_BYTES)?;
             continue;
-        }
+        };
 
+        open.waiting.remove(ordinal.0);
         open.accepted.insert(ordinal.0);
         batch::cancel_slot_timeout(&mut tx.overlay, open, *jid, *ordinal);
         let row = ProgressRow { progress: Progress::Accepted, since: tx.time };

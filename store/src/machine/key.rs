@@ -510,5 +510,6 @@ fn delete_minion_data(
     super::freeze::forget_minion(tx, ordinal);
     super::hold::forget_minion(tx, ordinal);
     mine::delete(&mut tx.overlay, ordinal);
+    super::quota::forget_minion(tx, ordinal)?;
     job::mark_unreachable(tx, ordinal)
 }

@@ -4,8 +4,9 @@
 //! forwards it. A deleted value leaves a tombstone that keeps its stamp. If a value is unchanged,
 //! only its stamp is raised.
 
-use super::{ApplyError, Transaction};
+use super::{ApplyError, Transaction, quota};
 use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
+use crate::table::account::Lifetime;
 use crate::table::mine;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -40,6 +41,8 @@ fn affirm(tx: &mut Transaction<'_>, affirmed: &[MineAffirmation]) -> Result<Repl
         if !tx.index.accepted.contains(minion.0) {
             continue;
         }
+        quota::charge_minion(tx, *minion, Lifetime::Log, function.len() + quota::ITEM_BYTES)?;
+
         let row = crate::table::absent_if_bad(mine::get(&tx.overlay, *minion, function))?;
         if let Some(row) = row.filter(|row| row.stamp == *held && stamp > held) {
             mine::put(&mut tx.overlay, *minion, function, mine::encode(*stamp, row.value.as_ref()));

@@ -9,10 +9,11 @@
 //!
 //! The command is never refused, because one entry has the events of many minions.
 
-use super::{ApplyError, Transaction};
+use super::{ApplyError, Transaction, quota};
 use crate::command::{Effect, EventCopy, MinionEvents, ProposedEvent, Reply};
 use crate::error::StoreError;
 use crate::table::absent_if_bad;
+use crate::table::account::Lifetime;
 use crate::table::job;
 use crate::table::minion_events::{self, PublishedRequest, SenderRow};
 use roaring::RoaringBitmap;
@@ -60,6 +61,10 @@ pub(super) fn apply(tx: &mut Transaction<'_>, calls: &[MinionEvents]) -> Result<
             let masters = *master_count.get_or_init(|| count_masters(tx));
             !record_copy(&mut sender, copy, masters, tx.time)
         });
+
+        // The events of all senders share one row, so the meter cannot tell them apart.
+        let bytes = quota::encoded_bytes(events) + events.len() * quota::ITEM_BYTES;
+        quota::charge_minion(tx, *ordinal, Lifetime::Event, bytes)?;
 
         for ProposedEvent { number, age_ms, tag, job: jid, data } in events {
             let is_repeated = is_repeated_copy.unwrap_or(*number <= sender.last_number);

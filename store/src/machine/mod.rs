@@ -59,6 +59,7 @@ mod orphan;
 pub(crate) mod parts;
 pub(crate) mod peer;
 mod pillar;
+pub(crate) mod quota;
 mod record;
 mod repair;
 mod retention;
@@ -225,10 +226,13 @@ fn apply_proposal(
     batch::restart_slot_timeouts_after_stall(tx, previous_time);
     clock::record_downtime(tx, previous_time);
 
+    quota::start_meter_for(tx, proposal);
+
     // A retried request gets its stored response and is not executed again.
     if let Some(request) = proposal.request
         && let Some(row) = table::request::get(&tx.overlay, request)?
     {
+        quota::charge(tx)?;
         return stored_response(tx, row);
     }
 
@@ -245,6 +249,7 @@ fn apply_proposal(
     if let Some(request) = proposal.request {
         store_response(tx, request, &applied);
     }
+    quota::charge(tx)?;
 
     Ok(applied)
 }

@@ -15,10 +15,11 @@
 //! minions' returns in the same log entry, and dropping it would leave the job open.
 
 use super::job::{self, Involvement};
-use super::{ApplyError, Transaction, health, orphan};
+use super::{ApplyError, Transaction, health, orphan, quota};
 use crate::command::{Effect, Reply};
 use crate::error::StoreError;
 use crate::kv::Table;
+use crate::quota::Account;
 use crate::returns::{OpaqueReturn, ProposedReturn, ReturnDefect, ReturnSummary, Summarized};
 use crate::table::returns::{self, AssemblyRow, ReturnRow};
 use saltern_wire::job::{OutcomeKind, Progress, ReturnPart, ReturnVerdict};
@@ -44,6 +45,12 @@ pub(super) fn record(
 ) -> Result<Reply, ApplyError> {
     let mut verdicts = Vec::with_capacity(items.len());
     for (ordinal, item) in items {
+        let body_bytes = match item {
+            ProposedReturn::Whole(part, _) | ProposedReturn::Part(part) => part.body.len(),
+            ProposedReturn::Assembled { .. } => 0,
+        };
+        quota::start_meter(tx, Account::Minion(*ordinal), body_bytes + quota::ITEM_BYTES);
+
         let mut verdict = tx.part(|tx| match item {
             ProposedReturn::Whole(part, summary) => record_part(tx, *ordinal, part, Some(summary)),
             ProposedReturn::Part(part) => record_part(tx, *ordinal, part, None),
@@ -59,6 +66,7 @@ pub(super) fn record(
             verdict = tx.part(|tx| orphan::store_orphan(tx, *ordinal, part))?;
         }
         verdicts.push(verdict.unwrap_or(ReturnVerdict::Orphan));
+        quota::charge(tx)?;
     }
     Ok(Reply::Recorded(verdicts))
 }
@@ -286,8 +294,10 @@ fn drop_assembly(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) -> Resu
 fn progress_of(summary: &Summarized) -> Progress {
     let Ok(summary) = summary else { return Progress::Failed };
     match (summary.kind, summary.success) {
-        (OutcomeKind::Finished, true) => Progress::Returned,
-        (OutcomeKind::Finished, false) | (OutcomeKind::Refused, _) => Progress::Failed,
+        (OutcomeKind::Finished | OutcomeKind::OutputDropped, true) => Progress::Returned,
+        (OutcomeKind::Finished | OutcomeKind::OutputDropped, false) | (OutcomeKind::Refused, _) => {
+            Progress::Failed
+        }
         (OutcomeKind::Interrupted, _) => Progress::Interrupted,
     }
 }

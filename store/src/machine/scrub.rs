@@ -31,7 +31,7 @@ const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 /// Some tables that are held in memory are left out, because differences there show up in the
 /// decisions made from them. The `Meta` table is left out because some of its rows do not belong to
 /// any log entry.
-const SCRUBBED_TABLES: [Table; 20] = [
+const SCRUBBED_TABLES: [Table; 21] = [
     Table::Keys,
     Table::Denied,
     Table::Minions,
@@ -52,6 +52,7 @@ const SCRUBBED_TABLES: [Table; 20] = [
     Table::Events,
     Table::Webhooks,
     Table::Automations,
+    Table::Accounts,
 ];
 
 /// Continues the scrub, a cyclic pass over the rows of the replicated state. Reads the next few

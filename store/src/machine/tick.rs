@@ -89,6 +89,7 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
     update_horizons(tx)?;
     tx.part(audit::delete_expired)?;
     tx.part(super::event::delete_expired)?;
+    tx.part(super::quota::release_expired)?;
     tx.part(super::files::prune)?;
     scrub::scrub_next_rows(tx)?;
     Ok(Reply::Done)

@@ -146,6 +146,7 @@ fn check_by_table(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreE
         Table::Events => super::event::log_index_of(row_key)
             .and_then(|_| super::event::parse(row_key, row).map(drop)),
         Table::Webhooks => super::webhook::check(key_subject, row),
+        Table::Accounts => super::account::check(row_key, row),
         Table::Log | Table::LogMeta => Err(StoreError::corrupt(
             "the cluster state",
             "it contains a table that belongs to the Raft log",

@@ -18,6 +18,7 @@
 //! 86 access rules, 87 login, 165 answers to templates.
 
 pub(crate) mod access;
+pub(crate) mod account;
 pub(crate) mod audit;
 pub(crate) mod automation;
 pub mod chain;

@@ -6,6 +6,7 @@
 use crate::bad_row::BadRow;
 use crate::error::StoreError;
 use crate::kv::{Batch, Direction, Key, KeyRange, Kv, Row, RowVisitor, Table};
+use crate::table::account::{Lifetime, Meter, row_bytes};
 use crate::table::chain::ChangeHasher;
 use crate::table::timeline::Horizons;
 use crate::table::usable::LeftOutRows;
@@ -85,6 +86,8 @@ pub(crate) struct Overlay {
     pub(crate) trace: ChangeHasher,
     /// The times at which scans of the table of timers can start, for each kind of timer.
     pub(crate) horizons: Horizons,
+    /// The meter of the account that pays for the rows that are being written, if one does.
+    pub(crate) meter: Option<Meter>,
     /// The changed rows of each table. `None` marks a deleted row.
     rows: BTreeMap<Table, BTreeMap<Key, Option<Vec<u8>>>>,
     /// The key ranges that are deleted from `base`. Rows inserted there afterwards are in `rows`.
@@ -116,6 +119,7 @@ impl Overlay {
             base,
             trace: ChangeHasher::default(),
             horizons,
+            meter: None,
             rows: BTreeMap::new(),
             deleted_ranges: Vec::new(),
             protected: Arc::default(),
@@ -160,12 +164,14 @@ impl Overlay {
     pub(crate) fn put(&mut self, table: Table, key: Key, value: impl Into<Vec<u8>>) {
         let value = value.into();
         self.inspect_write(table, &key, Some(&value));
+        self.measure(table, &key, Some(&value));
         self.trace.put(table, &key, &value);
         self.rows.entry(table).or_default().insert(key, Some(value));
     }
 
     pub(crate) fn delete(&mut self, table: Table, key: Key) {
         self.inspect_write(table, &key, None);
+        self.measure(table, &key, None);
         self.trace.delete(table, &key);
         self.rows.entry(table).or_default().insert(key, None);
     }
@@ -198,6 +204,20 @@ impl Overlay {
         }
 
         batch
+    }
+
+    /// Adds the new `value` of a row to the meter, if one runs. `None` stands for a deletion.
+    fn measure(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        let Some(meter) = &self.meter else { return };
+        let Some(lifetime) = Lifetime::of(table, key, &meter.account) else { return };
+
+        // A row that never expires is paid for only once, however often it is replaced.
+        let replaced = if lifetime == Lifetime::Minion { self.get(table, key) } else { Ok(None) };
+        let Some(meter) = &mut self.meter else { return };
+        match replaced {
+            Ok(old) => meter.add(lifetime, row_bytes(key, value) - row_bytes(key, old.as_deref())),
+            Err(error) => meter.failure = Some(error),
+        }
     }
 
     /// Returns whether a buffered range deletion covers `key`.

@@ -425,6 +425,9 @@ impl<'a> Reader<'a> {
 
         // The value can be large, so it is moved into the event instead of being copied.
         if let Some(record) = record {
+            if record.outcome.kind == OutcomeKind::OutputDropped {
+                event.data["output_dropped"] = true.into();
+            }
             event.data["return"] = record.outcome.value;
         }
         if let Some(job) = job {

@@ -26,6 +26,7 @@ mod omitted;
 mod orchestrations;
 mod peers;
 mod pillar;
+mod quotas;
 mod return_summaries;
 mod rollouts;
 mod saved_commands;

@@ -7,6 +7,7 @@ use crate::error::StoreError;
 use crate::table::orchestration as table;
 use crate::tables::Tables;
 use saltern_wire::automation::MASTER_ID;
+use saltern_wire::job::OutcomeKind;
 use saltern_wire::value::check_depth;
 use saltern_wire::{
     JobId, OMITTED, Value, has_changed_state, has_no_failed_state, omitted_returns,
@@ -64,6 +65,7 @@ impl Tables {
 
             // `salt.state` does not list a minion that has succeeded without changes.
             let is_clean = record.outcome.success
+                && record.outcome.kind != OutcomeKind::OutputDropped
                 && (value.is_string() || has_no_failed_state(&value))
                 && !has_changed_state(&value);
             if (runs_states && is_clean) || check_depth([&value]).is_err() {

@@ -40,6 +40,21 @@ impl Tables {
         items
     }
 
+    /// Prepares `first_parts` like [`Self::summarize_returns`], but with `reason` in place of the
+    /// output of each return that is not small. Every item completes its return.
+    pub fn summarize_without_output(
+        &self,
+        ordinal: Ordinal,
+        first_parts: Vec<ReturnPart>,
+        reason: &str,
+    ) -> Vec<ProposedReturn> {
+        let drop_output = |item: ProposedReturn| {
+            let needs = self.summary_needs(item.jid(), ordinal);
+            item.decode_opaque_and_drop_output(reason, &needs)
+        };
+        self.summarize_returns(ordinal, first_parts).into_iter().map(drop_output).collect()
+    }
+
     /// Returns whether all parts of a return of the minion `ordinal` for the job `jid` are stored,
     /// and wait for their summary.
     ///

@@ -49,7 +49,7 @@ fn tags(events: &[Event]) -> Vec<&str> {
     events.iter().map(|event| event.tag.as_str()).collect()
 }
 
-fn create_webhook(name: &str, epoch: u64, replace: bool) -> Command {
+pub fn create_webhook(name: &str, epoch: u64, replace: bool) -> Command {
     create_with_prefix(name, &format!("salt/{name}"), epoch, replace)
 }
 
@@ -63,7 +63,7 @@ fn create_with_prefix(name: &str, tag_prefix: &str, epoch: u64, replace: bool) -
     })
 }
 
-fn deliver(version: u64, id: &str) -> Command {
+pub fn deliver(version: u64, id: &str) -> Command {
     Command::Webhook(WebhookCommand::Deliver {
         name: "ci".into(),
         version,

@@ -38,6 +38,7 @@ mod minion_events;
 mod opaque;
 mod orchestrations;
 mod properties;
+mod quotas;
 mod recorded_log;
 mod replaced_keys;
 mod requests;

@@ -10,7 +10,7 @@ use crate::routes::extract::Fresh;
 use crate::routes::{Api, cluster, forecast};
 use axum::extract::State;
 use maud::{Markup, html};
-use saltern_wire::access::Role;
+use saltern_wire::access::{ReadScope, Role};
 use saltern_wire::api::{ClusterStatus, Forecast, MemberStatus, Presence};
 use saltern_wire::master::MasterState;
 use saltern_wire::text::plural;
@@ -39,8 +39,8 @@ pub(super) struct Masters {
 
 impl Masters {
     /// Probes the masters. Fails if the API cannot report the cluster's status.
-    pub(super) async fn read(api: &Arc<Api>) -> Result<Self, HttpError> {
-        let answer = cluster::status_for(Arc::clone(api), Role::Viewer).await?;
+    pub(super) async fn read(api: &Arc<Api>, scope: ReadScope) -> Result<Self, HttpError> {
+        let answer = cluster::status_for(Arc::clone(api), Role::Viewer, scope).await?;
         let (_, status) = Freshness::split(answer);
         let forecasts = forecast_region_losses(api, &status).await;
         Ok(Self { status, forecasts, pending_keys: api.consensus.tables().counts().pending })

@@ -59,7 +59,7 @@ pub async fn show(
 
     // The other reads happen while the masters are probed, which takes a round trip.
     let (masters, hosts, failing_checks, rankings, work) = futures::try_join!(
-        Masters::read(&api),
+        Masters::read(&api, operator.scope.clone()),
         host::list(State(Arc::clone(&api)), operator.clone(), query, fresh),
         hosts_with_failing_checks(&api, operator.0.clone()),
         statistics::rankings(&api, &operator, None, &RankBy::ALL, RANKED_HOSTS),

@@ -416,7 +416,7 @@ fn returns(view: &JobView, after: &str) -> Markup {
     }
 
     let mut sorted: Vec<(&MinionId, &ReturnView)> = view.returns.iter().collect();
-    sorted.sort_by_key(|(minion, result)| (result.success, *minion));
+    sorted.sort_by_key(|(minion, result)| (result.is_complete_success(), *minion));
 
     // Start just past `after`, or at the top if that minion has no return.
     let previous = sorted.iter().position(|(minion, _)| minion.as_str() == after);
@@ -445,7 +445,10 @@ fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Markup {
     html! {
         tr {
             th scope="row" { (result_link(jid, minion)) }
-            td { (progress_badge(result.state)) }
+            td {
+                (progress_badge(result.state))
+                @if result.output_dropped { p class="failure" { "Output dropped" } }
+            }
             td {
                 (json::preview(&result.value))
                 @if json::is_truncated_in_preview(&result.value) {

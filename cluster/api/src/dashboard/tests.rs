@@ -242,6 +242,7 @@ fn job_view(text: &str) -> JobView {
         state: Progress::Failed,
         master: text.to_owned(),
         duration_ms: 3,
+        output_dropped: true,
     };
 
     let web = minion("web-1");

@@ -13,7 +13,7 @@ use saltern_members::bootstrap::grant;
 use saltern_node::background::PROBE_TIMEOUT;
 use saltern_store::bad_row::BadRow;
 use saltern_wire::MasterId;
-use saltern_wire::access::Role;
+use saltern_wire::access::{ReadScope, Role};
 use saltern_wire::api::{
     ApiErrorCode, ClusterStatus, GatewayPorts, JoinGrant, JoinRequest, JoinTokenRequest,
     JoinTokenView, MemberStatus,
@@ -39,11 +39,16 @@ pub async fn status(
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> ApiResult<ClusterStatus> {
-    status_for(api, operator.actor().role).await
+    status_for(api, operator.actor().role, operator.scope).await
 }
 
-/// Returns the status of the cluster, with the warnings that the role `reader` may see.
-pub(crate) async fn status_for(api: Arc<Api>, reader: Role) -> ApiResult<ClusterStatus> {
+/// Returns the status of the cluster, with the warnings that the role `reader` may see. They name
+/// only minions in `scope`.
+pub(crate) async fn status_for(
+    api: Arc<Api>,
+    reader: Role,
+    scope: ReadScope,
+) -> ApiResult<ClusterStatus> {
     // `configured` holds the cluster settings from each master's configuration file. The survey
     // says which file revisions each master has.
     let Probes { unresponsive, configured, remote_write, gateways, bad_rows } =
@@ -79,6 +84,7 @@ member_status(api, &raft, &file_survey, newest_log_index, record, gateway)})
             .collect();
 
         let mut warnings = super::warnings::collect(api, &master_list, &configured, &responsive);
+        warnings.extend(super::storage::warnings(api, &master_list, &scope));
         for (master, status) in &remote_write {
             let name = master_name(Some(&master_list), *master);
             warnings.extend(super::remote_write::warnings(&name, status));

@@ -168,7 +168,8 @@ impl FromRequestParts<Arc<Api>> for Fresh {
                     | ProposeError::NoQuorum
                     | ProposeError::Busy
                     | ProposeError::Unreadable(_)
-                    | ProposeError::NoDiskSpace(_),
+                    | ProposeError::NoDiskSpace(_)
+                    | ProposeError::OverQuota(_),
                 ) => {
                     return Err(lagging_error(api, revision));
                 }
@@ -188,7 +189,8 @@ fn unconfirmed_error(error: ProposeError) -> HttpError {
         | ProposeError::Unknown
         | ProposeError::Busy
         | ProposeError::Unreadable(_)
-        | ProposeError::NoDiskSpace(_) => HttpError::new(
+        | ProposeError::NoDiskSpace(_)
+        | ProposeError::OverQuota(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
             "no quorum: a majority of the masters did not confirm that this master's data is \
              current; use another master, or omit --consistent (`consistent` in the API) to \

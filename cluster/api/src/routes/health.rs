@@ -4,8 +4,10 @@
 //! master that has lost its quorum would make things worse. `/readyz` shows whether operators and
 //! minions should be sent to this master.
 
+use crate::http::Operator;
 use crate::http::error::HttpError;
 use crate::routes::Api;
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -134,10 +136,13 @@ fn format_checks(checks: &[ReadinessCheck]) -> String {
 }
 
 /// Handles `GET /metrics`: returns all metrics in the OpenMetrics text format.
-pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
+pub async fn metrics(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+) -> Response {
     let (statuses, hosts) =
         tokio::join!(super::metrics::automation_statuses(&api), super::metrics::count_hosts(&api));
-    match api.metrics.render(&api, &statuses, hosts) {
+    match api.metrics.render(&api, &operator.scope, &statuses, hosts) {
         Ok(text) => {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], text).into_response()

@@ -40,7 +40,11 @@ pub async fn show(
         let master_list = tables.decoded_master_list();
         let whereabouts = api.presence.where_is(&minion);
         match gather_facts(tables, whereabouts, master_list.as_ref(), jid, &minion)? {
-            Some(known) => Ok(history(&known)),
+            Some(known) => {
+                let mut history = history(&known);
+                super::storage::explain_full_disk(api, &mut history);
+                Ok(history)
+            }
             None if tables.job(&jid)?.is_none() => Err(not_a_job(tables, jid)),
             None => {
                 let message = format!(

@@ -76,6 +76,7 @@ pub mod saved_command;
 mod scrape;
 pub mod snapshot;
 pub mod statistics;
+mod storage;
 mod table;
 pub mod token;
 mod warnings;

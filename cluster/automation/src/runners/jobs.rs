@@ -188,7 +188,7 @@ impl Reading<'_> {
             let returns = view.returns.iter();
             response.value =
                 returns.map(|(minion, view)| (minion.to_string(), view.value.clone())).collect();
-            response.retcode = view.returns.values().any(|view| !view.success).into();
+            response.retcode = view.returns.values().any(|view| !view.is_complete_success()).into();
             "jobs.lookup_jid"
         } else if read == Read::Job {
             response.value = job_details(&view);

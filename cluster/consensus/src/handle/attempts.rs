@@ -182,6 +182,10 @@ impl From<ProposeError> for ApiError {
                     format!("write refused: {disk}; nothing was written"),
                 );
             }
+            ProposeError::OverQuota(over) => {
+                let message = format!("{over}, so nothing was written; {}", over.remedy());
+                return Self::new(ApiErrorCode::Busy, message);
+            }
             ProposeError::Unreadable(error) => {
                 return Self::new(ApiErrorCode::Invalid, error.to_string());
             }

@@ -1,10 +1,12 @@
 //! The leader's check that the masters have enough disk space for a proposal. The result is cached
-//! instead of being computed for every proposal.
+//! instead of being computed for every proposal. Quotas and diagnoses read the same measurements.
 
 use super::Consensus;
 use crate::mesh::message::ProposeRefusal;
 use crate::space::{DiskSpace, SpaceLevel, limiting_disk, worst_accepted_level};
 use saltern_store::command::Command;
+use saltern_wire::MasterId;
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The time for which the leader caches how short of disk space the cluster is. A fresher value
@@ -61,10 +63,37 @@ impl Consensus {
     /// Returns the measurement of the disk that limits proposals. This is the leader's disk or the
     /// fullest disk in the best majority of the voters, whichever is worse.
     fn limiting_disk_space(&self) -> DiskSpace {
-        let leader = self.0.group.leader_state();
-        let own = self.space().disk_space();
-        let disk_of =
-            |id: &_| if *id == self.0.id { Some(own.clone()) } else { self.disk_space_of(*id) };
-        limiting_disk(own.clone(), leader.voters.iter().map(disk_of).collect())
+        limiting_disk(self.space().disk_space(), self.disks_of_voters())
+    }
+
+    /// Returns the disk that keeps the cluster from storing returns, if no majority of the voters
+    /// has its reserve free.
+    pub fn disk_that_blocks_returns(&self) -> Option<DiskSpace> {
+        self.disk_of_majority().filter(|disk| disk.level() > SpaceLevel::Normal)
+    }
+
+    /// Returns the disk space in bytes that a majority of the voters have above their reserves, or
+    /// `u64::MAX` while no majority responds. One full disk out of three thus lowers no quota.
+    pub fn spare_disk_bytes(&self) -> u64 {
+        self.disk_of_majority().map_or(u64::MAX, |disk| disk.spare_bytes())
+    }
+
+    /// Returns the fullest disk within the majority of the voters that has the most space to spare,
+    /// or `None` if no majority responds.
+    fn disk_of_majority(&self) -> Option<DiskSpace> {
+        let voters = self.disks_of_voters();
+        let last_of_majority = voters.len() / 2;
+
+        let mut responding: Vec<DiskSpace> = voters.into_iter().flatten().collect();
+        responding.sort_by_key(|disk| (disk.level(), Reverse(disk.spare_bytes())));
+        responding.into_iter().nth(last_of_majority)
+    }
+
+    /// Returns the latest measurement of each voter's disk, or `None` if it does not respond.
+    fn disks_of_voters(&self) -> Vec<Option<DiskSpace>> {
+        let disk_of = |id: &MasterId| {
+            if *id == self.0.id { Some(self.space().disk_space()) } else { self.disk_space_of(*id) }
+        };
+        self.0.group.leader_state().voters.iter().map(disk_of).collect()
     }
 }

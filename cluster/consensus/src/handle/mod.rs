@@ -34,6 +34,7 @@ mod request;
 mod state_hashes;
 mod status;
 
+use crate::admission::quota::{QuotaReservation, Quotas};
 use crate::admission::rejections::RejectionLog;
 use crate::logical_clock::{Stamper, median};
 use crate::mesh::Mesh;
@@ -56,6 +57,7 @@ pub use members::Expelled;
 use members::Membership;
 pub use request::{Lane, ProposeRequest};
 use saltern_store::command::{Applied, Proposal};
+use saltern_store::quota::{Allowance, OverQuota};
 use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy, draw};
@@ -105,6 +107,9 @@ pub enum ProposeError {
     /// A master's disk is too full for this command. Nothing was written.
     #[error("{0}")]
     NoDiskSpace(Box<DiskSpace>),
+    /// The minion, token or webhook behind the command has used up its quota. Nothing was written.
+    #[error("{0}")]
+    OverQuota(Box<OverQuota>),
     /// The encoded command cannot be decoded again. Nothing was written.
     #[error(transparent)]
     Unreadable(#[from] UnreadableProposal),
@@ -135,6 +140,7 @@ struct Inner {
     quarantines: PeerQuarantines,
     lanes: Lanes,
     limiting_space_level: Mutex<CachedSpaceLevel>,
+    quotas: Quotas,
     confirmations: Confirmations,
     membership: Membership,
     rejections: Arc<RejectionLog>,
@@ -190,6 +196,7 @@ impl Consensus {
             quarantines: PeerQuarantines::default(),
             lanes: Lanes::default(),
             limiting_space_level: Mutex::default(),
+            quotas: Quotas::default(),
             confirmations: Confirmations::default(),
             membership: Membership::default(),
             rejections,
@@ -260,10 +267,10 @@ impl Consensus {
     /// `Ok`: the rejection is in [`Committed::applied`]. The actor's permissions are checked by
     /// this master, by the leader, and again when the entry is applied.
     ///
-    /// Fails if there is no quorum, the queue is full, a disk is full, the master is stopping, or
-    /// the timeout passes. Also fails if the encoded command does not decode again. After
-    /// [`ProposeError::Unknown`] the command may have been committed; propose it again with the
-    /// same request id to find out.
+    /// Fails if there is no quorum, the queue is full, a disk is full, a quota is used up, the
+    /// master is stopping, or the timeout passes. Also fails if the encoded command does not decode
+    /// again. After [`ProposeError::Unknown`] the command may have been committed; propose it again
+    /// with the same request id to find out.
     pub async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
         let ProposeRequest { command, lane, id, actor, timeout } = request;
 
@@ -298,6 +305,11 @@ impl Consensus {
 
         self.require_room_for_entries()?;
 
+        let _reservation = match self.reserve_quota(&proposal) {
+            Ok(reservation) => reservation,
+            Err(over) => return self.refuse_over_quota(id, over),
+        };
+
         let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
         let deadline = self.0.clock.monotonic() + timeout;
         let proposed = ProposalAttempts { consensus: self, lane, deadline }.run(proposal).await?;
@@ -312,6 +324,37 @@ impl Consensus {
             time: proposed.time,
             applied: proposed.applied,
         })
+    }
+
+    /// Counts `proposal` as in flight for the account that pays for it, if a quota restricts it.
+    ///
+    /// Fails if that account has reached its limit.
+    fn reserve_quota(&self, proposal: &Proposal) -> Result<Option<QuotaReservation>, OverQuota> {
+        let allowance = Allowance::of(proposal);
+        if allowance == Allowance::Unlimited {
+            return Ok(None);
+        }
+        let Some(account) = self.tables().account_of(proposal) else { return Ok(None) };
+
+        let bytes = saltern_wire::encode(proposal).len();
+        let spare_bytes = || self.spare_disk_bytes();
+        self.0.quotas.reserve(self.tables(), account, allowance, bytes, spare_bytes).map(Some)
+    }
+
+    /// Answers a request whose account is `over` its quota, without writing to the log. A retry
+    /// still gets its first answer, since that attempt may be the one that used up the quota.
+    fn refuse_over_quota(
+        &self,
+        request: Option<RequestId>,
+        over: OverQuota,
+    ) -> Result<Committed, ProposeError> {
+        if let Some(request) = request {
+            let stored = self.tables().stored_reply(request).map_err(|_| ProposeError::Unknown)?;
+            if let Some((revision, applied)) = stored {
+                return Ok(Committed { revision, time: self.tables().time(), applied });
+            }
+        }
+        Err(ProposeError::OverQuota(Box::new(over)))
     }
 
     /// Writes `proposal` to the log if this master is the leader, and waits until it is applied.

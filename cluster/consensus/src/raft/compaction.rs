@@ -3,10 +3,19 @@
 //! openraft decides when to snapshot and purge by counting entries. An entry may be half a megabyte
 //! long, so those counts do not bound disk usage. This module adds two limits in bytes. The first
 //! applies to the entries since the last snapshot, and triggers the next snapshot. The second
-//! applies to the entries that are retained although a snapshot covers them.
+//! applies to the entries that are retained although a snapshot covers them. Both limits shrink
+//! with the space that is left on the disk, so that the log alone never fills it.
 
 use super::group::{Group, GroupError};
 use saltern_store::StoreError;
+
+/// The share of the disk space above the reserve that each limit may reach, as a divisor. Purged
+/// entries still take space until the next compaction.
+const SPARE_DIVISOR: u64 = 4;
+
+/// The size in bytes below which a lack of disk space does not lower the log's limits. A smaller
+/// log would need a snapshot every few entries.
+const LOWERED_LIMIT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 /// The compaction work that a check of the log's size found to be due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,14 +60,18 @@ impl Group {
     pub async fn compact(&self) -> Result<Compaction, GroupError> {
         let snapshot =
             self.machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
+        let spare_bytes = self.machine.space().disk_space().spare_bytes();
+        let affordable = (spare_bytes / SPARE_DIVISOR).max(LOWERED_LIMIT_BYTES_MIN);
         let size = LogSize {
             snapshot,
             purged: self.log.purged().map_or(0, |purged| purged.index),
             bytes_since_snapshot: self.log.bytes_after(snapshot),
-            purge_target: self.log.purge_index_to_retain(self.config.log_keep_bytes),
+            purge_target: self
+                .log
+                .purge_index_to_retain(self.config.log_keep_bytes.min(affordable)),
         };
 
-        let due = size.due(self.config.log_compact_bytes);
+        let due = size.due(self.config.log_compact_bytes.min(affordable));
         if due.snapshot {
             self.snapshot().await?;
         }

@@ -71,6 +71,11 @@ pub trait Replica: Send + Sync + 'static {
     fn blocking_runtime(&self) -> Option<Handle> {
         None
     }
+    /// Returns the disk space in bytes that a majority of the voters have above their reserves. An
+    /// implementation without disks returns `u64::MAX`.
+    fn spare_disk_bytes(&self) -> u64 {
+        u64::MAX
+    }
     /// Signs `subject` with the cluster CA's key, which takes a majority of the masters.
     ///
     /// Fails if no majority is reachable or the masters refuse to sign.
@@ -139,6 +144,10 @@ impl Replica for Consensus {
 
     fn blocking_runtime(&self) -> Option<Handle> {
         self.group().machine().disk_work().runtime().cloned()
+    }
+
+    fn spare_disk_bytes(&self) -> u64 {
+        Consensus::spare_disk_bytes(self)
     }
 
     async fn sign(&self, subject: &Signable) -> Result<Signature, CaSigningError> {

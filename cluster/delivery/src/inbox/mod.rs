@@ -180,6 +180,23 @@ impl Inbox {
         self.commit(caller, parts).await
     }
 
+    /// Records the returns that begin with `first_parts`, with `reason` in place of their output.
+    /// Returns and fails like [`Self::record`].
+    pub async fn record_without_output(
+        &self,
+        caller: InboxCaller,
+        first_parts: Vec<ReturnPart>,
+        reason: String,
+    ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
+        let weight = first_parts.iter().map(|part| part.weight() + ITEM_OVERHEAD_BYTES).sum();
+        let reservation = self.reserve(caller, weight)?;
+
+        let items = self.on_worker(caller, move |tables| {
+            tables.summarize_without_output(caller.ordinal, first_parts, &reason)
+        });
+        self.write_returns(caller, reservation, items.await?).await
+    }
+
     /// Queues the parts of returns and waits until they are committed and applied.
     async fn commit(
         &self,
@@ -538,7 +555,7 @@ const REPORT_BOUNDS: BatchLimits = BatchLimits {
 };
 
 /// Returns the approximate size of a mine report in bytes.
-fn weight_of(report: &MineReport) -> usize {
+pub(crate) fn weight_of(report: &MineReport) -> usize {
     let value = report.value.as_ref().map_or(0, |value| value.to_string().len());
     report.function.len() + value + ITEM_OVERHEAD_BYTES
 }
@@ -780,7 +797,7 @@ pub fn to_call_error(error: &ProposeError) -> CallError {
         ProposeError::Unreadable(error) => CallError::Invalid(error.to_string()),
         ProposeError::Unknown | ProposeError::Stopped => CallError::Unknown,
         ProposeError::Busy => CallError::Busy { retry_after_ms: RETRY_AFTER_MS },
-        ProposeError::NoDiskSpace(_) => {
+        ProposeError::NoDiskSpace(_) | ProposeError::OverQuota(_) => {
             CallError::Busy { retry_after_ms: DISK_FULL_RETRY_AFTER_MS }
         }
     }

@@ -5,7 +5,7 @@
 //! that it reflects.
 
 use crate::inbox::{InboxCaller, deadline_expired, to_call_result, unreadable_table_error};
-use crate::sessions::SessionsState;
+use crate::sessions::{SessionsState, quota};
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::cast;
@@ -32,6 +32,9 @@ const ITEMS_MAX: usize = 4096;
 /// The maximum number of parts of one return: the largest return divided by the largest part, plus
 /// one for the remainder.
 const PARTS_MAX: usize = RETURN_BYTES_MAX / RETURN_PART_BYTES_MAX + 1;
+
+/// The approximate size of one acceptance of a job, in bytes.
+const ACCEPTANCE_BYTES: usize = 32;
 
 /// The accepted minion that makes a call, and the call's deadline.
 pub struct Caller<'a> {
@@ -61,7 +64,7 @@ impl Caller<'_> {
 /// size.
 pub(crate) fn cost_of(call: &Call) -> u32 {
     let bytes: usize = match call {
-        Call::Accept(jobs) => jobs.len() * 32,
+        Call::Accept(jobs) => jobs.len() * ACCEPTANCE_BYTES,
         // The response contains the job.
         Call::ClaimSlot(_) => JOB_BYTES_MAX,
         Call::Return(parts) => parts.iter().map(charged_bytes).sum(),
@@ -162,6 +165,8 @@ pub(crate) async fn execute_call(
         // The minion confirms that it has received these jobs.
         Call::Accept(jobs) => {
             check_item_count(jobs.len(), "jobs")?;
+            let bytes = jobs.len() * ACCEPTANCE_BYTES;
+            let _reservation = quota::admit_essential(shared, caller.ordinal, bytes)?;
             shared
                 .inbox
                 .accept(caller.inbox_caller(), jobs)
@@ -173,19 +178,24 @@ pub(crate) async fn execute_call(
         Call::ClaimSlot(jid) => claim_slot(shared, caller, jid).await,
         Call::Return(parts) => {
             check_parts(&parts)?;
-            let (recorded, revision) = shared.inbox.record(caller.inbox_caller(), parts).await?;
+            let (recorded, revision) = quota::record_returns(shared, caller, parts).await?;
             Ok((CallResponse::Recorded(recorded), revision))
         }
 
         // The minion reports its grains.
         Call::Facts(facts) => {
+            let bytes = serde_json::to_vec(&facts).map_or(FACTS_BYTES_MAX, |json| json.len());
+            let _reservation = quota::admit_essential(shared, caller.ordinal, bytes)?;
             report_facts(shared, caller, facts).await.map(|revision| (CallResponse::Done, revision))
         }
         Call::TemplateAnswers(answers) => {
+            let bytes = saltern_wire::encode(&*answers).len();
+            let _reservation = quota::admit_essential(shared, caller.ordinal, bytes)?;
             Ok((CallResponse::Done, report_answers(shared, caller, answers).await?))
         }
         Call::MineReport(reports) => {
             check_reports(&reports)?;
+            let _reservation = quota::admit_mine(shared, caller.ordinal, &reports)?;
             super::mine::check_readers(shared, caller, &reports).await?;
             shared
                 .inbox
@@ -244,6 +254,7 @@ async fn claim_slot(
     caller: &Caller<'_>,
     jid: JobId,
 ) -> Result<(CallResponse, LogIndex), CallError> {
+    let _reservation = quota::admit_essential(shared, caller.ordinal, ACCEPTANCE_BYTES)?;
     let accepted_at = shared.inbox.accept(caller.inbox_caller(), vec![jid]).await?;
 
     // A minion treats a denial as final, so do not respond from tables that lack the acceptance.

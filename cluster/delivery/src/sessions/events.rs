@@ -5,11 +5,12 @@
 //! belong to the minion and not to its session, so reconnecting does not reset them.
 
 use super::calls::Caller;
-use super::{Sessions, SessionsState};
+use super::{Sessions, SessionsState, quota};
 use crate::inbox::{InboxCaller, to_call_error, unreadable_table_error};
 use saltern_consensus::admission::rate::Bucket;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_store::command::{EventCopy, MinionEvents, ProposedEvent};
+use saltern_store::quota::Allowance;
 use saltern_wire::lock::Mutex;
 use saltern_wire::minion_event::{
     CALL_BYTES_MAX, CALL_EVENTS_MAX, MinionEvent, NumberedEvent, check_tag_owner,
@@ -105,7 +106,7 @@ impl EventRates {
 /// them.
 ///
 /// Fails with `Invalid` if an event or the call exceeds a limit, with `Busy` if the minion has
-/// exceeded its rate, and with another `CallError` if the cluster cannot write now.
+/// exceeded its rate or quota, and with another `CallError` if the cluster cannot write now.
 pub(super) async fn publish(
     shared: &SessionsState,
     caller: &Caller<'_>,
@@ -179,6 +180,8 @@ async fn commit(
         let within = CONFIRM_TIMEOUT.min(caller.deadline.saturating_sub(now));
         shared.replica.confirm(within).await.map_err(|error| to_call_error(&error))
     } else {
+        let _reservation = quota::reserve(shared, caller.ordinal, Allowance::Quota, bytes)
+            .map_err(|over| quota::postpone(&over, copy.is_some()))?;
         let events = events.into_iter().map(|sent| ProposedEvent::new(sent, minion)).collect();
         let call = MinionEvents { minion: caller.ordinal, events, throttled, copy };
         shared.inbox.publish(caller, call, bytes).await

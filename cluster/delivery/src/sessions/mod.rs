@@ -52,6 +52,7 @@ mod pace;
 mod peers;
 pub mod promote;
 mod queue;
+mod quota;
 pub mod roster;
 mod scheduled_runs;
 pub mod session;
@@ -73,6 +74,7 @@ use crate::sessions::flow_control::FlowControl;
 use crate::sessions::limits::AttachLimits;
 use crate::sessions::queue::AttachQueue;
 use crate::sessions::roster::Session;
+use saltern_consensus::admission::quota::Quotas;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
@@ -217,6 +219,10 @@ pub struct SessionsState {
     event_rates: events::EventRates,
     /// The rate limits for reports of scheduled runs. They have the same size as those for events.
     run_rates: events::EventRates,
+    /// The writes of minions that count against their quotas and are not applied yet.
+    quotas: Quotas,
+    /// The rate limits for the writes that minions still make over their quotas.
+    over_quota_rates: events::EventRates,
     /// The channel that reports newly admitted, accepted minions to the publishing task.
     pub(crate) admitted: mpsc::Sender<Ordinal>,
     credentials: MasterCredentials,
@@ -311,6 +317,8 @@ impl Sessions {
             value_memory: values::ValueMemory::new(),
             event_rates: events::EventRates::default(),
             run_rates: events::EventRates::default(),
+            quotas: Quotas::default(),
+            over_quota_rates: events::EventRates::default(),
             replica,
             io,
             publisher,

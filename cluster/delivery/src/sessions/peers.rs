@@ -20,6 +20,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
 use saltern_wire::automation::peers::is_runner_for_peers;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
+use saltern_wire::job::OutcomeKind;
 use saltern_wire::lock::Mutex;
 use saltern_wire::peer::{
     PeerCallId, PeerRequest, PeerResponse, PeerReturn, RESPONSE_BYTES_MAX, TIMEOUT_MS_MAX,
@@ -339,7 +340,8 @@ fn read_page(
             minion: record.minion,
             value: outcome.value,
             retcode: outcome.retcode,
-            success: outcome.success,
+            // The caller asked for the value, so a dropped one is a failure.
+            success: outcome.success && outcome.kind != OutcomeKind::OutputDropped,
         });
     }
 }

@@ -1,16 +1,17 @@
 //! Handles the call with which a minion reports a run of one of its own schedules (ADR 79).
 //!
-//! A minion that exceeds its rate or its share of open jobs loses nothing. The call is refused as
-//! busy before anything is proposed, and the run waits on the minion's disk.
+//! A minion that exceeds its rate, quota or share of open jobs loses nothing. The call is refused
+//! as busy before anything is proposed, and the run waits on the minion's disk.
 
 use super::calls::Caller;
 use super::events::Admission;
-use super::{RETRY_AFTER_MS, SessionsState};
+use super::{RETRY_AFTER_MS, SessionsState, quota};
 use crate::inbox::{to_call_error, unreadable_table_error};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::Tables;
 use saltern_store::command::{Command, CommandError, MinionCommand};
+use saltern_store::quota::Allowance;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::returner;
 use saltern_wire::run_report::{RunReport, RunVerdict, UNNUMBERED};
@@ -49,6 +50,8 @@ pub(super) async fn report(
     {
         return Ok((CallResponse::Run(verdict), shared.replica.revision()));
     }
+    let _reservation = quota::reserve(shared, caller.ordinal, Allowance::Margin, report.bytes())
+        .map_err(|over| quota::postpone(&over, number == UNNUMBERED))?;
     if !tables.has_room_for_run(caller.ordinal).map_err(|error| unreadable_table_error(&error))? {
         return Err(BUSY);
     }

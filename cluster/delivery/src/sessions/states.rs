@@ -41,7 +41,7 @@ const HASH_BYTES: usize = 64;
 const HASHES_MAX: usize = 15_000;
 
 /// The user name under which `startup_states` jobs are submitted.
-const USER: &str = "startup_states";
+const USER: &str = saltern_wire::plan::STARTUP_USER;
 
 /// The maximum length of `sls_list` or `top_file`, in bytes.
 const NAMES_BYTES_MAX: usize = 4096;

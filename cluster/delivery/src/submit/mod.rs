@@ -678,6 +678,7 @@ fn request_id_for_attempt(request: RequestId, attempt: u8) -> RequestId {
 /// was written.
 pub fn propose_error_to_api(error: ProposeError) -> ApiError {
     let (code, message) = match error {
+        over @ ProposeError::OverQuota(_) => return over.into(),
         ProposeError::NoDiskSpace(shortage) => {
             return ApiError::new(ApiErrorCode::Busy, format!("{shortage}; nothing was written"));
         }

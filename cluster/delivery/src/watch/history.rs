@@ -13,7 +13,7 @@ use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
 use saltern_wire::batch::OFFER_CUTOFF_MS;
 use saltern_wire::failure;
-use saltern_wire::job::{Progress, ReturnRecord};
+use saltern_wire::job::{OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
 use saltern_wire::time::human_millis;
@@ -421,7 +421,7 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         ),
     ];
 
-    if facts.progress.0 == Progress::Failed {
+    if facts.progress.0 == Progress::Failed || record.outcome.kind == OutcomeKind::OutputDropped {
         let reasons = failure::reasons(&record.outcome.value);
         steps.extend(reasons.into_iter().map(|text| step(None, HistoryStepKind::Reason, text)));
     }
@@ -488,7 +488,7 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::job::{Outcome, OutcomeKind};
+    use saltern_wire::job::Outcome;
     use saltern_wire::{MasterId, Ordinal, Value};
 
     fn at(seconds: u64) -> LogicalTime {

@@ -249,8 +249,10 @@ pub fn return_view(
     let Outcome { kind, success, retcode, value, duration_ms } = record.outcome;
     let state = match kind {
         OutcomeKind::Interrupted => Progress::Interrupted,
-        OutcomeKind::Finished if success => Progress::Returned,
-        OutcomeKind::Finished | OutcomeKind::Refused => Progress::Failed,
+        OutcomeKind::Finished | OutcomeKind::OutputDropped if success => Progress::Returned,
+        OutcomeKind::Finished | OutcomeKind::OutputDropped | OutcomeKind::Refused => {
+            Progress::Failed
+        }
     };
 
     let view = ReturnView {
@@ -260,6 +262,7 @@ pub fn return_view(
         state,
         master: master_name(record.via, master_list),
         duration_ms,
+        output_dropped: kind == OutcomeKind::OutputDropped,
     };
     (record.minion, view)
 }

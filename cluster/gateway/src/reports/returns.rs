@@ -27,6 +27,10 @@ const STARTUP_STATES: &str = "startup_states";
 /// The number of parts of a return in one call. They are as large as a native minion's message.
 const PARTS_PER_CALL: usize = 4;
 
+/// The number of times that the parts of a return are sent. One round does not complete a return
+/// during which the minion's quota runs out.
+const SEND_ATTEMPTS: usize = 3;
+
 /// The fields of the request `_return`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -85,6 +89,22 @@ pub(crate) async fn record(
         .or_else(|error| ReturnPart::split(jid, &outcome.reduced(error.len)))
         .map_err(invalid)?;
 
+    for _ in 0..SEND_ATTEMPTS {
+        if send_parts(context, minion, jid, &parts).await? {
+            return Ok(());
+        }
+    }
+    Err(CallError::Unknown)
+}
+
+/// Sends the `parts` of one return, and returns whether the cluster has given a final verdict.
+async fn send_parts(
+    context: &Context,
+    minion: &Minion,
+    jid: JobId,
+    parts: &[ReturnPart],
+) -> Result<bool, CallError> {
+    let mut is_final = false;
     for parts in parts.chunks(PARTS_PER_CALL) {
         let response = context.call(minion, Call::Return(parts.to_vec())).await?;
         let CallResponse::Recorded(verdicts) = response else { return Err(unexpected_response()) };
@@ -94,8 +114,9 @@ pub(crate) async fn record(
                  the host is not compromised"
             )));
         }
+        is_final |= verdicts.iter().any(|verdict| *verdict != ReturnVerdict::Part);
     }
-    Ok(())
+    Ok(is_final)
 }
 
 /// Returns the job for a run of the schedule `name`. Opens it unless another master has done so.

@@ -1,10 +1,11 @@
 //! Tests of a master whose disk is full or read-only. It rejects writes with a clear error, nothing
 //! is lost, and the other masters continue. Freeing space is enough for it to recover.
 //!
-//! The first test needs no privileges, because it configures a reserve that is larger than any
-//! disk. The others mount a small file system in their own mount namespace.
+//! The first two tests need no privileges, because they configure a reserve that exceeds the free
+//! space. The others mount a small file system in their own mount namespace.
 
 use crate::support::namespace;
+use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
@@ -106,10 +107,6 @@ impl Fixture {
         if polling.await.is_err() { self.expect_disk_full_error(master) } else { Ok(()) }
     }
 
-    fn data(&self, master: usize) -> PathBuf {
-        self.test_cluster.cluster.fleet.masters[master].data()
-    }
-
     /// Tries to make `candidate` the leader by killing and restarting the current leader, up to
     /// four times. Succeeds even if another master still leads.
     async fn try_to_elect(&mut self, candidate: usize) -> anyhow::Result<()> {
@@ -174,8 +171,30 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
     fixture.wait_for_latest_value(1).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_and_the_history_of_a_job_name_a_disk_at_its_reserve() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    test_cluster.kill_master(0)?;
+
+    // With three quarters of its reserve free, a master opens jobs but records no returns.
+    let master = &test_cluster.cluster.fleet.masters[0];
+    let reserve_mib = (free_bytes(&master.data())? >> 20) * 4 / 3;
+    let config = std::fs::read_to_string(master.config())?;
+    std::fs::write(master.config(), format!("{config}disk_reserve_mib: {reserve_mib}\n"))?;
+    test_cluster.start_master(0)?;
+
+    let named = "less than the reserve";
+    shell.retry(&format!("saltern cluster status 2>&1 | grep '{named}'"))?;
+    shell.check_output("saltern doctor --no-local", 1, &["master-1: disk: only ", named])?;
+    let jid = shell.retry("salt --async '*' test.ping | grep -o '[0-9]\\{20\\}'")?;
+    shell.check_output(&format!("saltern job why {jid}"), 0, &[named])?;
+    shell.check_output(&format!("saltern job why {jid} minion-1"), 0, &[named])?;
+    Ok(())
+}
+
 /// A small ext4 file system in an image file, mounted through a loop device.
-struct Volume {
+pub struct Volume {
     image: PathBuf,
     mount_point: PathBuf,
 }
@@ -245,17 +264,22 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves the second master's data directory to a new small file system, and restarts that master.
-async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
-    fixture.test_cluster.kill_master(1)?;
-    let data = fixture.data(1);
-    let original_data = fixture.test_cluster.dir.path().join("kept");
+/// Moves the data directory of `master` to a new small file system, and restarts that master.
+pub async fn move_to_small_disk(
+    test_cluster: &mut RealCluster,
+    master: usize,
+) -> anyhow::Result<Volume> {
+    test_cluster.kill_master(master)?;
+    let data = test_cluster.cluster.fleet.masters[master].data();
+    let original_data = test_cluster.dir.path().join(format!("kept-{master}"));
     std::fs::rename(&data, &original_data)?;
     std::fs::create_dir(&data)?;
-    let volume = Volume::make(fixture.test_cluster.dir.path().join("volume.img"), data.clone())?;
+
+    let image = test_cluster.dir.path().join(format!("volume-{master}.img"));
+    let volume = Volume::make(image, data.clone())?;
     run("cp", &["-a", &format!("{}/.", original_data.display()), &data.display().to_string()])?;
-    fixture.test_cluster.start_master(1)?;
-    fixture.test_cluster.cluster.wait_for_voters(3).await?;
+    test_cluster.start_master(master)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
     Ok(volume)
 }
 
@@ -263,7 +287,7 @@ async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
 ///
 /// Returns `Some` once the child has passed, so the caller should return. Returns `None` in the
 /// child itself, where the caller should run the test's body.
-fn rerun_in_namespace(test: &str) -> anyhow::Result<Option<()>> {
+pub fn rerun_in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     if namespace::is_inside() {
         return Ok(None);
     }
@@ -295,7 +319,7 @@ async fn a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master() -> a
 
     let mut fixture = Fixture::new().await?;
     fixture.write(&[0, 1, 2], 5).await?;
-    let volume = move_to_small_disk(&mut fixture).await?;
+    let volume = move_to_small_disk(&mut fixture.test_cluster, 1).await?;
     fixture.try_to_elect(1).await?;
 
     // Fill the disk. Its master must reject writes and must not lead, while the others continue.
@@ -365,7 +389,7 @@ async fn a_full_disk_under_a_paused_master_needs_only_free_space() -> anyhow::Re
 
     // Run a job, because the maintenance task flushes only the tables of jobs.
     fixture.test_cluster.cluster.add_minions(&mut |_| {}).await?;
-    let volume = move_to_small_disk(&mut fixture).await?;
+    let volume = move_to_small_disk(&mut fixture.test_cluster, 1).await?;
     jobs::run(
         &mut fixture.test_cluster.cluster.client(1),
         &jobs::for_all("test.ping", &[]),

@@ -7,7 +7,7 @@ mod consistent_lists;
 mod corruption;
 mod current_data;
 pub mod data_compatibility;
-mod full_disk;
+pub mod full_disk;
 mod leader_restart;
 mod mix;
 mod quorum;

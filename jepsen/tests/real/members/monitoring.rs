@@ -24,9 +24,10 @@ const METRIC_LIST_HEADER: &str = "\
 # Generated from a running master by jepsen/tests/real/members/monitoring.rs. Do not edit.
 ";
 
-/// The allowed metric labels. Each has a bounded set of values, so none is a minion id, a jid, a
-/// user or a path.
-const LABELS: [&str; 19] = [
+/// The allowed metric labels. Each has a bounded set of values, so none is a jid or a path. Only
+/// `account` names minions and users, and at most ten of them.
+const LABELS: [&str; 20] = [
+    "account",
     "transport",
     "phase",
     "provider",

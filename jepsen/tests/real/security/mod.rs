@@ -9,4 +9,5 @@ mod local_users;
 pub mod misbehaving_minions;
 mod panics;
 pub mod permissions;
+mod quotas;
 mod stolen_disk;

@@ -8,7 +8,8 @@ use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{
-    JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion, ReturnView,
+    ClusterStatus, JobOutcome, JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion,
+    ReturnView,
 };
 use saltern_wire::cast;
 use saltern_wire::failure;
@@ -157,7 +158,7 @@ async fn explain(
         session.screen.note(&style::sanitize(&format!("The job was opened by {cause}.")))?;
     }
 
-    let failed = view.returns.into_iter().filter(|(_, view)| !view.success);
+    let failed = view.returns.into_iter().filter(|(_, view)| !view.is_complete_success());
     let mut problems: Vec<_> =
         failed.map(|(minion, view)| Problem::failed(minion, &view)).collect();
     let missing = view.missing.into_iter().chain(view.unmatched);
@@ -175,8 +176,25 @@ async fn explain(
         ))?;
     }
 
+    let is_awaited =
+        |problem: &Problem| matches!(problem.status.state, Progress::Waiting | Progress::Accepted);
+    if problems.iter().any(is_awaited) {
+        warn_of_full_disks(session).await?;
+    }
+
     session.screen.show(&ProblemsPage(problems))?;
     Ok(0)
+}
+
+/// Names each master whose disk is at its reserve, because it may keep returns from being stored.
+/// Prints nothing if the cluster's status is not available.
+async fn warn_of_full_disks(session: &mut Session) -> Result<(), CliError> {
+    let status = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await;
+    let warnings = status.map(|status| status.value.warnings).unwrap_or_default();
+    for disk in warnings.iter().filter(|warning| warning.check == "disk") {
+        session.screen.warn(&format!("{}: {}; {}", disk.subject, disk.text, disk.remedy))?;
+    }
+    Ok(())
 }
 
 /// Returns the job's arguments as Salt lists them: the positional ones, followed by one object with
@@ -570,6 +588,7 @@ FAILED  USER
             state: Progress::Returned,
             master: "m2".into(),
             duration_ms: 4,
+            output_dropped: false,
         };
 
         let job = JobView {

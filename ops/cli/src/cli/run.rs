@@ -47,7 +47,7 @@ Exit codes:
   0   all minions returned successfully
   1   the function failed on at least one minion
   2   no minion matched the target
-  3   at least one minion did not return"
+  3   at least one minion did not return, or its output was dropped"
 )]
 pub struct RunArguments {
     /// The minions to target: a glob of minion ids, unless a target option selects another kind of
@@ -418,7 +418,7 @@ fn show_return(
 /// nested layout. The result is empty if the minion has not returned.
 fn nested_return(tally: &Tally, minion: &MinionId, states: Highstate) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
-    let layout = if view.success { nested::SALT } else { nested::FAILED };
+    let layout = if view.is_complete_success() { nested::SALT } else { nested::FAILED };
     let highstate =
         states.with_sources().format_return(minion.as_str(), &view.value, !view.success);
     highstate.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
@@ -483,6 +483,9 @@ fn print_final_report(
         session.screen.note(&hint)?;
     }
 
+    if let Some(notice) = tally.dropped_notice() {
+        session.screen.error(&notice)?;
+    }
     if tally.failures() > 0 {
         session.screen.error("Minions returned with non-zero exit code")?;
     }

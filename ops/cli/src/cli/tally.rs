@@ -10,6 +10,7 @@ use crate::output::document;
 use saltern_wire::api::{JobEvent, JobView, MissingMinion, ReturnView, SubmittedJob};
 use saltern_wire::batch::BatchView;
 use saltern_wire::job::Progress;
+use saltern_wire::text::plural;
 use saltern_wire::{JobId, MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -153,10 +154,21 @@ impl Tally {
         self.returns.values().filter(|view| !view.success).count()
     }
 
-    /// Returns the exit code for the job: 1 if any minion failed, else 3 if any did not return,
-    /// else 0.
+    /// Returns the message that some returns lack their output, or `None` if none does.
+    pub fn dropped_notice(&self) -> Option<String> {
+        let count = self.returns.values().filter(|view| view.output_dropped).count();
+        (count > 0).then(|| {
+            format!(
+                "the output of {} was dropped because of a quota; see `saltern doctor`",
+                plural(count, "minion")
+            )
+        })
+    }
+
+    /// Returns the exit code for the job: 1 if any minion failed, else 3 if any did not return or
+    /// had its output dropped, else 0.
     pub fn exit_code(&self) -> u8 {
-        match (self.failures(), self.pending().is_empty()) {
+        match (self.failures(), self.pending().is_empty() && self.dropped_notice().is_none()) {
             (0, true) => 0,
             (0, false) => EXIT_MISSING,
             _ => 1,
@@ -242,6 +254,8 @@ pub(super) struct Return<'a> {
     retcode: i32,
     success: bool,
     master: &'a str,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    output_dropped: bool,
 }
 
 impl<'a> From<&'a ReturnView> for Return<'a> {
@@ -251,6 +265,7 @@ impl<'a> From<&'a ReturnView> for Return<'a> {
             retcode: view.retcode,
             success: view.success,
             master: &view.master,
+            output_dropped: view.output_dropped,
         }
     }
 }
@@ -268,7 +283,15 @@ mod tests {
     fn view(value: Value, retcode: i32) -> ReturnView {
         let success = retcode == 0;
         let state = if retcode == 0 { Progress::Returned } else { Progress::Failed };
-        ReturnView { value, retcode, success, state, master: "m1".into(), duration_ms: 3 }
+        ReturnView {
+            value,
+            retcode,
+            success,
+            state,
+            master: "m1".into(),
+            duration_ms: 3,
+            output_dropped: false,
+        }
     }
 
     fn tally() -> Tally {

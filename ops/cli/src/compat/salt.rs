@@ -469,6 +469,9 @@ fn print_final_report(
     if arguments.summary && arguments.common.out.is_none_or(|out| out == Outputter::Nested) {
         session.screen.write_data(&tally.summary())?;
     }
+    if let Some(notice) = tally.dropped_notice() {
+        session.screen.error(&notice)?;
+    }
     if !renderer.batch && (tally.failures() > 0 || !missing.is_empty()) {
         session.screen.error("Minions returned with non-zero exit code")?;
     }

@@ -258,7 +258,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         let succeeded: Vec<&str> = tally
             .returns()
             .iter()
-            .filter(|(_, view)| view.success)
+            .filter(|(_, view)| view.is_complete_success())
             .map(|(id, _)| id.as_str())
             .collect();
         if succeeded.is_empty() {

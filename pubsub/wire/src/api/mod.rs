@@ -349,6 +349,17 @@ pub struct ReturnView {
     pub master: String,
     /// The run time of the function, in milliseconds.
     pub duration_ms: u64,
+    /// Whether the cluster has dropped the function's return value, because the minion was over its
+    /// quota of stored bytes. `return` then holds the reason. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub output_dropped: bool,
+}
+
+impl ReturnView {
+    /// Returns whether the function has succeeded, and the value is its real result.
+    pub fn is_complete_success(&self) -> bool {
+        self.success && !self.output_dropped
+    }
 }
 
 /// A minion that has not returned for a job, with the reason.

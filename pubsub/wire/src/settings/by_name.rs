@@ -120,7 +120,8 @@ fields! {
     jinja_sls_env jinja_trim_blocks jinja_lstrip_blocks state_auto_order failhard state_aggregate
     state_events minion_event_tags orchestration_minion cloud_minions pillarenv
     pillarenv_from_saltenv pillar_source_merging_strategy pillar_merge_lists
-    pillar_includes_override_sls allow_undefined
+    pillar_includes_override_sls allow_undefined minion_quota_bytes token_quota_bytes
+    webhook_quota_bytes
 }
 
 #[cfg(test)]

@@ -31,6 +31,9 @@ const CLOUD_MINIONS_MAX: usize = 64;
 /// One hour in milliseconds.
 const HOUR_MS: u64 = 3600 * 1000;
 
+/// The values of a quota. The lower limit leaves room for the largest request.
+const QUOTA_BYTES: RangeInclusive<u64> = 1 << 20..=u64::MAX;
+
 /// The values that an operator can choose for each numeric setting.
 const RANGES: BuildTable<(&str, RangeInclusive<u64>)> =
     BuildTable::new("the ranges of settings", RANGE_ROWS);
@@ -55,6 +58,7 @@ const RANGE_ROWS: &[(&str, RangeInclusive<u64>)] = &[
     ("keep_jobs_seconds", 60..=SECONDS_MAX),
     ("keepalive_interval_ms", 100..=HOUR_MS),
     ("min_voters", 1..=crate::limits::MASTERS_MAX as u64),
+    ("minion_quota_bytes", QUOTA_BYTES),
     ("offer_again_ms", 200..=HOUR_MS),
     ("open_jobs_max", 1..=COUNT_MAX),
     ("pending_keys_max", 0..=COUNT_MAX),
@@ -65,6 +69,8 @@ const RANGE_ROWS: &[(&str, RangeInclusive<u64>)] = &[
     // Minions never send a larger return.
     ("return_bytes_max", 100..=crate::limits::RETURN_BYTES_MAX as u64),
     ("snapshot_mib_per_second", 0..=COUNT_MAX),
+    ("token_quota_bytes", QUOTA_BYTES),
+    ("webhook_quota_bytes", QUOTA_BYTES),
 ];
 
 /// The values that one master's configuration file gives for cluster settings, by setting name.
@@ -124,6 +130,29 @@ pub struct Settings {
     ///
     /// A change applies to returns that arrive afterwards.
     pub return_bytes_max: u64,
+
+    /// The maximum size of the data that one minion stores in the cluster, in bytes. It covers
+    /// returns, events, mine data, grains and the jobs that the minion opens itself. Beyond it, the
+    /// minion's jobs still run, but their output is dropped. A lower quota can apply if the masters
+    /// have less than four times this much disk space to spare.
+    ///
+    /// A change takes effect immediately.
+    pub minion_quota_bytes: u64,
+
+    /// The maximum size of the data that one API token or user stores in the cluster, in bytes. It
+    /// covers jobs, events and entries of the audit log. Beyond it, the token's writes are refused,
+    /// except that an admin can still manage the cluster. A lower quota can apply if the masters
+    /// have less than four times this much disk space to spare.
+    ///
+    /// A change takes effect immediately.
+    pub token_quota_bytes: u64,
+
+    /// The maximum size of the events that one webhook stores in the cluster, in bytes. Beyond it,
+    /// the webhook's requests are refused. A lower quota can apply if the masters have less than
+    /// four times this much disk space to spare.
+    ///
+    /// A change takes effect immediately.
+    pub webhook_quota_bytes: u64,
 
     /// The time between two keepalive messages from a master to its minions, in milliseconds. A
     /// shorter interval lets minions notice a failed master sooner, but causes more traffic.
@@ -420,6 +449,11 @@ impl Default for Settings {
             pending_keys_seconds: 7 * 24 * 3600,
             open_jobs_max: crate::limits::OPEN_JOBS_MAX,
             return_bytes_max: crate::limits::RETURN_BYTES_MAX as u64,
+            minion_quota_bytes: 1 << 30,
+            // This is enough for a job each second, with 90 days of the audit log.
+            token_quota_bytes: 8 << 30,
+            // This leaves half of `keep_events_bytes` to the events of others.
+            webhook_quota_bytes: 512 << 20,
             keepalive_interval_ms: 5_000,
             auth_max_stale_seconds: 24 * 3600,
             auto_accept: false,

@@ -90,6 +90,7 @@ fn is_packed_and_consistent(body: &[u8]) -> bool {
             state: Progress::Returned,
             master: "m1".into(),
             duration_ms: 1,
+            output_dropped: false,
         },
     };
     let streamed = Unexpanded { head: event(Value::Null), states: packed.states };

@@ -99,7 +99,8 @@ async fn last_answer(
         if !job.arguments.is_empty() || !job.keywords.is_empty() {
             continue;
         }
-        let returned = request.returned(job.jid).await?.filter(|returned| returned.success);
+        let returned =
+            request.returned(job.jid).await?.filter(|returned| returned.is_complete_success());
         if let Some(Value::Object(entries)) = returned.map(|returned| returned.value) {
             return Ok(Some(Definitions { asked: job.opened, entries }));
         }

@@ -6,7 +6,7 @@
 //!
 //! No label may have an unbounded set of values chosen by operators or minions. There are therefore
 //! no labels for minion ids, jids, users or paths. Automations have one, because only admins name
-//! them and their number is limited.
+//! them and their number is limited. So do the few accounts that are over their quotas.
 
 mod automations;
 mod backup;
@@ -25,6 +25,7 @@ mod output;
 mod panics;
 mod pressure;
 mod previews;
+mod quotas;
 mod reactor;
 mod regions;
 mod remote_write;
@@ -46,6 +47,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+use saltern_wire::access::ReadScope;
 use saltern_wire::api::automation::AutomationStatus;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::cast;
@@ -127,12 +129,13 @@ impl Metrics {
 
     /// Collects all metrics of the master and returns them in the OpenMetrics text format.
     /// `statuses` has the progress of the automations, and `hosts` the counts by condition. Both
-    /// take too long to read here.
+    /// take too long to read here. Only the minions in `scope` are named.
     ///
     /// Fails only if a metric cannot be encoded.
     pub fn render(
         &self,
         api: &Api,
+        scope: &ReadScope,
         statuses: &BTreeMap<AutomationId, AutomationStatus>,
         hosts: Option<saltern_wire::api::host::HostCounts>,
     ) -> Result<String, fmt::Error> {
@@ -171,6 +174,7 @@ impl Metrics {
         register_raft(&mut registry, api);
         register_fleet(&mut registry, api);
         register_disk_space(&mut registry, api);
+        quotas::register(&mut registry, api, scope);
         regions::register(&mut registry, api);
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);

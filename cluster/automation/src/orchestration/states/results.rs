@@ -32,7 +32,7 @@ pub(super) enum MinionResult {
 /// The summary of one minion's return.
 #[derive(Debug, Clone)]
 pub(super) struct Returned {
-    /// Whether the function ran to its end, and was neither refused nor interrupted.
+    /// Whether the function ran to its end, and its output was kept.
     pub(super) has_finished: bool,
     /// Whether the function succeeded, with the exit code 0 and a value other than `False`.
     pub(super) succeeded: bool,

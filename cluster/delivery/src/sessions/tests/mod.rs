@@ -13,6 +13,7 @@ mod keys;
 mod liveness;
 mod output;
 mod peers;
+mod quota;
 mod scheduled_runs;
 mod standby;
 mod statistics;

@@ -8,7 +8,7 @@ use saltern_wire::run_report::{RunReport, RunVerdict};
 use saltern_wire::{LogicalTime, Map};
 
 /// Starts `masters` masters that can sign jobs for their sessions.
-async fn cluster_of(masters: u64) -> SessionTestCluster {
+pub(super) async fn cluster_of(masters: u64) -> SessionTestCluster {
     let cluster = SessionTestCluster::new(masters).await;
     for (number, master) in (1..).zip(&cluster.masters) {
         let replica = master.consensus.replica();
@@ -19,7 +19,7 @@ async fn cluster_of(masters: u64) -> SessionTestCluster {
 }
 
 /// Returns the report `number` about a run of `function`.
-fn report(number: u64, function: &str) -> Call {
+pub(super) fn report(number: u64, function: &str) -> Call {
     let report = RunReport {
         run: JobId::local(LogicalTime::from_unix_micros(number * 1000), None),
         call: Invocation { function: function.into(), ..Invocation::default() },

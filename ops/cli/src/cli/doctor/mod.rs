@@ -245,7 +245,15 @@ pub(super) async fn examine(
     let probes = probe::probe_masters(&status).await;
     match judge::judge_outside(&probes, &client.server()) {
         Some(finding) => findings.push(finding),
-        None => findings.extend(judge_probes(&probes)),
+        None => {
+            // The status has already named the full disk of each master that the others can reach.
+            let is_known = |finding: &Finding| {
+                let mut warnings = status.warnings.iter();
+                warnings.any(|known| known.check == "disk" && known.subject == finding.subject)
+                    && finding.check == "disk"
+            };
+            findings.extend(judge_probes(&probes).into_iter().filter(|finding| !is_known(finding)));
+        }
     }
 
     if !arguments.no_local {

@@ -99,7 +99,9 @@ impl Remote {
         function: &str,
         keywords: &Value,
     ) -> Result<Value, AdoptError> {
-        let ReturnView { value, success, .. } = self.job(function, keywords).await?;
+        let view: ReturnView = self.job(function, keywords).await?;
+        let success = view.is_complete_success();
+        let value = view.value;
         if success {
             return Ok(value);
         }

@@ -1,0 +1,158 @@
+//! Applies a minion's quota of stored bytes to its calls, before anything is proposed (ADR 113).
+//!
+//! | call | over the quota |
+//! |---|---|
+//! | a return | is recorded without its output, unless it is small |
+//! | a scheduled run | is accepted within the margin, and then waits on the minion |
+//! | events | wait on the minion |
+//! | mine values | are refused, unless they are deletions |
+//! | acceptances, grains | are accepted at a low rate, because operators' jobs depend on them |
+//!
+//! A stock minion cannot hold a report back without delaying its returns. What would wait on a
+//! native minion is therefore refused for good.
+
+use super::SessionsState;
+use super::calls::Caller;
+use super::events::Admission;
+use crate::inbox::{to_call_error, unreadable_table_error};
+use saltern_consensus::admission::quota::QuotaReservation;
+use saltern_store::quota::{Account, Allowance, OverQuota};
+use saltern_store::returns::KEPT_RETURN_BYTES_MAX;
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
+use saltern_wire::limits::RETURN_PART_OVERHEAD_BYTES;
+use saltern_wire::mine::MineReport;
+use saltern_wire::session::CallError;
+use saltern_wire::{LogIndex, Ordinal, cast};
+
+/// The time in milliseconds after which a minion offers its events or scheduled runs again. It is
+/// long because data has to expire first, or an operator has to act.
+const RETRY_AFTER_MS: u64 = 10_000;
+
+/// Admits a write of `bytes` bytes for `minion`. Hold the result until the write has ended.
+///
+/// Fails if the minion has reached its limit for writes with this `allowance`.
+pub(super) fn reserve(
+    shared: &SessionsState,
+    minion: Ordinal,
+    allowance: Allowance,
+    bytes: usize,
+) -> Result<QuotaReservation, OverQuota> {
+    let account = Account::Minion(minion);
+    let spare_bytes = || shared.replica.spare_disk_bytes();
+    shared.quotas.reserve(shared.replica.tables(), account, allowance, bytes, spare_bytes)
+}
+
+/// Returns the error for a report that a native minion keeps on its disk until it is accepted.
+pub(super) fn postpone(over: &OverQuota, is_stock: bool) -> CallError {
+    if is_stock { refuse(over) } else { CallError::Busy { retry_after_ms: RETRY_AFTER_MS } }
+}
+
+/// Admits a write of `bytes` bytes that `minion` must be able to make even over its quota.
+///
+/// Fails with `Busy` if the minion is over its quota and makes such writes too often.
+pub(super) fn admit_essential(
+    shared: &SessionsState,
+    minion: Ordinal,
+    bytes: usize,
+) -> Result<Option<QuotaReservation>, CallError> {
+    match reserve(shared, minion, Allowance::Quota, bytes) {
+        Ok(reservation) => Ok(Some(reservation)),
+        Err(_) => pace(shared, minion, bytes).map(|()| None),
+    }
+}
+
+/// Admits the mine `reports` of `minion`.
+///
+/// Fails with `Invalid` if the minion is over its quota, unless the reports only delete values.
+pub(super) fn admit_mine(
+    shared: &SessionsState,
+    minion: Ordinal,
+    reports: &[MineReport],
+) -> Result<Option<QuotaReservation>, CallError> {
+    let bytes = reports.iter().map(crate::inbox::weight_of).sum();
+    if reports.iter().all(|report| report.value.is_none()) {
+        return admit_essential(shared, minion, bytes);
+    }
+    reserve(shared, minion, Allowance::Quota, bytes).map(Some).map_err(|over| refuse(&over))
+}
+
+/// Records `parts` of the caller's returns, without their output if the caller is over its quota.
+/// Returns one verdict for each part, and a log index at which all are applied.
+///
+/// Fails if the cluster cannot write now.
+pub(super) async fn record_returns(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    parts: Vec<ReturnPart>,
+) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
+    let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
+    match reserve(shared, caller.ordinal, Allowance::Quota, bytes) {
+        Ok(_reservation) => shared.inbox.record(caller.inbox_caller(), parts).await,
+        // Boxing keeps this rare path from enlarging the future of every call.
+        Err(over) => Box::pin(record_outcomes(shared, caller, parts, &over)).await,
+    }
+}
+
+/// Records only the outcomes in `parts`, and only those that a job still lacks.
+async fn record_outcomes(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    parts: Vec<ReturnPart>,
+    over: &OverQuota,
+) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
+    // A job that is unknown here may have reached the minion through a master that is ahead.
+    let mut verdicts = verdicts_without_writing(shared, caller.ordinal, &parts)?;
+    if verdicts.contains(&Some(ReturnVerdict::Orphan)) {
+        let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+        shared.replica.confirm(time_left).await.map_err(|error| to_call_error(&error))?;
+        verdicts = verdicts_without_writing(shared, caller.ordinal, &parts)?;
+    }
+
+    let needed = parts.into_iter().zip(&verdicts).filter(|(_, verdict)| verdict.is_none());
+    let needed: Vec<ReturnPart> = needed.map(|(part, _)| part).collect();
+    if needed.is_empty() {
+        return Ok((verdicts.into_iter().flatten().collect(), shared.replica.revision()));
+    }
+
+    let kept_bytes =
+        |part: &ReturnPart| part.body.len().min(KEPT_RETURN_BYTES_MAX) + RETURN_PART_OVERHEAD_BYTES;
+    pace(shared, caller.ordinal, needed.iter().map(kept_bytes).sum())?;
+
+    let reason = format!("ERROR: the output was dropped, because {over}; {}", over.remedy());
+    let (recorded, revision) =
+        shared.inbox.record_without_output(caller.inbox_caller(), needed, reason).await?;
+
+    let mut recorded = recorded.into_iter();
+    let verdicts = verdicts.into_iter().filter_map(|verdict| verdict.or_else(|| recorded.next()));
+    Ok((verdicts.collect(), revision))
+}
+
+/// Returns the verdict for each of the `parts` of `minion`, or `None` if it has to be written.
+///
+/// Only the first part of a return holds its outcome. If the earlier parts were stored before the
+/// quota ran out, the last one gets the verdict `Part`, on which the minion sends them all again.
+fn verdicts_without_writing(
+    shared: &SessionsState,
+    minion: Ordinal,
+    parts: &[ReturnPart],
+) -> Result<Vec<Option<ReturnVerdict>>, CallError> {
+    let mut verdicts = Vec::with_capacity(parts.len());
+    for part in parts {
+        let verdict = shared.replica.tables().verdict_on_needless_return(part.jid, minion);
+        let verdict = verdict.map_err(|error| unreadable_table_error(&error))?;
+        verdicts.push(verdict.or((part.part > 0).then_some(ReturnVerdict::Part)));
+    }
+    Ok(verdicts)
+}
+
+/// Limits the writes that `minion` still makes over its quota to the rate of its events.
+fn pace(shared: &SessionsState, minion: Ordinal, bytes: usize) -> Result<(), CallError> {
+    match shared.over_quota_rates.admit(minion, 1, bytes, shared.io.clock.monotonic()) {
+        Admission::Served { .. } => Ok(()),
+        Admission::Wait(pause) => Err(CallError::Busy { retry_after_ms: cast::millis(pause) + 1 }),
+    }
+}
+
+fn refuse(over: &OverQuota) -> CallError {
+    CallError::Invalid(format!("{over}; {}", over.remedy()))
+}

@@ -1,0 +1,205 @@
+//! Charges minions, tokens and webhooks for the bytes that they make the masters store (ADR 113).
+//!
+//! Between [`start_meter`] and [`charge`], the overlay measures every row that is written, so a
+//! command needs no code of its own to be counted. A command that carries the data of many minions
+//! runs the meter once for each of them.
+//!
+//! An account also pays for the bytes that it has put into the log beyond the rows that they
+//! became. A return for another minion's job, for example, writes no row at all.
+
+use super::tick::retention_cutoff;
+use super::{REQUEST_RETENTION, Transaction, retention};
+use crate::command::{AccessCommand, Command, JobCommand, MineCommand, MinionCommand, Proposal};
+use crate::error::StoreError;
+use crate::index::Index;
+use crate::quota::Account;
+use crate::table::account::{Lifetime, Meter};
+use crate::webhook::WebhookCommand;
+use saltern_wire::codec::encode_as;
+use saltern_wire::plan::STARTUP_USER;
+use saltern_wire::{LogicalTime, MinionId, Ordinal, cast};
+use serde::Serialize;
+use std::time::Duration;
+
+/// The time for which bytes count that only pass through the log. The log is purged by size, so
+/// this merely limits how often an account can make the masters write its quota.
+const LOG_RETENTION: Duration = Duration::from_secs(3600);
+
+/// The size in bytes that each of a minion's items takes in a log entry, besides its payload.
+pub(super) const ITEM_BYTES: usize = 64;
+
+/// The bytes that the opener of a job pays for each targeted minion. Even a minion that is over its
+/// quota gets rows for the job.
+const TARGET_BYTES: u64 = 256;
+
+/// The maximum number of charges of one lifetime that one tick releases. This takes a few
+/// milliseconds.
+const RELEASES_PER_TICK_MAX: usize = 4096;
+
+/// Returns the account that pays for all of `proposal`. Returns `None` for the masters' own work,
+/// for a local admin, and for a command that carries the data of many minions.
+pub(crate) fn account_of(index: &Index, proposal: &Proposal) -> Option<Account> {
+    if let Some(actor) = &proposal.actor {
+        return actor.token.map(Account::Token);
+    }
+
+    let of_minion = |minion: &MinionId| index.keys.get(minion)?.ordinal.map(Account::Minion);
+    match &proposal.command {
+        Command::Minion(MinionCommand::Facts { minion, .. }) => of_minion(minion),
+        Command::Minion(
+            MinionCommand::ScheduledRun { minion, .. }
+            | MinionCommand::TemplateAnswers { minion, .. },
+        )
+        | Command::Mine(MineCommand::Report { minion, .. }) => Some(Account::Minion(*minion)),
+        Command::Job(JobCommand::Open { job }) => {
+            // The proposing master has signed the job itself.
+            let job = job.decode_unverified().ok()?;
+            if job.user == STARTUP_USER {
+                return job.targets.min().map(Ordinal).map(Account::Minion);
+            }
+            of_minion(job.peer.as_ref()?)
+        }
+        Command::Webhook(WebhookCommand::Deliver { name, .. }) => {
+            Some(Account::Webhook(name.clone()))
+        }
+        Command::Access(AccessCommand::LogIn { owner, .. }) => {
+            Some(Account::Token(owner.token_id()))
+        }
+        Command::Tick
+        | Command::Key(_)
+        | Command::Minion(MinionCommand::Events { .. })
+        | Command::Job(_)
+        | Command::Mine(MineCommand::Affirm { .. })
+        | Command::Master(_)
+        | Command::Settings(_)
+        | Command::Level { .. }
+        | Command::Secret(_)
+        | Command::Access(_)
+        | Command::Audit(_)
+        | Command::Files(_)
+        | Command::Pillar(_)
+        | Command::Freeze(_)
+        | Command::Automation(_)
+        | Command::Event(_)
+        | Command::Webhook(_)
+        | Command::Saved(_)
+        | Command::Repair(_)
+        | Command::Clock(_)
+        | Command::Gateway(_) => None,
+    }
+}
+
+/// Starts the meter for the account that pays for `proposal`, if there is one.
+pub(super) fn start_meter_for(tx: &mut Transaction<'_>, proposal: &Proposal) {
+    if let Some(account) = account_of(tx.index, proposal) {
+        start_meter(tx, account, encoded_bytes(proposal));
+    }
+}
+
+/// Returns the size that `value` has in a log entry.
+pub(super) fn encoded_bytes(value: &impl Serialize) -> usize {
+    encode_as::<Proposal>(value).len()
+}
+
+/// Measures the rows that are written from now on for `account`, which has put `sent_bytes` into
+/// the current log entry.
+pub(super) fn start_meter(tx: &mut Transaction<'_>, account: Account, sent_bytes: usize) {
+    tx.overlay.meter = Some(Meter::new(account, sent_bytes));
+}
+
+/// Adds the price of a new job for `targets` minions to the running meter, if there is one.
+pub(super) fn meter_targets(tx: &mut Transaction<'_>, targets: u64) {
+    if let Some(meter) = &mut tx.overlay.meter {
+        meter.add(Lifetime::Job, cast::saturating(targets * TARGET_BYTES));
+    }
+}
+
+/// Stops the meter, if it runs, and charges its account.
+///
+/// Fails only on a storage error.
+pub(super) fn charge(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    let Some(mut meter) = tx.overlay.meter.take() else { return Ok(()) };
+    if let Some(error) = meter.failure.take() {
+        return Err(error);
+    }
+
+    let stored_bytes: u64 = meter.growth.iter().map(|bytes| (*bytes).max(0).unsigned_abs()).sum();
+    meter.add(Lifetime::Log, cast::saturating(meter.sent_bytes.saturating_sub(stored_bytes)));
+
+    for (lifetime, bytes) in Lifetime::ALL.into_iter().zip(meter.growth) {
+        add(tx, &meter.account, lifetime, bytes)?;
+    }
+    Ok(())
+}
+
+/// Charges `minion` for `bytes` that the meter cannot attribute, such as its share of a row.
+///
+/// Fails only on a storage error.
+pub(super) fn charge_minion(
+    tx: &mut Transaction<'_>,
+    minion: Ordinal,
+    lifetime: Lifetime,
+    bytes: usize,
+) -> Result<(), StoreError> {
+    add(tx, &Account::Minion(minion), lifetime, cast::saturating(bytes))
+}
+
+/// Releases the charge for the grains and the mine data of `minion`, which are being deleted.
+///
+/// Fails only on a storage error.
+pub(super) fn forget_minion(tx: &mut Transaction<'_>, minion: Ordinal) -> Result<(), StoreError> {
+    add(tx, &Account::Minion(minion), Lifetime::Minion, i64::MIN)
+}
+
+/// Releases the charges for data whose retention time has passed. The periodic `Tick` command calls
+/// this.
+///
+/// Fails only on a storage error.
+pub(super) fn release_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
+    for lifetime in Lifetime::ALL {
+        let Some(retention) = retention_of(tx.index, lifetime) else { continue };
+        let Some(end) = retention_cutoff(tx, retention) else { continue };
+
+        let cutoff = period_start(end, retention);
+        let accounts = &mut tx.index.accounts;
+        accounts.release_before(&mut tx.overlay, lifetime, cutoff, RELEASES_PER_TICK_MAX)?;
+    }
+    Ok(())
+}
+
+/// Adds `bytes` to the charge of `account` for the current period.
+fn add(
+    tx: &mut Transaction<'_>,
+    account: &Account,
+    lifetime: Lifetime,
+    bytes: i64,
+) -> Result<(), StoreError> {
+    if bytes == 0 {
+        return Ok(());
+    }
+
+    let retention = retention_of(tx.index, lifetime);
+    let period = retention.map_or(LogicalTime::ZERO, |retention| period_start(tx.time, retention));
+
+    // A bad row of the account costs only this charge, and not the write that is charged.
+    tx.part(|tx| tx.index.accounts.add(&mut tx.overlay, account, lifetime, period, bytes)).map(drop)
+}
+
+/// Returns the time after which data with this `lifetime` is deleted, or `None` if it stays.
+fn retention_of(index: &Index, lifetime: Lifetime) -> Option<Duration> {
+    match lifetime {
+        Lifetime::Minion => None,
+        Lifetime::Job => Some(Duration::from_secs(index.settings.keep_jobs_seconds)),
+        Lifetime::Event => Some(index.settings.event_retention()),
+        Lifetime::Response => Some(REQUEST_RETENTION),
+        Lifetime::Audit => Some(Duration::from_secs(index.settings.audit_keep_seconds)),
+        Lifetime::Log => Some(LOG_RETENTION),
+    }
+}
+
+/// Returns the start of the period that contains `time`. Periods are the buckets in which jobs and
+/// events expire, so a charge is released together with its data.
+fn period_start(time: LogicalTime, retention: Duration) -> LogicalTime {
+    let length = retention::bucket_micros(retention);
+    LogicalTime::from_unix_micros(time.unix_micros() / length * length)
+}

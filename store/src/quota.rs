@@ -1,0 +1,199 @@
+//! The accounts that count what each minion, token and webhook stores, and the rules of their
+//! quotas (ADR 113).
+//!
+//! The state machine keeps the accounts, but refuses nothing because of them. A master checks the
+//! quota before it proposes, because a refused entry would still take space in the Raft log.
+
+use crate::command::{
+    AccessCommand, AutomationCommand, Command, FilesCommand, JobCommand, Proposal,
+};
+use crate::webhook::WebhookCommand;
+use saltern_wire::Ordinal;
+use saltern_wire::access::{Role, TokenId};
+use saltern_wire::automation::runner::{RunnerAction, RunnerWork};
+use saltern_wire::limits::RETURN_BYTES_MAX;
+use std::fmt;
+
+/// The share of the masters' spare disk space that one account may use, as a divisor. A stored byte
+/// is on the disk twice, in the log and in the tables, and a third time during a compaction.
+const SPARE_DIVISOR: u64 = 4;
+
+/// The quota below which a lack of disk space never lowers a setting, in bytes.
+const LOWERED_QUOTA_BYTES_MIN: u64 = RETURN_BYTES_MAX as u64;
+
+/// The multiple of the median minion's usage below which a lack of disk space never lowers a quota.
+/// If the whole fleet has outgrown the disks, no minion is to blame, and none loses its output.
+const MEDIAN_FACTOR: u64 = 4;
+
+/// The margin above a quota for [`Allowance::Margin`], as a divisor of the quota.
+const MARGIN_DIVISOR: u64 = 8;
+
+/// The smallest margin above a quota, in bytes. The last admitted write may use half of it.
+const MARGIN_BYTES_MIN: u64 = 2 << 20;
+
+/// The minion, token or webhook that is charged for stored bytes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Account {
+    /// A native or stock minion.
+    Minion(Ordinal),
+    /// An API token, or a user who has signed in.
+    Token(TokenId),
+    /// The webhook with this name.
+    Webhook(String),
+}
+
+impl Account {
+    /// Returns the word for the account's owner: `minion`, `token` or `webhook`.
+    pub fn noun(&self) -> &'static str {
+        match self {
+            Self::Minion(_) => "minion",
+            Self::Token(_) => "token",
+            Self::Webhook(_) => "webhook",
+        }
+    }
+}
+
+/// The extent to which a quota restricts a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Allowance {
+    /// The write is refused once the quota is used up.
+    Quota,
+    /// The write is small and important, so it is accepted for a while beyond the quota.
+    Margin,
+    /// The write is never refused.
+    Unlimited,
+}
+
+impl Allowance {
+    /// Returns the allowance for `proposal`. The calls of minions are checked before they are
+    /// combined into a proposal, so they count as unlimited here.
+    pub fn of(proposal: &Proposal) -> Self {
+        let role = proposal.actor.as_ref().map(|actor| actor.role);
+
+        match &proposal.command {
+            // Without an actor, a minion has asked for the job.
+            Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. })
+                if role.is_none() =>
+            {
+                Self::Margin
+            }
+            Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. })
+            | Command::Event(_)
+            | Command::Webhook(WebhookCommand::Deliver { .. }) => Self::Quota,
+
+            // An admin must be able to fix anything, and nobody is kept from revoking.
+            _ if role.is_none_or(|role| role == Role::Admin) => Self::Unlimited,
+            Command::Access(AccessCommand::LogOut { .. } | AccessCommand::SignOut { .. })
+            | Command::Automation(AutomationCommand::Run(RunnerAction {
+                work: RunnerWork::Keys { .. },
+                ..
+            })) => Self::Unlimited,
+
+            // These stop or undo work, or record that a request was denied.
+            Command::Files(FilesCommand::Advance { advance, .. }) if advance.restores.is_some() => {
+                Self::Margin
+            }
+            Command::Job(JobCommand::Pause { .. } | JobCommand::End { .. })
+            | Command::Automation(AutomationCommand::ControlRollout { .. })
+            | Command::Freeze(_)
+            | Command::Audit(_) => Self::Margin,
+
+            Command::Tick
+            | Command::Key(_)
+            | Command::Minion(_)
+            | Command::Job(_)
+            | Command::Mine(_)
+            | Command::Master(_)
+            | Command::Settings(_)
+            | Command::Level { .. }
+            | Command::Secret(_)
+            | Command::Access(_)
+            | Command::Files(_)
+            | Command::Pillar(_)
+            | Command::Automation(_)
+            | Command::Webhook(_)
+            | Command::Saved(_)
+            | Command::Repair(_)
+            | Command::Clock(_)
+            | Command::Gateway(_) => Self::Quota,
+        }
+    }
+
+    /// Returns the usage in bytes from which such a write is refused, under a quota of `quota`.
+    pub fn limit(self, quota: u64) -> u64 {
+        match self {
+            Self::Quota => quota,
+            Self::Margin => quota.saturating_add((quota / MARGIN_DIVISOR).max(MARGIN_BYTES_MIN)),
+            Self::Unlimited => u64::MAX,
+        }
+    }
+}
+
+/// The state of an account that has used up its quota.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OverQuota {
+    /// The account.
+    pub account: Account,
+    /// The id of the minion, or the name of the token or webhook.
+    pub name: String,
+    /// The bytes that count against the quota.
+    pub used_bytes: u64,
+    /// The quota in effect, in bytes.
+    pub quota_bytes: u64,
+    /// Whether the quota is below its setting, because the masters have little disk space.
+    pub is_lowered: bool,
+}
+
+impl OverQuota {
+    /// Returns the action that makes the cluster accept the account's writes again.
+    pub fn remedy(&self) -> String {
+        if self.is_lowered {
+            return "wait until its data expires, or give the masters more disk space".into();
+        }
+        format!("wait until its data expires, or raise {}_quota_bytes", self.account.noun())
+    }
+}
+
+impl fmt::Display for OverQuota {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { account, name, used_bytes, quota_bytes, is_lowered } = self;
+        let cause = if *is_lowered { ", lowered for lack of disk space" } else { "" };
+        write!(
+            out,
+            "{} {name} has used up its quota of stored bytes ({} of {} MiB{cause})",
+            account.noun(),
+            used_bytes >> 20,
+            quota_bytes >> 20
+        )
+    }
+}
+
+/// Returns the lowest quota that [`quota_in_effect`] can give for the setting `setting_bytes`.
+pub(crate) fn lowest_quota(setting_bytes: u64) -> u64 {
+    setting_bytes.min(LOWERED_QUOTA_BYTES_MIN)
+}
+
+/// Returns the quota in bytes that applies under the setting `setting_bytes`, if the masters have
+/// `spare_bytes` above their reserves and the median minion uses `median_bytes`.
+pub(crate) fn quota_in_effect(setting_bytes: u64, spare_bytes: u64, median_bytes: u64) -> u64 {
+    let share = (spare_bytes / SPARE_DIVISOR).max(median_bytes.saturating_mul(MEDIAN_FACTOR));
+    share.clamp(lowest_quota(setting_bytes), setting_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_space_lowers_the_quota_only_for_those_far_above_the_median() {
+        let quota_mib = |setting: u64, spare: u64, median: u64| {
+            quota_in_effect(setting << 20, spare << 20, median << 20) >> 20
+        };
+
+        assert_eq!(quota_mib(1024, 100_000, 1), 1024);
+        assert_eq!(quota_mib(1024, 160, 1), 40);
+        assert_eq!(quota_mib(1024, 0, 1), 16, "the largest return still fits");
+        assert_eq!(quota_mib(1024, 0, 50), 200, "the whole fleet uses this much");
+        assert_eq!(quota_mib(2, 160, 50), 2, "the setting is never exceeded");
+    }
+}

@@ -1,0 +1,234 @@
+//! Tests of the accounts that count what each minion, token and webhook stores.
+
+use crate::access::{create_token, open_job_as};
+use crate::events::{create_webhook, deliver};
+use crate::world::{
+    TestReplica, TestStorage, accept_job, bootstrap, delete_key, outcome, record_return,
+    report_mine, return_parts, set_setting,
+};
+use saltern_store::command::{AccessCommand, Command, EventCommand, JobCommand, Proposal};
+use saltern_store::quota::{Account, Allowance};
+use saltern_wire::access::{Actor, ApiToken, Grant, Role};
+use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal};
+use serde_json::json;
+
+const WEB: Account = Account::Minion(Ordinal(1));
+const DB: Account = Account::Minion(Ordinal(2));
+
+/// The size of the payloads in these tests, in bytes. Each fits into one part of a return.
+const PAYLOAD_BYTES: usize = 200_000;
+
+/// Returns a replica with the minions `web` and `db`.
+fn enrolled(storage: &TestStorage) -> TestReplica {
+    let mut replica = TestReplica::new(storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["web", "db"]);
+    replica
+}
+
+fn payload() -> String {
+    "x".repeat(PAYLOAD_BYTES)
+}
+
+/// Records a large return of `web` for the job `jid`.
+fn send_return(replica: &mut TestReplica, jid: JobId) {
+    replica.run(record_return(1, return_parts(jid, &outcome(&payload(), true)))).unwrap();
+}
+
+/// Returns the usage of `account` in whole payloads.
+fn payloads(replica: &TestReplica, account: &Account) -> u64 {
+    replica.tables.used_bytes(account) / PAYLOAD_BYTES as u64
+}
+
+fn tick_after(replica: &mut TestReplica, hours: u64) {
+    replica.advance_seconds(hours * 3600);
+    replica.run(Command::Tick).unwrap();
+}
+
+fn send_event() -> Command {
+    let data = json!({"text": "x".repeat(50_000)}).into();
+    Command::Event(EventCommand::Send { tag: "deploy".into(), data })
+}
+
+#[test]
+fn a_return_counts_for_its_sender_across_restarts_until_its_job_is_deleted() {
+    for storage in TestStorage::both() {
+        let mut replica = enrolled(&storage);
+        let jid = replica.open_job(1, &[1]);
+        send_return(&mut replica, jid);
+
+        replica.tables.flush().unwrap();
+        let TestReplica { tables, next_index, now } = replica;
+        drop(tables);
+        let mut replica = TestReplica { tables: storage.open_tables(), next_index, now };
+
+        tick_after(&mut replica, 24);
+        assert!(replica.tables.job(&jid).unwrap().is_some());
+        assert_eq!((payloads(&replica, &WEB), replica.tables.used_bytes(&DB)), (1, 0));
+
+        tick_after(&mut replica, 1);
+        assert!(replica.tables.job(&jid).unwrap().is_none());
+        assert_eq!(replica.tables.used_bytes(&WEB), 0);
+    }
+}
+
+#[test]
+fn conflicts_and_orphans_count() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let jid = replica.open_job(1, &[1]);
+    replica.run(record_return(1, return_parts(jid, &outcome("first", true)))).unwrap();
+
+    send_return(&mut replica, jid);
+    send_return(&mut replica, JobId::mint(LogicalTime::ZERO, 1));
+    tick_after(&mut replica, 2);
+
+    assert_eq!(payloads(&replica, &WEB), 2);
+}
+
+#[test]
+fn bytes_that_only_pass_through_the_log_count_for_an_hour() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let of_db = replica.open_job(1, &[2]);
+
+    send_return(&mut replica, of_db);
+    assert_eq!(payloads(&replica, &WEB), 1);
+
+    replica.run(accept_job(of_db, 2)).unwrap();
+    assert_eq!(replica.tables.used_bytes(&DB), 0);
+    replica.run(accept_job(of_db, 2)).unwrap();
+    assert!(replica.tables.used_bytes(&DB) > 0);
+
+    tick_after(&mut replica, 2);
+    assert_eq!([WEB, DB].map(|account| replica.tables.used_bytes(&account)), [0, 0]);
+}
+
+#[test]
+fn a_mine_value_counts_once_until_it_or_its_minion_is_deleted() {
+    let mut replica = enrolled(&TestStorage::memory());
+    for (counter, function) in [(1, "a"), (2, "a"), (3, "b")] {
+        replica.run(report_mine(1, function, Some(json!(payload())), (1, counter))).unwrap();
+    }
+
+    tick_after(&mut replica, 1000);
+    assert_eq!(payloads(&replica, &WEB), 2);
+
+    replica.run(report_mine(1, "a", None, (1, 4))).unwrap();
+    tick_after(&mut replica, 1000);
+    assert_eq!(payloads(&replica, &WEB), 1);
+
+    replica.run(delete_key("web")).unwrap();
+    assert_eq!(replica.tables.used_bytes(&WEB), 0);
+}
+
+#[test]
+fn a_token_pays_for_its_jobs_and_events_and_longest_for_its_audit_entries() {
+    let mut replica = enrolled(&TestStorage::memory());
+    replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
+    let id = ApiToken::from_random([1; 40]).id;
+    let actor = Actor { name: "ci".into(), role: Role::Admin, token: Some(id) };
+    let used = |replica: &TestReplica| replica.tables.used_bytes(&Account::Token(id));
+
+    open_job_as(&mut replica, actor.clone(), 1, "test.ping", &[1, 2]).unwrap();
+    assert!((1_000..5_000).contains(&used(&replica)), "{}", used(&replica));
+    replica.run_as(actor, send_event()).unwrap();
+    assert!(used(&replica) > 50_000);
+
+    tick_after(&mut replica, 26);
+    assert!((1..2_000).contains(&used(&replica)), "{}", used(&replica));
+    tick_after(&mut replica, 90 * 24);
+    assert_eq!(used(&replica), 0);
+}
+
+#[test]
+fn a_webhook_pays_for_its_events() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let version = replica.apply(create_webhook("ci", 0, false)).index;
+    let account = Account::Webhook("ci".into());
+
+    replica.run(deliver(version, "first")).unwrap();
+    tick_after(&mut replica, 2);
+    assert!(replica.tables.used_bytes(&account) > 0);
+
+    tick_after(&mut replica, 24);
+    assert_eq!(replica.tables.used_bytes(&account), 0);
+}
+
+#[test]
+fn a_shorter_retention_releases_the_charges_of_the_jobs_that_it_deletes() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let jid = replica.open_job(1, &[1]);
+    send_return(&mut replica, jid);
+
+    replica.run(set_setting("keep_jobs_seconds", json!(60))).unwrap();
+    replica.advance_seconds(70);
+    replica.run(Command::Tick).unwrap();
+
+    assert_eq!(replica.tables.used_bytes(&WEB), 0);
+}
+
+#[test]
+fn only_the_account_that_has_used_up_its_quota_is_refused_and_reported() {
+    let mut replica = enrolled(&TestStorage::memory());
+    replica.run(set_setting("minion_quota_bytes", json!(1 << 20))).unwrap();
+    for slot in 1..=6 {
+        let jid = replica.open_job(slot, &[1]);
+        send_return(&mut replica, jid);
+    }
+    let check = |account: &Account, allowance, in_flight_bytes| {
+        replica.tables.check_quota(account, allowance, in_flight_bytes, || u64::MAX)
+    };
+
+    let over = check(&WEB, Allowance::Quota, 0).unwrap_err();
+    assert_eq!(over.to_string(), "minion web has used up its quota of stored bytes (1 of 1 MiB)");
+    assert_eq!(replica.tables.over_quota(u64::MAX).unwrap(), [over]);
+    assert_eq!(check(&WEB, Allowance::Margin, 0), Ok(()));
+    assert!(check(&WEB, Allowance::Margin, 2 << 20).is_err());
+    assert_eq!(check(&DB, Allowance::Quota, 0), Ok(()));
+
+    replica.run(delete_key("web")).unwrap();
+    assert_eq!(replica.tables.over_quota(u64::MAX).unwrap(), []);
+}
+
+#[test]
+fn small_disks_lower_the_quota_of_one_large_minion_but_not_of_a_large_fleet() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let mut fill = |ordinal: u32| {
+        for slot in 0..100 {
+            replica.advance_seconds(1);
+            let jid = replica.open_job(slot, &[ordinal]);
+            let parts = return_parts(jid, &outcome(&payload(), true));
+            replica.run(record_return(ordinal, parts)).unwrap();
+        }
+        let over = replica.tables.over_quota(64 << 20).unwrap();
+        over.into_iter().map(|over| (over.account, over.is_lowered)).collect::<Vec<_>>()
+    };
+
+    assert_eq!(fill(1), [(WEB, true)]);
+    assert_eq!(fill(2), []);
+}
+
+#[test]
+fn a_quota_stops_neither_repairs_nor_revocations() {
+    let allowance = |role, command| {
+        let id = ApiToken::from_random([1; 40]).id;
+        let actor = Some(Actor { name: "ci".into(), role, token: Some(id) });
+        let stamp = LogicalTime::ZERO;
+        Allowance::of(&Proposal { request: None, by: MasterId(1), stamp, command, actor })
+    };
+    let id = ApiToken::from_random([2; 40]).id;
+    let jid = JobId::mint(LogicalTime::ZERO, 1);
+
+    for repair in [
+        set_setting("token_quota_bytes", json!(1 << 30)),
+        delete_key("web"),
+        Command::Access(AccessCommand::Revoke { id }),
+    ] {
+        assert_eq!(allowance(Role::Admin, repair), Allowance::Unlimited);
+    }
+    assert_eq!(allowance(Role::Admin, send_event()), Allowance::Quota);
+
+    let log_out = Command::Access(AccessCommand::LogOut { id });
+    let kill = Command::Job(JobCommand::End { jid, by: "ci".into() });
+    assert_eq!(allowance(Role::Operator, log_out), Allowance::Unlimited);
+    assert_eq!(allowance(Role::Operator, kill), Allowance::Margin);
+}
