@@ -473,7 +473,7 @@ fn fuzz_token_request() {
 
         let ping =
             saltern_wire::function::Invocation::from_words("test.ping", &[]).expect("a call");
-        let ping = saltern_wire::catalog::DescribedCall::look_up(&ping);
+        let ping = saltern_wire::excerpt::DescribedCall::look_up(&ping);
         let may = |minions: &[&MinionId]| {
             grant.may_run("x", &ping, minions.iter().copied().map(Some)).is_ok()
         };

@@ -1,8 +1,8 @@
 //! The replicated record of how the cluster's time relates to the masters' clocks (ADR 114). This
 //! module does no I/O.
 //!
-//! When the clocks are suddenly far ahead, nobody but an operator can tell whether the cluster was
-//! off or the clocks are wrong. The cluster's time never runs backwards, so it does not follow such
+//! When the clocks are suddenly far ahead, only an operator can tell whether the cluster was off or
+//! the clocks are wrong. The cluster's time never runs backwards, so it does not follow such
 //! a *jump*. It continues from where it was, and this record holds the distance.
 //!
 //! ```text

@@ -12,7 +12,7 @@ use crate::grains::OpaqueGrains;
 use crate::repair::{EntryId, RepairCommand};
 use crate::returns::{OpaqueReturn, ProposedReturn};
 use roaring::RoaringBitmap;
-use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId};
+use saltern_wire::access::{AccessRules, Actor, Grant, Identity, TokenId, TokenRecord};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_wire::automation::rollout::record::Wave;
 use saltern_wire::automation::rollout::{RolloutControl, RolloutSpec};
@@ -853,7 +853,35 @@ pub enum Reply {
         expires: LogicalTime,
     },
     /// An API token was revoked. This was its record.
-    Revoked(Box<saltern_wire::access::TokenRecord>),
+    Revoked(Box<RevokedToken>),
+}
+
+/// The fields of a [`TokenRecord`] in a form that can be stored, which has no flattened field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokedToken {
+    /// The token's id.
+    pub id: TokenId,
+    /// The token's name.
+    pub name: String,
+    grant: Grant,
+    created: LogicalTime,
+    created_by: String,
+    expires: LogicalTime,
+    identity: Option<Identity>,
+}
+
+impl From<TokenRecord> for RevokedToken {
+    fn from(record: TokenRecord) -> Self {
+        let TokenRecord { id, name, grant, created, created_by, expires, identity } = record;
+        Self { id, name, grant, created, created_by, expires, identity }
+    }
+}
+
+impl From<RevokedToken> for TokenRecord {
+    fn from(token: RevokedToken) -> Self {
+        let RevokedToken { id, name, grant, created, created_by, expires, identity } = token;
+        Self { id, name, grant, created, created_by, expires, identity }
+    }
 }
 
 /// A notification to the rest of a master about a change that a command made.

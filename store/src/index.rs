@@ -35,7 +35,7 @@ use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::MasterList;
 use saltern_wire::settings::Settings;
-use saltern_wire::state_run::StateCall;
+use saltern_wire::state_call::StateCall;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -81,7 +81,7 @@ impl Allowance {
             | Command::Event(_)
             | Command::Webhook(WebhookCommand::Deliver { .. }) => Self::Quota,
 
-            // An admin must be able to fix anything, and nobody is kept from revoking.
+            // An admin must be able to fix anything, and every token may still revoke.
             _ if role.is_none_or(|role| role == Role::Admin) => Self::Unlimited,
             Command::Access(AccessCommand::LogOut { .. } | AccessCommand::SignOut { .. })
             | Command::Automation(AutomationCommand::Run(RunnerAction {

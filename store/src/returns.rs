@@ -13,7 +13,6 @@
 //! one proposes the summary before it acknowledges that part. If it fails in between, the minion
 //! sends the part again, and the next master proposes the summary.
 
-use crate::table::health::StateSet;
 use saltern_wire::api::changes::StateStatus;
 use saltern_wire::cloud::driver::{ChangeReply, InspectReply};
 use saltern_wire::codec::encode_as;
@@ -119,6 +118,15 @@ pub struct RunSummary {
     /// The beginning of the first error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
+}
+
+/// A set of states, of which only a limited number are known individually.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateSet {
+    /// The fingerprints of the states' tags.
+    pub fingerprints: Vec<u64>,
+    /// The number of further states. Only a run of the same selection removes them.
+    pub untracked: u32,
 }
 
 /// The content of a cloud minion's return.
@@ -270,6 +278,18 @@ impl From<ReturnPart> for ProposedReturn {
     fn from(part: ReturnPart) -> Self {
         let needs = SummaryNeeds { watched: Some(BTreeSet::new()), driver_reply: false };
         Self::decode_opaque_part(part, &needs)
+    }
+}
+
+impl StateSet {
+    /// Returns whether the set has no states.
+    pub fn is_empty(&self) -> bool {
+        self.count() == 0
+    }
+
+    /// Returns the number of states.
+    pub fn count(&self) -> u32 {
+        cast::saturating::<u32>(self.fingerprints.len()).saturating_add(self.untracked)
     }
 }
 

@@ -8,7 +8,7 @@ use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::automation::reaction::Request;
 use saltern_wire::automation::schedule::Schedule;
 use saltern_wire::automation::{Definition, DefinitionKind};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::schedule::{Calendar, TimeZone};
 use saltern_wire::target::TargetKind;

@@ -62,7 +62,9 @@ impl Cluster for Member {
     }
 
     fn agreed_now_ms(&self) -> Option<u64> {
-        let median = self.consensus.median_clock()?;
+        // Without the cluster's time, nothing shows whether the clocks are plausible.
+        let has_time = self.consensus.tables().time() != LogicalTime::ZERO;
+        let median = self.consensus.median_clock().filter(|_| has_time)?;
         Some(self.consensus.plausible_time(median).unix_micros() / 1000)
     }
 

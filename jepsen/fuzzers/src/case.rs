@@ -161,10 +161,8 @@ impl fmt::Display for Case {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.message {
-            Value::Null => write!(f, "{}", self.action),
-            message => write!(f, "{} {message}", self.action),
-        }
+        let Self { action, message } = self;
+        if message.is_null() { write!(f, "{action}") } else { write!(f, "{action} {message}") }
     }
 }
 

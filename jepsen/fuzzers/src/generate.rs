@@ -143,6 +143,15 @@ impl Generator {
 
         let mut messages: Vec<&mut Value> = Vec::new();
         messages.extend(steps.iter_mut().map(|step| &mut step.message).filter(|it| it.is_object()));
+
+        // Most fields have a fixed type, so keys are mainly tried where any value is accepted.
+        if script.below(4) == 0
+            && let Some(value) = messages.iter_mut().find_map(|message| free_form_value(message))
+        {
+            self.try_keys(value, script);
+            return steps;
+        }
+
         for _ in 0..*script.choose(&[0, 1, 1, 1, 1, 2, 2, 3]) {
             let at = script.below(messages.len());
             let Some(message) = messages.get_mut(at) else { break };
@@ -158,12 +167,12 @@ impl Generator {
 
     fn mutate(&self, value: &mut Value, script: &mut Script<'_>) {
         match script.below(16) {
-            0..=6 => self.mutate_within_type(value, script),
-            7 | 8 => *value = script.choose(&self.known_values).clone(),
-            9 => *value = script.choose(&[json!(null), json!(-1), json!([]), json!({})]).clone(),
-            10 => *value = json!({"$raw": script.choose(&ODD_ENCODINGS)}),
-            11 => *value = json!({"$nest": [script.choose(&DEPTHS), value.take()]}),
-            12 => *value = json!({"$damage": [script.below(1 << 16), value.take()]}),
+            0..=8 => self.mutate_within_type(value, script),
+            9 | 10 => *value = script.choose(&self.known_values).clone(),
+            11 => *value = script.choose(&[json!(null), json!(-1), json!([]), json!({})]).clone(),
+            12 => *value = json!({"$raw": script.choose(&ODD_ENCODINGS)}),
+            13 => *value = json!({"$nest": [script.choose(&DEPTHS), value.take()]}),
+            14 => *value = json!({"$damage": [script.below(1 << 16), value.take()]}),
             _ => self.try_keys(value, script),
         }
     }
@@ -260,6 +269,17 @@ fn collect_values(value: &Value, values: &mut Vec<Value>) {
 
 fn count_values(value: &Value) -> usize {
     1 + children(value).map(count_values).sum::<usize>()
+}
+
+/// Returns the first field `a` inside of `value`. Seeds have that field only in free-form values.
+fn free_form_value(value: &mut Value) -> Option<&mut Value> {
+    match value {
+        Value::Array(items) => items.iter_mut().find_map(free_form_value),
+        Value::Object(map) => map
+            .iter_mut()
+            .find_map(|(key, item)| if key == "a" { Some(item) } else { free_form_value(item) }),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
+    }
 }
 
 /// Returns the value inside of `value` that follows `skipped` others, counting parents first.

@@ -25,9 +25,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tower::ServiceExt;
 
-/// The route that streams a backup. It needs a thread for disk work, which this master lacks, so
-/// `reads.rs` calls the function behind it.
-const BACKUP_ROUTE: &str = "/v1/snapshot";
+/// The routes that are never requested. The first has a constant response. The others stream from a
+/// thread for disk work, which this master lacks. `reads.rs` writes a backup without its route.
+const SKIPPED_ROUTES: [&str; 3] = ["/v1/openapi.json", "/v1/snapshot", "/v1/files/content"];
 
 /// The time after which a request is given up. It exceeds the API's own deadline.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
@@ -66,11 +66,11 @@ pub(crate) fn document() -> &'static Value {
     &DOCUMENT
 }
 
-/// Returns the operations of the route table, except for the backup and the document itself.
+/// Returns the operations of the route table, except for the [`SKIPPED_ROUTES`].
 pub(crate) fn operations() -> impl Iterator<Item = Operation> {
     let entries = |map: &'static Value| map.as_object().into_iter().flatten();
     let routes = entries(&document()["paths"])
-        .filter(|(route, _)| ![BACKUP_ROUTE, "/v1/openapi.json"].contains(&route.as_str()));
+        .filter(|(route, _)| !SKIPPED_ROUTES.contains(&route.as_str()));
 
     routes.flat_map(move |(route, methods)| {
         entries(methods).map(move |(method, fields)| Operation {

@@ -25,8 +25,8 @@
 //! - A second replica whose rows differ after it has applied the same log.
 //! - A row that the offline check or the restore of a backup does not accept.
 //!
-//! The cluster has one master. Messages between masters, TLS and the forms of the web UI are not
-//! fuzzed here.
+//! The cluster has one master. Messages between masters, TLS, packs of files and the forms of the
+//! web UI are not fuzzed here.
 
 mod case;
 mod encode;

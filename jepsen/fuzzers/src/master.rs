@@ -50,6 +50,8 @@ pub(crate) struct Disk {
     /// The repositories of files, pillar, reactions and binaries.
     repositories: [Arc<MemoryRepository>; 4],
     small_files: Vec<(PathBuf, Vec<u8>)>,
+    /// Whether no master has run on this disk, so that it has no tables.
+    is_new: bool,
     /// The time since the Unix epoch at which the master starts next.
     pub(crate) now: Duration,
 }
@@ -87,6 +89,7 @@ impl Disk {
             config,
             engine: MemoryEngine::new(),
             repositories: Default::default(),
+            is_new: true,
             now: CREATED,
         })
     }
@@ -133,10 +136,12 @@ impl Disk {
 
         let credentials = Arc::new(Credentials::load(&SystemDisk, dir)?);
         let proposal = bootstrap::read_pending_proposal(&SystemDisk, dir)?;
-        let is_new = proposal.is_some();
         let node = Box::pin(Node::start(node_config, dependencies, credentials, proposal)).await?;
-        if is_new {
+        if self.is_new {
             bootstrap::remove_pending_proposal(&SystemDisk, dir)?;
+
+            // A replay leaves out the log's first entry, so a second replica starts from here.
+            node.consensus.tables().flush()?;
         }
 
         node.runners.replace_outside(Arc::new(Nowhere));
@@ -217,7 +222,8 @@ impl Master {
         }
 
         let now = Duration::from_micros(clock.wall_unix_micros());
-        let disk = Disk { config, engine: engine.copy(), repositories, small_files, now };
+        let disk =
+            Disk { config, engine: engine.copy(), repositories, small_files, is_new: false, now };
         Ok(StoppedMaster { tables, disk })
     }
 }
@@ -230,7 +236,9 @@ impl StoppedMaster {
     pub(crate) fn check(self, earlier: &Disk) -> anyhow::Result<Disk> {
         let Self { tables, disk } = self;
         let dir = &disk.config.data_dir;
-        disk.engine.restore_from(&dir.join(saltern_store::dir::STATE), &earlier.engine);
+        if !earlier.is_new {
+            disk.engine.restore_from(&dir.join(saltern_store::dir::STATE), &earlier.engine);
+        }
 
         // A leader applies the commands that it has proposed, whereas this replica decodes them.
         let engine = Arc::new(disk.engine.clone());

@@ -14,6 +14,7 @@ use saltern_wire::archive::{ArchiveSection, Reader};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// The number of the newest jobs that are read, besides those to which a step has referred.
 const NEWEST_JOBS: usize = 2;
@@ -106,18 +107,20 @@ fn is_same(left: &Value, right: &Value) -> bool {
 }
 
 /// Writes a backup, and verifies it as a restore does.
-pub(crate) fn verify_backup(master: &Master) -> anyhow::Result<()> {
-    let mut archive = Vec::new();
-    let mut sink = |section: Vec<u8>| -> ControlFlow<()> {
-        archive.extend(section);
-        ControlFlow::Continue(())
+pub(crate) async fn verify_backup(master: &Master) -> anyhow::Result<()> {
+    let files = master.node.files.clone();
+    let credentials = Arc::clone(&master.node.credentials);
+    let write = move || {
+        let mut archive = Vec::new();
+        let mut sink = |section: Vec<u8>| -> ControlFlow<()> {
+            archive.extend(section);
+            ControlFlow::Continue(())
+        };
+        let written = saltern_members::backup::archive::write(&files, &credentials, &mut sink);
+        written.context("a backup fails")?;
+        anyhow::Ok(archive)
     };
-    saltern_members::backup::archive::write(
-        &master.node.files,
-        &master.node.credentials,
-        &mut sink,
-    )
-    .context("a backup fails")?;
+    let archive: Vec<u8> = tokio::task::spawn_blocking(write).await??;
 
     let mut reader = Reader::new();
     for section in reader.push(&archive)? {

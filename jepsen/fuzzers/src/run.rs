@@ -14,7 +14,7 @@ use crate::stock::{self, StockMinion};
 use anyhow::{Context, anyhow, bail};
 use parking_lot::Mutex;
 use saltern_wire::testing::planted;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Once;
 use std::time::Duration;
 use tokio::runtime::{Builder, RngSeed};
@@ -248,7 +248,7 @@ impl Clients<'_> {
             }
             Action::Restart { .. } => bail!("a running master cannot restart itself"),
             Action::Read => {
-                reads::verify_backup(master)?;
+                reads::verify_backup(master).await?;
                 reads::read_routes(self.http()?, &progress.names, &progress.touched).await
             }
             Action::Browse => reads::browse(self.http()?, &progress.touched).await,

@@ -4,6 +4,8 @@
 //! The *written* scenes are in `seeds/`, and are separated by blank lines. A master accepts all of
 //! their steps. The *derived* scenes come from the type of a session's messages and from the API's
 //! route table, so that a new message or route is fuzzed without a change here.
+//!
+//! Give a free-form value in a seed the field `a`. The fuzzers try their dictionary there first.
 
 use crate::case::{Action, Case, Step};
 use crate::encode;

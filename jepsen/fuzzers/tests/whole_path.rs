@@ -100,7 +100,7 @@ fn recorded_cases_have_no_finding() {
 /// format would be refused by the decoder, and its mutations would test nothing behind that.
 fn assert_seeds_are_accepted(entrance: Entrance) {
     let mut refusals = Vec::new();
-    for scene in written_scenes(entrance).unwrap() {
+    for scene in written_scenes(entrance).expect("valid seeds") {
         let answers = run(&scene).unwrap_or_else(|finding| panic!("{finding:#}\n{scene}"));
         for (step, answer) in scene.lines().iter().zip(answers) {
             if let Answer::Refused(reason) = answer {
@@ -133,9 +133,10 @@ fn every_read_finds_its_subject_in_the_prepared_cluster() {
         panic!("{answers:?}");
     };
 
-    // This master takes no part in drills.
+    // This master takes no part in drills, and its cluster has no master to lose.
+    let is_exempt = |route: &str| route.starts_with("/v1/drill") || route.ends_with("/forecast");
     let routes = routes.as_object().unwrap();
-    let is_missed = |route: &&String| routes[*route] == false && !route.starts_with("/v1/drill");
+    let is_missed = |route: &&String| routes[*route] == false && !is_exempt(route);
     let missed: Vec<_> = routes.keys().filter(is_missed).collect();
     assert!(missed.is_empty(), "give these a subject in seeds/cluster.txt: {missed:?}");
     assert!(routes.len() > 50, "{routes:?}");

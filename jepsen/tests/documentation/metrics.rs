@@ -8,7 +8,8 @@ use crate::page;
 use std::collections::BTreeSet;
 
 /// The name and the meaning of each label.
-const LABELS: [(&str, &str); 18] = [
+const LABELS: [(&str, &str); 20] = [
+    ("account", "A minion, token or webhook that is over its quota. It is empty if there is none."),
     ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
     (
         "condition",
@@ -34,6 +35,7 @@ const LABELS: [(&str, &str); 18] = [
     ("returner", "The name of a returner. A cluster has at most 32."),
     ("rule", "The name of a reactor rule, or `presence`. A cluster has at most 1,000."),
     ("schedule", "The name of a schedule of the cluster. A cluster has at most 1,000."),
+    ("scope", "The kind of work that a panic has ended, such as `session` or `request`."),
     ("status", "The status of an orchestration or a rollout, such as `running` or `paused`."),
     ("transport", "The transport of a minion's session: `zeromq` or `quic`."),
     ("tree", "`files`, `pillar` or `reactor`."),

@@ -82,7 +82,11 @@ fn bypasses(files: &[File]) -> Vec<String> {
             }
         }
         for shortcut in ["parse::<Value>", "parse::<serde_json::Value>", "Value::from_str"] {
-            code.match_indices(shortcut).for_each(|(at, _)| complain(at, shortcut));
+            for (at, _) in code.match_indices(shortcut) {
+                if !code[..at].ends_with(is_identifier_char) {
+                    complain(at, shortcut);
+                }
+            }
         }
     }
     complaints

@@ -115,7 +115,8 @@ pub(crate) fn assert_outside_state_machine(source: &str) {
     );
 }
 
-#[cfg(all(test, debug_assertions))]
+#[cfg(debug_assertions)]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::automation::catalog::Runner;

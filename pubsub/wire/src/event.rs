@@ -5,8 +5,8 @@
 
 use crate::id::{AutomationId, JobId, LogIndex, MinionId, WorkflowKind};
 use crate::limits::{EVENT_BYTES_MAX, EVENT_TAG_BYTES_MAX};
+use crate::message::Message;
 use crate::opaque::{Opaque, UNREADABLE};
-use crate::reason::Message;
 use crate::text::truncate_bytes;
 use crate::time::LogicalTime;
 use crate::value::{TooDeep, check_depth, is_hidden};

@@ -4,7 +4,7 @@
 //! freeze therefore never ends another's. A freeze expires by the cluster's logical time, and a
 //! minion only learns whether it still exists.
 
-use crate::catalog::DescribedCall;
+use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
 use crate::target::Target;
 use crate::{JobId, LogicalTime, MinionId};

@@ -1,10 +1,10 @@
 //! Jobs, and the results that minions return for them.
 
 use crate::cast;
-use crate::catalog::{DescribedCall, Excerpt};
 use crate::codec::{CodecError, Encoded, check_limits};
 use crate::crypto::identity::Statement;
 use crate::crypto::{Identity, Signed};
+use crate::excerpt::{DescribedCall, Excerpt};
 use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal};

@@ -16,6 +16,7 @@
 //!   files               revisions of files and pillar, as git objects
 //!   catalog             the execution functions, with their parameters and flags
 //!   build_table         the tables that the state machine must not read, such as the catalog
+//!   excerpt             the parts of the catalog that travel with a job
 //!   function            function calls, and the parsing of command-line arguments
 //!   args                the binding of arguments to parameters, and their conversion
 //!   test_states         the `test.*` states, which minions and masters both evaluate
@@ -85,6 +86,7 @@ pub mod enrolment;
 pub mod environment;
 pub mod event;
 pub mod event_types;
+pub mod excerpt;
 pub mod exit_code;
 pub mod failure;
 pub mod fanout;
@@ -107,6 +109,7 @@ pub mod live;
 pub mod lock;
 pub mod lowstate;
 pub mod master;
+mod message;
 pub mod migration;
 pub mod mine;
 pub mod minion_event;
@@ -128,6 +131,7 @@ pub mod session;
 pub mod settings;
 pub mod shadow;
 pub mod stale;
+pub mod state_call;
 mod state_result;
 pub mod state_run;
 pub mod state_table;

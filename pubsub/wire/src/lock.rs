@@ -96,7 +96,7 @@ impl<T> Mutex<T> {
         self.0.try_lock().map(Exclusive::new)
     }
 
-    /// Returns the data without locking, since nobody else can have access.
+    /// Returns the data without locking, since the borrow is exclusive.
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut()
     }
@@ -143,7 +143,7 @@ impl<T> RwLock<T> {
         self.0.try_write().map(Exclusive::new)
     }
 
-    /// Returns the data without locking, since nobody else can have access.
+    /// Returns the data without locking, since the borrow is exclusive.
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut()
     }

@@ -20,6 +20,9 @@ use std::time::Duration;
 /// The name of the function that creates a plan: a dry run of states that can be applied later.
 pub const PLAN: &str = "state.plan";
 
+/// The keyword argument of `state.plan` that selects an earlier revision of the state tree.
+pub const AT_KEYWORD: &str = "at";
+
 /// The name of the function that applies a plan created by `state.plan`.
 pub const APPLY_PLAN: &str = "state.apply_plan";
 

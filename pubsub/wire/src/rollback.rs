@@ -1,12 +1,11 @@
 //! Selects earlier revisions of an environment, and describes the hold that a rollback puts on it
 //! (ADR 71).
 
+use crate::LogicalTime;
 use crate::environment::{FileRevision, REVISIONS_KEPT};
-use crate::files::{Environment, TreeKind};
-use crate::refusal::FilesRefusal;
+use crate::files::{Environment, ObjectId, TreeKind};
 
-/// The keyword argument of `state.plan` that selects an earlier revision of the state tree.
-pub const AT_KEYWORD: &str = "at";
+pub use crate::plan::AT_KEYWORD;
 
 /// The minimum number of hex digits in a commit id prefix that selects a revision.
 const DIGITS_MIN: usize = 4;
@@ -88,8 +87,23 @@ impl<'a> History<'a> {
 
 /// Describes the hold on an environment whose `current` revision is a rollback, and how to end it.
 pub fn hold_notice(tree: TreeKind, environment: &Environment, current: &FileRevision) -> String {
-    let FileRevision { commit, by, time, .. } = current.clone();
-    FilesRefusal::Held { tree, environment: environment.clone(), commit, by, time }.to_string()
+    describe_hold(tree, environment, current.commit, &current.by, current.time)
+}
+
+/// Explains that an environment is held at `commit`, to which `by` rolled it back at `time`.
+pub(crate) fn describe_hold(
+    tree: TreeKind,
+    environment: &Environment,
+    commit: ObjectId,
+    by: &str,
+    time: LogicalTime,
+) -> String {
+    format!(
+        "{tree}/{environment} is held at revision {}, to which {by} rolled it back at {time}; it \
+         takes no changes until you run `{}`",
+        commit.short(),
+        files_command("resume", tree, environment)
+    )
 }
 
 /// Returns the command line of `saltern files <subcommand>` for an environment.
@@ -107,7 +121,6 @@ pub fn files_command(subcommand: &str, tree: TreeKind, environment: &Environment
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::LogicalTime;
 
     fn revision(version: u64, digits: &str, restores: Option<u64>) -> FileRevision {
         FileRevision {

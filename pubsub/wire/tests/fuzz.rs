@@ -4,9 +4,9 @@
 mod packed_returns;
 
 use roaring::RoaringBitmap;
-use saltern_wire::catalog::Excerpt;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
+use saltern_wire::excerpt::Excerpt;
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
 use saltern_wire::io::{Address, Capability};

@@ -74,7 +74,7 @@ pub(super) fn apply(
             };
 
             revoke(tx, &[*id], &by)?;
-            Ok(Reply::Revoked(Box::new(record)))
+            Ok(Reply::Revoked(Box::new(record.into())))
         }
         AccessCommand::SetRules { rules } => login::set_rules(tx, rules, &by),
         AccessCommand::LogIn { owner, login: key } => login::log_in(tx, owner, key.as_ref()),

@@ -16,11 +16,11 @@
 
 use super::Transaction;
 use crate::error::StoreError;
-use crate::returns::{RunSummary, Summarized};
-use crate::table::health::{self, Failure, HealthRow, PlanFinding, StateSet};
+use crate::returns::{RunSummary, StateSet, Summarized};
+use crate::table::health::{self, Failure, HealthRow, PlanFinding};
 use crate::table::{job, meta};
 use saltern_wire::api::host::StateRun;
-use saltern_wire::state_run::{RunMode, Selection, StateCall};
+use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Ordinal};
 
 /// The maximum number of unfixed failures per minion, and also that of plans. A minion rarely has

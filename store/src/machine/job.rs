@@ -320,7 +320,7 @@ pub(super) fn put_result(
     progress: Progress,
 ) -> Result<(), StoreError> {
     if progress != Progress::Returned {
-        count_failure(tx, jid)?;
+        tx.part(|tx| count_failure(tx, jid))?;
     }
 
     put_progress(tx, jid, ordinal, progress);
@@ -489,8 +489,12 @@ pub(super) fn involvement_of(
         });
     }
 
-    // The returns of a job whose row is bad are kept like those of an unknown job.
-    let expected = crate::table::absent_if_bad(targeted_minions(tx, jid))?;
+    // The returns of a job whose row is bad are kept like those of an unknown job. That must not be
+    // cached, because the cache would hide the row from later entries of the same apply call.
+    let expected = match targeted_minions(tx, jid) {
+        Err(StoreError::BadRow(_)) => return Ok(Involvement::NoJob),
+        expected => expected?,
+    };
     let involvement = match &expected {
         None => Involvement::NoJob,
         Some(expected) if expected.contains(ordinal.0) => Involvement::Settled,

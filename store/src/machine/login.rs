@@ -198,6 +198,8 @@ fn refresh_user(
 
     let Some(grant) = tx.index.access_rules.grant_for(identity) else {
         if existing.is_some() {
+            // The rules in memory are empty while their row is bad, which must not end any work.
+            meta::access_rules(&tx.overlay)?;
             access::revoke(tx, &[id], workflow::CLUSTER_USER)?;
         }
         return Err(AccessRefusal::NoRuleMatches { name }.into());

@@ -214,19 +214,20 @@ fn apply_proposal(
     tx.log_index = log_index;
     tx.effects.clear();
 
-    // The refusal is not stored, so that the same request succeeds once the row is discarded.
-    if let Some(row) = tx.parts.refused_for.clone() {
-        let applied = Err(RepairRefusal::BadRow { table: row.table }.into());
-        audit::record_proposal(tx, proposal, &applied)?;
-        return Ok(applied);
-    }
-
     // Minions cannot claim batch slots while nothing is committed, so a long gap since the previous
     // entry restarts the slots' timeouts.
     batch::restart_slot_timeouts_after_stall(tx, previous_time);
     clock::record_downtime(tx, previous_time);
 
     quota::start_meter_for(tx, proposal);
+
+    // The refusal is not stored, so that the same request succeeds once the row is discarded.
+    if let Some(row) = tx.parts.refused_for.clone() {
+        let applied = Err(RepairRefusal::BadRow { table: row.table }.into());
+        audit::record_proposal(tx, proposal, &applied)?;
+        quota::charge(tx)?;
+        return Ok(applied);
+    }
 
     // A retried request gets its stored response and is not executed again.
     if let Some(request) = proposal.request

@@ -14,6 +14,10 @@ use crate::bad_row::RowId;
 use crate::error::StoreError;
 use std::collections::BTreeSet;
 
+/// The maximum number of parts that are omitted from one entry before it is refused as a whole. Each
+/// costs a load of the index, and a sender can put thousands of parts into an entry.
+const OMITTED_MAX: usize = 16;
+
 /// The record of the parts of one log entry, across the attempts to apply it.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
@@ -33,7 +37,11 @@ impl Parts {
     /// Returns `false` if no attempt is left, because even the refusal has needed a bad row.
     pub(crate) fn retry_without(&mut self, row: &RowId) -> bool {
         self.started = 0;
-        let Some(failed) = self.failed.take() else {
+        let failed = self.failed.take();
+
+        // A refusal has only a few parts, which are numbered anew.
+        let Some(failed) = failed.filter(|_| self.omitted.len() < OMITTED_MAX) else {
+            self.omitted.clear();
             return self.refused_for.replace(row.clone()).is_none();
         };
 

@@ -165,6 +165,15 @@ fn deletable_ranges(
         return Err(error);
     }
 
+    // The index lacks an open job that has a bad row, so the stored list of open jobs decides then.
+    if !tx.index.left_out.is_empty() {
+        let span = job::span(*first, *last);
+        for (key, _) in tx.overlay.scan(Table::OpenJobs, &span, Direction::Forward, usize::MAX)? {
+            retained.push(job::jid_of(Table::OpenJobs, &key)?);
+        }
+        retained.sort_unstable();
+    }
+
     // Checks whether a retained job, either finished or open, lies strictly between two jids.
     let has_retained_between = |low: JobId, high: JobId| {
         let next = retained.partition_point(|jid| *jid <= low);

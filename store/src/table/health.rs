@@ -10,11 +10,12 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
+use crate::returns::StateSet;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::api::host::StateRun;
 use saltern_wire::codec::Encoded;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::state_run::Selection;
+use saltern_wire::state_call::Selection;
 use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -74,15 +75,6 @@ pub struct PlanFinding {
     pub(crate) has_leftovers: bool,
 }
 
-/// A set of states, of which only a limited number are known individually.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StateSet {
-    /// The fingerprints of the states' tags.
-    pub fingerprints: Vec<u64>,
-    /// The number of further states. Only a run of the same selection removes them.
-    pub untracked: u32,
-}
-
 /// A change to one grain. Long values are shortened.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredGrainChange {
@@ -128,18 +120,6 @@ impl HealthRow {
         };
         self.failures.retain(|failure| is_kept(failure.selection, failure.run.time));
         self.plans.retain(|plan| is_kept(plan.selection, plan.checked));
-    }
-}
-
-impl StateSet {
-    /// Returns whether the set has no states.
-    pub fn is_empty(&self) -> bool {
-        self.count() == 0
-    }
-
-    /// Returns the number of states.
-    pub fn count(&self) -> u32 {
-        cast::saturating::<u32>(self.fingerprints.len()).saturating_add(self.untracked)
     }
 }
 

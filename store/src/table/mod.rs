@@ -15,7 +15,7 @@
 //! labels, 113 last change of secrets, 115 enrolment, 116 freeze, 140 events, 141 deleted events,
 //! 142 webhook, 150 to 154 automations with their memory and history, 155 to 158 machines with
 //! their listings and operations, 206 hold, 240 to 242 the health of minions, 246 saved command,
-//! 86 access rules, 87 login, 165 answers to templates.
+//! 86 access rules, 87 login, 149 answers to templates.
 
 pub(crate) mod access;
 pub(crate) mod account;
@@ -106,7 +106,12 @@ pub(crate) fn decode<T: Encoded>(table: Table, key: &[u8], row: &[u8]) -> Result
             let what = format!("a row of database table {}", table.name());
             return StoreError::from_decode_error(what, &error);
         }
-        bad_row(table, key, error)
+
+        // The codec's own message would call the row corrupt.
+        if let CodecError::Body { cause, .. } = &error {
+            return bad_row(table, key, format!("it does not decode: {cause}"));
+        }
+        bad_row(table, key, "it has the header of another kind of record, or none")
     })
 }
 

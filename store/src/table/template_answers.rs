@@ -1,7 +1,7 @@
 //! The rows with the answers that each host gave to the templates of its last highstate.
 //!
 //! They share the table of facts, where their keys are one byte longer than those of the grains. A
-//! row has the record kind 165. It is deleted together with its minion's key, when the minion is
+//! row has the record kind 149. It is deleted together with its minion's key, when the minion is
 //! reinstalled, and when the host switches between its native and its stock minion.
 
 use crate::error::StoreError;
@@ -21,7 +21,7 @@ const SUFFIX: u8 = b't';
 pub(crate) struct AnswersRow(Opaque<TemplateAnswers>);
 
 impl Encoded for AnswersRow {
-    const KIND: u8 = 165;
+    const KIND: u8 = 149;
 }
 
 /// Returns whether `subject`, a key of the table of facts, belongs to a row of answers.

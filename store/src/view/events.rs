@@ -454,7 +454,8 @@ impl<'a> Reader<'a> {
         let Some(row) = returns::get(&live.kv, jid, ordinal)? else { return Ok(None) };
 
         // A return with several parts has its body in another table, and fills the page.
-        self.bytes += if row.body.is_empty() { PAGE_BYTES_MAX } else { expanded_bytes(&row.body) };
+        let is_joined = row.body.is_empty() && row.defect.is_none();
+        self.bytes += if is_joined { PAGE_BYTES_MAX } else { expanded_bytes(&row.body) };
         let record = super::jobs::return_record(&live.kv, &live.index, jid, ordinal, &row)?;
         Ok(Some(record.expand()))
     }

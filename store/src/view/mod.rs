@@ -35,7 +35,8 @@ mod webhooks;
 mod windows;
 
 pub use crate::job_catalog::{JobKind, JobSearch};
-pub use crate::table::health::{PlanFinding, StateSet};
+pub use crate::returns::StateSet;
+pub use crate::table::health::PlanFinding;
 pub use crate::table::login::StoredLogin;
 pub use access::StoredToken;
 pub use audit::AuditScanPage;

@@ -6,7 +6,7 @@ use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::access::ReadScope;
 use saltern_wire::automation::peers::{PeerDenied, Peers};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Target};
 use saltern_wire::{MinionId, Ordinal};

@@ -64,6 +64,20 @@ impl Tables {
         Ok(assembly.is_some_and(|assembly| assembly.is_complete()))
     }
 
+    /// Returns whether the return with `digest` is recorded for the minion `ordinal` and the job
+    /// `jid`.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn has_recorded(
+        &self,
+        jid: JobId,
+        ordinal: Ordinal,
+        digest: &[u8; 32],
+    ) -> Result<bool, StoreError> {
+        let row = self.read_checked(|live| returns::get(&live.kv, jid, ordinal))?;
+        Ok(row.is_some_and(|row| row.digest == *digest))
+    }
+
     /// Returns the item that completes a return of several parts, or `None` unless
     /// [`Self::has_all_parts`] holds.
     ///

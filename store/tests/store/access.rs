@@ -218,7 +218,8 @@ fn a_revoked_or_expired_token_is_denied_at_once() {
         let mut replica = replica_with_tokens(&storage);
         let revoke = |number| Command::Access(AccessCommand::Revoke { id: token(number).id });
         assert_denied(replica.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
-        assert_eq!(replica.run_as(bearer(3, "ann"), revoke(1)), Ok(Reply::Done));
+        let revoked = replica.run_as(bearer(3, "ann"), revoke(1));
+        assert!(matches!(revoked, Ok(Reply::Revoked(record)) if record.name == "ci"));
 
         assert_denied(
             open_job_as(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1]),

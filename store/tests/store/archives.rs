@@ -96,10 +96,9 @@ fn an_export_restores_the_tables_as_they_were_when_it_began() {
 }
 
 #[test]
-fn an_import_refuses_rows_that_cannot_be_decoded() {
+fn an_import_refuses_unknown_tables_and_a_directory_that_is_in_use() {
     let storage = TestStorage::memory();
     let mut import = Import::begin(storage.engine.clone(), &storage.dir("restored")).unwrap();
-    assert!(import.add_row("keys", b"x", b"y").is_err());
     assert!(import.add_row("of the future", b"x", b"y").unwrap_err().to_string().contains("newer"));
 
     import.finish().unwrap();

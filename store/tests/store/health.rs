@@ -322,7 +322,7 @@ fn a_packed_run_cannot_evade_return_bytes_max() {
     // The second minion hides the stated size by cutting the header in two.
     let piece = |part, body: &[u8]| ReturnPart { part, parts: 2, body: body.to_vec(), ..whole };
     let pieces = vec![piece(0, &whole.body[..1]), piece(1, &whole.body[1..])];
-    for (ordinal, parts, reason) in [(1, vec![whole], "return_bytes_max"), (2, pieces, "kind 12")] {
+    for (ordinal, parts, reason) in [(1, vec![whole], "return_bytes_max"), (2, pieces, "decoded")] {
         replica.record(ordinal, parts);
         let stored = replica.tables.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap().outcome;
         assert!(!stored.success && stored.value.as_str().unwrap().contains(reason), "{stored:?}");

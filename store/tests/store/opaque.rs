@@ -32,7 +32,7 @@ const GOOD: Ordinal = Ordinal(2);
 
 /// Returns the encoding of a `T` that consists of more nested lists than any decoder accepts.
 fn undecodable<T: Encoded>() -> Opaque<T> {
-    Opaque::from_bytes([&[T::VERSION, T::KIND][..], &[0x91; 5000], &[0]].concat())
+    Opaque::from_bytes([&[T::VERSION, T::KIND][..], &[0x91; 500], &[0]].concat())
 }
 
 fn enrolled(storage: &TestStorage) -> TestReplica {

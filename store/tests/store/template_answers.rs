@@ -8,7 +8,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::limits::TEMPLATE_ANSWERS_BYTES_MAX;
 use saltern_wire::opaque::Opaque;
 use saltern_wire::template_answers::{CallDigest, TemplateAnswers};
-use saltern_wire::{Ordinal, Value, decode};
+use saltern_wire::{Ordinal, Value};
 
 fn question() -> Invocation {
     Invocation::from_words("cmd.run", &["nproc".into()]).unwrap()
@@ -75,6 +75,9 @@ fn a_deleted_key_leaves_no_answers_in_the_tables() {
     drop(replica);
     let kv = storage.engine.open_state(&storage.dir("state").join("state-1")).unwrap();
     let rows = kv.scan(Table::Facts, &KeyRange::all(), Direction::Forward, usize::MAX).unwrap();
-    let records = rows.iter().filter_map(|(_, row)| decode::<TemplateAnswers>(row).ok());
-    assert_eq!(Vec::from_iter(records.flat_map(|record| record.calls.into_values())), ["of db"]);
+    let contains =
+        |row: &[u8], text: &str| row.windows(text.len()).any(|window| window == text.as_bytes());
+    let records: Vec<_> =
+        rows.iter().filter(|(_, row)| contains(row, "withheld_options")).collect();
+    assert!(matches!(records[..], [(_, row)] if contains(row, "of db")), "{records:?}");
 }

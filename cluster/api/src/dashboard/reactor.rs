@@ -152,7 +152,7 @@ pub(super) fn show_body(
                 @if error.event != Cursor::default() && view.schedule().is_none() {
                     ", for event " (event_link(error.event))
                 }
-                ": " (code(&error.message.to_string()))
+                ": " (code(error.message.to_string()))
             }
         }
         @if let Some(phase) = &view.status.phase { (current_phase(phase, now)) }

@@ -17,7 +17,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::rollout::{
     RolloutControl, RolloutPreview, RolloutRequest, RolloutStatus, RolloutSummary, RolloutView,
 };
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::APPLY_PLAN;
 use schemars::JsonSchema;

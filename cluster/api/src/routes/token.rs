@@ -152,7 +152,7 @@ pub async fn revoke(
         operator = operator.name,
         "API token revoked"
     );
-    Ok(api.answer(*record))
+    Ok(api.answer(TokenRecord::from(*record)))
 }
 
 /// Returns the token with the given id or name, or fails with `NotFound`.

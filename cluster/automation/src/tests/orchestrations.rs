@@ -206,10 +206,8 @@ impl Scene {
     fn assert_ended(&self, jid: JobId, status: OrchestrationStatus, reason: &str) {
         let summary = self.view(jid).summary;
         assert_eq!(summary.status, status, "{summary:?}");
-        assert!(
-            summary.reason.as_ref().is_some_and(|text| text.to_string().contains(reason)),
-            "{summary:?}"
-        );
+        let recorded = summary.reason.as_ref().map(ToString::to_string).unwrap_or_default();
+        assert!(recorded.contains(reason), "{summary:?}");
         assert_eq!(self.world.events(&format!("salt/run/{jid}/ret")).len(), 1);
     }
 }

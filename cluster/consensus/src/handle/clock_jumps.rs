@@ -13,6 +13,10 @@ use saltern_wire::LogicalTime;
 use saltern_wire::time::human;
 use std::time::Duration;
 
+/// The last log index of a cluster that has only been founded: it holds the first membership, the
+/// first leader's empty entry and the bootstrap.
+const FOUNDING_INDEX_MAX: u64 = 2;
+
 impl Consensus {
     /// Returns the time against which to check the expiry of a token or a job that was created at
     /// `created`. It is ahead of [`Self::now`] if the masters' clocks have jumped since then.
@@ -51,9 +55,12 @@ impl Consensus {
     }
 
     /// Returns how far the cluster's time may move forward without a confirmation. There is no
-    /// limit while the tables are empty, as on a master that is joining.
+    /// limit while this master has no time and no history. Empty tables alone do not show that,
+    /// because after a crash the log may still have to be applied.
     pub(super) fn plausible_downtime(&self) -> Duration {
-        if self.tables().time() == LogicalTime::ZERO {
+        if self.tables().time() == LogicalTime::ZERO
+            && self.0.group.leader_state().last_log <= FOUNDING_INDEX_MAX
+        {
             return Duration::MAX;
         }
         self.tables().clock().plausible_downtime(self.now())

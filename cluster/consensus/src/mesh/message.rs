@@ -5,12 +5,11 @@ use crate::mesh::latency::Latency;
 use crate::mesh::presence::DispatchOutcome;
 use crate::pki::keyring::SecretBytes;
 use crate::pki::signer::{BeginSignatureReply, FinishSignatureRequest};
-use crate::raft::types::UnreadableProposal;
 use crate::space::DiskSpace;
 use bytes::Bytes;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::api::{ApiError, JoinGrant, Joiner};
-use saltern_wire::codec::{Encoded, encode};
+use saltern_wire::codec::{CodecError, Encoded, encode};
 use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharing};
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
 use saltern_wire::live::{OutputPage, OutputRequest};
@@ -434,6 +433,21 @@ pub enum ProposeRefusal {
     NoRoom(Box<DiskSpace>),
     /// The proposal cannot be decoded. Nothing was written.
     Unreadable(UnreadableProposal),
+}
+
+/// The error for a proposal that the masters could not decode from the log. It holds the decoder's
+/// message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error(
+    "the masters could not read this write back from the log ({0}); nothing was written, so send \
+     smaller or less deeply nested data"
+)]
+pub struct UnreadableProposal(String);
+
+impl From<CodecError> for UnreadableProposal {
+    fn from(error: CodecError) -> Self {
+        Self(error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! openraft's types.
 
 use crate::mesh::Mesh;
+use crate::mesh::message::UnreadableProposal;
 use crate::raft::batch::ProposalBatcher;
 use crate::raft::leader_contact::{LeaderContact, LeaderContactTimes};
 use crate::raft::log::RaftLog;
@@ -14,7 +15,6 @@ use crate::raft::network::NetworkFactory;
 use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
 use crate::raft::timers;
-use crate::raft::types::UnreadableProposal;
 use crate::raft::types::{EncodedProposal, LogRecord, Raft, Written};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;

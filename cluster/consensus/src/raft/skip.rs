@@ -8,7 +8,8 @@
 
 use super::force_new_cluster::{ForceNewClusterError, for_each_entry, write_durably};
 use super::machine::{decode_entries, proposal_of};
-use super::types::{EncodedProposal, Entry, LogRecord, UnreadableProposal};
+use super::types::{EncodedProposal, Entry, LogRecord};
+use crate::mesh::message::UnreadableProposal;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use saltern_store::command::{Command, Proposal};

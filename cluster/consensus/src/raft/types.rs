@@ -1,5 +1,6 @@
 //! The types with which openraft is instantiated, and their binary encoding.
 
+use crate::mesh::message::UnreadableProposal;
 use crate::raft::group::GroupError;
 use crate::raft::runtime::Runtime;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
@@ -43,21 +44,6 @@ pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
 /// once.
 #[derive(Clone)]
 pub struct EncodedProposal(Arc<EncodedProposalInner>);
-
-/// The error for a proposal that the masters could not decode from the log. It holds the decoder's
-/// message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error(
-    "the masters could not read this write back from the log ({0}); nothing was written, so send \
-     smaller or less deeply nested data"
-)]
-pub struct UnreadableProposal(String);
-
-impl From<CodecError> for UnreadableProposal {
-    fn from(error: CodecError) -> Self {
-        Self(error.to_string())
-    }
-}
 
 /// The channel on which the writer of a proposal waits for its result.
 pub(super) type WriteReplySender = oneshot::Sender<Result<Written, GroupError>>;

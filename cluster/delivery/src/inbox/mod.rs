@@ -207,7 +207,7 @@ impl Inbox {
         let reservation = self.reserve(caller, weight)?;
 
         let ordinal = caller.ordinal;
-        let jids: Vec<JobId> = parts.iter().map(|part| part.jid).collect();
+        let returns: Vec<_> = parts.iter().map(|part| (part.jid, part.digest)).collect();
         let whole_returns = parts.iter().filter(|part| part.parts == 1);
         let items = if whole_returns.map(ReturnPart::expanded_bytes).sum::<usize>()
             > INLINE_BYTES_MAX
@@ -221,13 +221,21 @@ impl Inbox {
 
         // The last part of a return is acknowledged only when the return is recorded.
         let mut last_parts = BTreeMap::new();
-        for (position, jid) in jids.into_iter().enumerate() {
+        for (position, (jid, digest)) in returns.into_iter().enumerate() {
             if verdicts[position] == ReturnVerdict::Part {
-                last_parts.insert(jid, position);
+                last_parts.insert(jid, (position, digest));
             }
         }
-        for (jid, position) in last_parts {
-            let Some(summary) = self.summarize_parts(caller, jid).await? else { continue };
+        for (jid, (position, digest)) in last_parts {
+            let Some(summary) = self.summarize_parts(caller, jid).await? else {
+                // Another call may have completed the return since this part was written.
+                let is_recorded = self.replica.tables().has_recorded(jid, ordinal, &digest);
+                if is_recorded.map_err(|error| unreadable_table_error(&error))? {
+                    verdicts[position] = ReturnVerdict::Duplicate;
+                    revision = revision.max(self.replica.revision());
+                }
+                continue;
+            };
             let (verdict, recorded_at) =
                 self.write_returns(caller, Arc::clone(&reservation), vec![summary]).await?;
             verdicts[position] = verdict.first().copied().ok_or(CallError::Unknown)?;

@@ -4,8 +4,8 @@
 use super::*;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
 use saltern_store::command::{JobCommand, ProposedEvent, SettingsCommand};
-use saltern_wire::catalog::Excerpt;
-use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::crypto::Identity;
+use saltern_wire::excerpt::Excerpt;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::mine::MineStamp;
@@ -51,7 +51,7 @@ impl InboxFixture {
     /// Does the same for any `function`.
     fn open_job_of(&self, function: &str, number: u64, targets: &[Ordinal]) -> JobId {
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + number * 100);
-        let job = Job {
+        let mut job = Job {
             cluster: CLUSTER,
             generation: 1,
             jid: JobId::mint(opened, 1),
@@ -80,7 +80,7 @@ impl InboxFixture {
             scheduled: None,
         };
 
-        let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });
+        let command = Command::Job(JobCommand::Open { job: job.sign(&master_key(1)) });
         self.master
             .apply(command, Some(RequestId::from_bytes([u8::try_from(number).expect("few"); 16])))
             .applied
@@ -119,8 +119,13 @@ impl InboxFixture {
                 | Command::Audit(_) => None,
             });
 
+        // The summary of a large return follows its parts as an item of its own.
+        let is_part = |item: &ProposedReturn| !matches!(item, ProposedReturn::Assembled { .. });
         returns
-            .map(|returns| (returns.len(), returns.iter().map(|(_, part)| part.weight()).sum()))
+            .map(|returns| returns.into_iter().filter(|(_, item)| is_part(item)).collect())
+            .map(|returns: Vec<_>| {
+                (returns.len(), returns.iter().map(|(_, part)| part.weight()).sum())
+            })
             .collect()
     }
 }

@@ -128,7 +128,7 @@ mod tests {
             pillar_version: None,
             trace: None,
             nested: Vec::new(),
-            excerpt: saltern_wire::catalog::Excerpt::default(),
+            excerpt: saltern_wire::excerpt::Excerpt::default(),
             by_admin: false,
             may_run_anything: false,
             revisions: None,

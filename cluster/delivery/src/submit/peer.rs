@@ -4,7 +4,7 @@ use super::resolve::Caller;
 use super::{JobProposal, Jobs, Submitter, invocation};
 use roaring::RoaringBitmap;
 use saltern_wire::api::{ApiError, SubmitJobRequest};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::target::Budget;
 use saltern_wire::{LogIndex, MinionId, RequestId, peer};
 use std::time::Duration;

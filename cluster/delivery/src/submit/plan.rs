@@ -8,7 +8,7 @@ use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;

@@ -19,7 +19,7 @@ use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Grant, ReadScope};
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Matcher, NodeGroups, Target, TargetError};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::Jobs;
 use saltern_wire::api::ApiError;
-use saltern_wire::catalog::Excerpt;
 use saltern_wire::crypto::Signed;
+use saltern_wire::excerpt::Excerpt;
 use saltern_wire::job::Job;
 use saltern_wire::run_report::{RunReport, USER};
 use saltern_wire::target::Target;

@@ -26,8 +26,9 @@ const METRIC_LIST_HEADER: &str = "\
 
 /// The allowed metric labels. Each has a bounded set of values, so none is a jid or a path. Only
 /// `account` names minions and users, and at most ten of them.
-const LABELS: [&str; 20] = [
+const LABELS: [&str; 21] = [
     "account",
+    "scope",
     "transport",
     "phase",
     "provider",

@@ -5,7 +5,7 @@ use super::misbehaving_minions::open_rogue_session;
 use crate::consensus::full_disk::{move_to_small_disk, rerun_in_namespace};
 use crate::support::shell::Shell;
 use anyhow::{bail, ensure};
-use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::Session;
 use saltern_wire::function::Invocation;
@@ -22,12 +22,20 @@ const RETURN_BYTES: usize = 8 << 20;
 /// The number of the attacker's returns. They have more bytes than a master's disk.
 const RETURNS: u64 = 45;
 
-/// Makes the call `call`, and repeats it while the master is busy or has no quorum.
-async fn make_call(session: &mut Session, call: Call) -> anyhow::Result<CallResponse> {
-    let deadline = tokio::time::Instant::now() + SETTLE_TIMEOUT;
+/// The number of times that a refused call is made. With its pauses, that takes a minute.
+const ATTEMPTS_MAX: u32 = 1200;
+
+/// The pause in milliseconds that a master asks of a minion which may open no more jobs.
+const OVER_QUOTA_PAUSE_MS: u64 = 10_000;
+
+/// Makes the call `call`, and repeats it while the master is busy or has no quorum. Returns `None`
+/// if the master postpones the call because of the quota.
+async fn make_call(session: &mut Session, call: Call) -> anyhow::Result<Option<CallResponse>> {
+    let mut attempts = 0;
     loop {
         let message = ToMaster::Call { sequence: 1, deadline_ms: 10_000, call: call.clone() };
         session.sender.send(&message).await?;
+        attempts += 1;
         let result = loop {
             if let ToMinion::Reply { result, .. } = session.receiver.recv().await? {
                 break result;
@@ -35,48 +43,58 @@ async fn make_call(session: &mut Session, call: Call) -> anyhow::Result<CallResp
         };
 
         match result {
-            Ok(response) => return Ok(response),
+            Ok(response) => return Ok(Some(response)),
+            Err(CallError::Busy { retry_after_ms: OVER_QUOTA_PAUSE_MS }) => return Ok(None),
             Err(error @ CallError::Invalid(_)) => bail!(error),
-            Err(error) => ensure!(tokio::time::Instant::now() < deadline, error),
+            Err(error) => ensure!(attempts < ATTEMPTS_MAX, error),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Returns text that compresses badly, and differs for each `seed`.
-fn random_text(seed: u64) -> String {
-    let mut bytes = vec![0; RETURN_BYTES];
-    blake3::Hasher::new().update(&seed.to_be_bytes()).finalize_xof().fill(&mut bytes);
-    bytes.into_iter().map(|byte| char::from(b' ' + byte % 95)).collect()
+/// Returns the body of a large return that compresses badly.
+fn large_body() -> anyhow::Result<Vec<u8>> {
+    let mut bytes = vec![0_u8; RETURN_BYTES];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    let text: String = bytes.into_iter().map(|byte| char::from(b' ' + byte % 95)).collect();
+
+    let value = text.into();
+    let outcome =
+        Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
+    Ok(outcome.to_body()?)
 }
 
-/// Opens a job for the run `number` of a schedule that does not exist, and answers it with a large
-/// return. Returns the job.
-async fn open_and_answer(session: &mut Session, number: u64) -> anyhow::Result<JobId> {
+/// Opens a job for the run `number` of a schedule that does not exist. Returns an invented jid if
+/// the masters open no more jobs for the minion.
+async fn open_own_job(session: &mut Session, number: u64) -> anyhow::Result<JobId> {
+    let time = LogicalTime::from_unix_micros(number * 1000);
     let report = Box::new(RunReport {
-        run: JobId::local(LogicalTime::from_unix_micros(number * 1000), None),
+        run: JobId::local(time, None),
         call: Invocation { function: "test.echo".into(), ..Invocation::default() },
         scheduled: ScheduledRun { name: "invented".into(), due_ms: 1, metadata: Map::new() },
         returners: Vec::new(),
     });
-    let response = make_call(session, Call::ScheduledRun { number, report }).await?;
-    let CallResponse::Run(RunVerdict::Opened(jid)) = response else { bail!("{response:?}") };
 
-    let value = random_text(number).into();
-    let outcome =
-        Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
-    let parts = ReturnPart::split(jid, &outcome)?;
+    match make_call(session, Call::ScheduledRun { number, report }).await? {
+        Some(CallResponse::Run(RunVerdict::Opened(jid))) => Ok(jid),
+        Some(other) => bail!("{other:?}"),
+        None => Ok(JobId::mint(time, 1)),
+    }
+}
 
-    // Like any minion, send all parts again unless the last one has completed the return.
+/// Sends `body` as the return for the job `jid`. Like any minion, it sends all parts again unless
+/// the last one has completed the return.
+async fn answer(session: &mut Session, jid: JobId, body: &[u8]) -> anyhow::Result<()> {
+    let parts = ReturnPart::split_body(jid, body);
     let mut is_complete = false;
     while !is_complete {
         for parts in parts.chunks(3) {
             let response = make_call(session, Call::Return(parts.to_vec())).await?;
-            let CallResponse::Recorded(verdicts) = response else { bail!("{response:?}") };
+            let Some(CallResponse::Recorded(verdicts)) = response else { bail!("{response:?}") };
             is_complete = verdicts.last() != Some(&ReturnVerdict::Part);
         }
     }
-    Ok(jid)
+    Ok(())
 }
 
 /// Returns the command that prints the metrics of the first master.
@@ -111,11 +129,13 @@ async fn on_small_disks_other_minions_finish_their_jobs_during_a_flood() -> anyh
     shell.retry("saltern key accept rogue")?;
     while !matches!(session.receiver.recv().await?, ToMinion::Grant(_)) {}
 
+    let body = large_body()?;
     let attack = tokio::spawn(async move {
-        for number in 1..RETURNS {
-            open_and_answer(&mut session, number).await?;
+        for number in 1..=RETURNS {
+            let jid = open_own_job(&mut session, number).await?;
+            answer(&mut session, jid, &body).await?;
         }
-        open_and_answer(&mut session, RETURNS).await
+        anyhow::Ok((session, body))
     });
 
     // The other minions return in full, also once the attack is over.
@@ -130,15 +150,26 @@ async fn on_small_disks_other_minions_finish_their_jobs_during_a_flood() -> anyh
         ensure!(complete.count() == 2, "{:?}", view.missing);
     }
 
-    let last = jobs::look_up(&mut client, attack.await??).await?;
-    ensure!(last.returns.values().map(|one| (one.success, one.output_dropped)).eq([(true, true)]));
+    // An operator's job on the offender keeps its outcome. A compaction may free some space and so
+    // raise the quota, which the next return then uses up.
+    let (mut session, body) = attack.await??;
+    let on_rogue = jobs::job(TargetKind::Glob, "rogue", "test.ping", &[]);
+    let metrics = metrics_command(&test_cluster);
+    let doctor = eventually(async || {
+        let jid = jobs::submit(&mut client, &on_rogue).await?.jid;
+        answer(&mut session, jid, &body).await?;
+        let view = jobs::wait(&mut client, jid, SETTLE_TIMEOUT).await?;
+        ensure!(view.returns.values().any(|one| one.success && one.output_dropped));
 
-    let named = "minion rogue has used up its quota";
-    let doctor = shell.check_output("saltern doctor --no-local", 1, &[named, "disk space"])?;
+        let series = "saltern_over_quota_bytes{account=\"minion rogue\"}";
+        shell.check_output(&metrics, 0, &[series, "saltern_disk_level 0"])?;
+        let named = ["minion rogue has used up its quota", "lowered for lack of disk space"];
+        shell.check_output("saltern doctor --no-local", 1, &named)
+    })
+    .await?;
+
     println!("{doctor}\n{}", shell.run("df -m $LAB/master-?/data")?);
     ensure!(!doctor.contains("less than the reserve"), "{doctor}");
-    let series = "saltern_over_quota_bytes{account=\"minion rogue\"}";
-    shell.check_output(&metrics_command(&test_cluster), 0, &[series, "saltern_disk_level 0"])?;
     Ok(())
 }
 

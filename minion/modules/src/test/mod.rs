@@ -12,7 +12,7 @@ use crate::host::cannot;
 use crate::source::Algorithm;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use saltern_wire::{Map, Value, catalog};
+use saltern_wire::{Decoder, Map, Value, catalog};
 use serde_json::json;
 use std::io::Read;
 
@@ -164,7 +164,8 @@ fn deprecation_warning(_: &Context, _: &Args) -> FunctionResult {
 fn options(host: &Host) -> Result<Value, FunctionError> {
     let template =
         Template { text: "{{ opts | json }}", path: None, saltenv: "base", context: &Map::new() };
-    serde_json::from_str(&host.tree().render(&template)?).map_err(cannot("read", "the options"))
+    let text = host.tree().render(&template)?;
+    Decoder::RECORD.json(&text).map_err(cannot("read", "the options"))
 }
 
 /// Implements `test.provider`, which returns the name of Salt's file for a built-in module.

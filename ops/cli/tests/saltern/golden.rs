@@ -391,7 +391,7 @@ async fn output_matches_every_salt_transcript_or_its_documented_difference() {
 async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = FakeMaster::start(dir.path(), "m1", |request| match request.line.as_str() {
-        "GET /v1/keys" => {
+        "GET /v1/keys" | "GET /v1/keys?consistent=true" => {
             let pending = |minion: &str, digit: &str| {
                 json!({
                     "minion": minion, "state": "pending", "fingerprint": digit.repeat(64),
@@ -421,6 +421,7 @@ async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
         "select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}},
         "include_decided": false,
     });
+    assert_eq!(requests[0].0, "GET /v1/keys?consistent=true");
     assert_eq!(requests[1], ("POST /v1/keys/accept".to_owned(), body));
 
     // Without `-y` and without a terminal, nothing is accepted.

@@ -8,7 +8,7 @@
 use super::PatternList;
 use super::{AccessError, PATTERNS_MAX, excerpt};
 use crate::Value;
-use crate::catalog::DescribedCall;
+use crate::excerpt::DescribedCall;
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::target::regex_cost::{self, ParseError, Subject};
 use crate::target::{Budget, Glob, OverBudget};

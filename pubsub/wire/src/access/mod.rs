@@ -37,8 +37,8 @@ pub use rules::{AccessRule, AccessRules, RulesError};
 pub use union::JobPermissions;
 
 use crate::access::proof::public_key_of;
-use crate::catalog::DescribedCall;
 use crate::crypto::PublicKey;
+use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use crate::target::{Budget, Glob, OverBudget};

@@ -2,7 +2,7 @@
 
 use crate::MinionId;
 use crate::access::{AccessError, AccessRule, AccessRules, Grant, Identity, Provider, Role};
-use crate::catalog::DescribedCall;
+use crate::excerpt::DescribedCall;
 use crate::files::TreeKind;
 use crate::function::Invocation;
 use proptest::prelude::*;

@@ -5,7 +5,7 @@
 //! therefore keeps one set of [`JobPermissions`] for each of its grants.
 
 use super::{CallPattern, Denied, Grant, Role, any_match_within_budget, excerpt, format_patterns};
-use crate::catalog::DescribedCall;
+use crate::excerpt::DescribedCall;
 use crate::target::{Budget, Glob};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! API errors. They all have the same shape: a code, a message and a suggested fix.
 
 use crate::id::IdError;
+use crate::refusal::{CommandError, RefusalKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -125,6 +126,22 @@ pub struct ApiErrorBody {
 impl From<IdError> for ApiError {
     fn from(error: IdError) -> Self {
         Self::new(ApiErrorCode::Invalid, error.to_string())
+    }
+}
+
+impl From<CommandError> for ApiError {
+    fn from(error: CommandError) -> Self {
+        let code = match error.kind() {
+            RefusalKind::Invalid => ApiErrorCode::Invalid,
+            RefusalKind::NotFound => ApiErrorCode::NotFound,
+            RefusalKind::NoTargets => ApiErrorCode::NoMatch,
+            RefusalKind::Conflict | RefusalKind::RequestIdReused => ApiErrorCode::Conflict,
+            RefusalKind::Limit => ApiErrorCode::Busy,
+            RefusalKind::BadRow => ApiErrorCode::Internal,
+            RefusalKind::Token => ApiErrorCode::Denied,
+            RefusalKind::Denied => ApiErrorCode::Forbidden,
+        };
+        Self::new(code, error.to_string())
     }
 }
 

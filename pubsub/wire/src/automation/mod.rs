@@ -37,7 +37,7 @@ pub use step::Step;
 
 use crate::LogicalTime;
 use crate::event::Cursor;
-use crate::reason::Message;
+use crate::message::Message;
 use reaction::SkipReason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -18,7 +18,7 @@ use super::catalog::{RUNNERS, Work};
 use super::check::{DefinitionError, uses_only_ids_and_labels};
 use super::{AutomationId, Definition, DefinitionKind};
 use crate::access::{CallPattern, Grant, compile_anchored};
-use crate::catalog::DescribedCall;
+use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
 use crate::plan::{APPLY_PLAN, DEPLOY, PLAN};
 use crate::target::{Budget, Matcher, OverBudget, Target, TargetKind};

@@ -14,7 +14,6 @@ use crate::event::{Cause, WorkflowStep};
 use crate::files::ObjectId;
 pub use crate::id::WorkflowKind;
 use crate::job::Job;
-use crate::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -125,30 +124,4 @@ pub enum WorkflowChange {
     MachineJob(Signed<Job>),
     /// The new state of a maintenance window.
     Window(super::window::WindowState),
-}
-
-/// The reason why a workflow ends before it has done its work.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Interruption {
-    /// An operator killed the workflow.
-    Killed {
-        /// The name of the operator.
-        by: String,
-    },
-    /// The cluster may not or cannot go on, for example because the starter's token was revoked.
-    /// The message gives the reason and the remedy.
-    Denied(Reason),
-    /// The cluster was restored or recovered.
-    Restored,
-}
-
-impl Interruption {
-    /// Returns the reason that an orchestration records for this interruption.
-    pub fn reason(&self) -> Reason {
-        match self {
-            Self::Killed { by } => Reason::Killed { by: by.clone() },
-            Self::Denied(reason) => reason.clone(),
-            Self::Restored => Reason::OrchestrationRestored,
-        }
-    }
 }

@@ -11,9 +11,8 @@
 //! [`syncs_grains`] to test for those.
 //!
 //! Rows may be added and changed without a new feature level, because the state machine never reads
-//! them. It gets an [`Excerpt`] with each job instead.
+//! them. It gets an [`Excerpt`](crate::excerpt::Excerpt) with each job instead.
 
-mod excerpt;
 mod flag;
 pub mod notation;
 mod parameter;
@@ -21,7 +20,6 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-pub use excerpt::{DescribedCall, Excerpt, ParameterNames};
 pub use flag::Flag;
 pub use parameter::{ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value};
 

@@ -21,8 +21,9 @@ mod salt;
 
 pub use crate::id::MachineId;
 pub use operation::{MachineRequest, MachineSpec, Operation};
+pub(crate) use salt::NOT_ATTEMPTED;
 
-use crate::reason::Message;
+use crate::message::Message;
 use crate::{ClusterId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

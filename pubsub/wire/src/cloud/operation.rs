@@ -4,7 +4,7 @@
 //! client dies. Operations that name the same machine run one after the other.
 
 use super::{Instance, MachineId, ProviderRef};
-use crate::reason::Message;
+use crate::message::Message;
 use crate::{JobId, LogicalTime, Map, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

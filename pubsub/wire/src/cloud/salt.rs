@@ -7,25 +7,12 @@
 use super::operation::{MachineTask, TaskStatus};
 use super::{MachineRequest, Operation};
 use crate::Value;
-use crate::reason::{CloudReason, Message, Reason};
 use serde_json::json;
 
+/// The reason that is shown for a task that was skipped without a comment.
+pub(crate) const NOT_ATTEMPTED: &str = "not attempted, because another part of the request failed";
+
 impl Operation {
-    /// Returns the result of the runner call behind a finished operation.
-    ///
-    /// Fails if any part of the operation has failed. The message has one line for each error and
-    /// for each failed machine.
-    pub fn runner_result(&self) -> Result<Value, Message> {
-        if !self.has_failed() {
-            return Ok(self.salt_value());
-        }
-
-        let failed = self.tasks.iter().filter(|task| task.status == TaskStatus::Failed);
-        let errors = self.errors.iter().map(Message::reason).collect();
-        let tasks = failed.map(|task| (task.name.clone(), reason(task))).collect();
-        Err(CloudReason::OperationFailed { errors, tasks }.into())
-    }
-
     /// Returns the machines of a finished operation in Salt's shape. A machine that has failed or
     /// was skipped has only the key `Error`. [`Self::errors`] are not included.
     pub fn salt_value(&self) -> Value {
@@ -50,7 +37,8 @@ impl Operation {
 
     fn details(&self, task: &MachineTask) -> Value {
         if matches!(task.status, TaskStatus::Failed | TaskStatus::Skipped) {
-            return json!({"Error": reason(task).to_string()});
+            let reason = task.comment.as_ref().map_or(NOT_ATTEMPTED.into(), ToString::to_string);
+            return json!({"Error": reason});
         }
 
         let mut details = match task.instances.first() {
@@ -79,9 +67,4 @@ impl Operation {
         }
         details
     }
-}
-
-/// Returns why `task` has failed or was skipped.
-fn reason(task: &MachineTask) -> Reason {
-    task.comment.as_ref().map_or(Reason::Cloud(CloudReason::NotAttempted), Message::reason)
 }

@@ -3,7 +3,6 @@
 //! As on the command line, digits become a number only if it prints exactly as it was written.
 
 use crate::limits::VALUE_DEPTH_MAX;
-use crate::value::number_or_text;
 use crate::{Map, Value};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -48,6 +47,13 @@ fn parse_yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphy
     Ok(serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
         SecondPass(&first).deserialize(parser)
     })?)
+}
+
+/// Returns `word` as a number if the number prints exactly as `word`, and otherwise as a string.
+pub(crate) fn number_or_text(word: &str) -> Value {
+    let number =
+        word.parse::<serde_json::Number>().ok().filter(|number| number.to_string() == word);
+    number.map_or_else(|| word.into(), Value::Number)
 }
 
 /// A deserializer for the second pass over a YAML document. It holds the value from the first pass,

@@ -1,9 +1,10 @@
 //! The errors and remarks of operations on cloud machines.
 
-use super::Reason;
-use crate::cloud::{MACHINES_MAX, Orphan, ProviderRef};
+use super::{Message, Reason};
+use crate::cloud::operation::{MachineTask, TaskStatus};
+use crate::cloud::{MACHINES_MAX, NOT_ATTEMPTED, Operation, Orphan, ProviderRef};
 use crate::time::human_millis;
-use crate::{JobId, MinionId};
+use crate::{JobId, MinionId, Value};
 use serde::{Deserialize, Serialize};
 
 /// An error or a remark of an operation on cloud machines, or of one of its tasks.
@@ -177,10 +178,32 @@ pub enum CloudReason {
     GaveUp { attempts: u32, reason: Box<Reason> },
     #[error("attempt {attempt} of {max} failed: {reason}")]
     AttemptFailed { attempt: u32, max: u32, reason: Box<Reason> },
-    #[error("not attempted, because another part of the request failed")]
+    #[error("{NOT_ATTEMPTED}")]
     NotAttempted,
     #[error("{}", failure_lines(errors, tasks))]
     OperationFailed { errors: Vec<Reason>, tasks: Vec<(MinionId, Reason)> },
+}
+
+impl Operation {
+    /// Returns the result of the runner call behind a finished operation.
+    ///
+    /// Fails if any part of the operation has failed. The message has one line for each error and
+    /// for each failed machine.
+    pub fn runner_result(&self) -> Result<Value, Message> {
+        if !self.has_failed() {
+            return Ok(self.salt_value());
+        }
+
+        let failed = self.tasks.iter().filter(|task| task.status == TaskStatus::Failed);
+        let errors = self.errors.iter().map(Message::reason).collect();
+        let tasks = failed.map(|task| (task.name.clone(), reason(task))).collect();
+        Err(CloudReason::OperationFailed { errors, tasks }.into())
+    }
+}
+
+/// Returns why `task` has failed.
+fn reason(task: &MachineTask) -> Reason {
+    task.comment.as_ref().map_or(Reason::Cloud(CloudReason::NotAttempted), Message::reason)
 }
 
 /// Returns one line for each error of an operation, and for each of its failed tasks.

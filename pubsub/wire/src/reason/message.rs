@@ -1,26 +1,10 @@
-//! A reason inside a record that is both stored and returned by the API.
+//! The conversions between a [`Reason`] and the [`Message`] that a record holds.
 
 use super::{CloudReason, Reason, code};
+use crate::message::{Message, Stored};
 use crate::refusal::CommandError;
 use crate::testing::rewording;
-use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
-
-/// A [`Reason`] that is stored as its code, and shown as its text.
-///
-/// MessagePack, in which rows and the messages between masters are encoded, gets the code. JSON is
-/// for clients and gets the text. So the state machine must never turn a message into JSON.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message(Stored);
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-enum Stored {
-    /// Text from the log, or text that a client has received.
-    Text(String),
-    /// The stored form of any other reason.
-    Code(String),
-}
 
 impl Message {
     /// Returns the reason. A code that this build does not know becomes text.
@@ -30,14 +14,6 @@ impl Message {
             Stored::Code(stored) => {
                 code::read(stored).unwrap_or_else(|| Reason::Text(stored.clone()))
             }
-        }
-    }
-
-    /// Returns the text that has arrived in a command, or `None` if the message is a code.
-    pub fn as_log_text(&self) -> Option<&str> {
-        match &self.0 {
-            Stored::Text(text) => Some(text),
-            Stored::Code(_) => None,
         }
     }
 
@@ -73,18 +49,6 @@ impl From<CommandError> for Message {
     }
 }
 
-impl From<String> for Message {
-    fn from(text: String) -> Self {
-        Self(Stored::Text(text))
-    }
-}
-
-impl From<&str> for Message {
-    fn from(text: &str) -> Self {
-        text.to_owned().into()
-    }
-}
-
 impl fmt::Display for Message {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         rewording::mark(out)?;
@@ -92,42 +56,11 @@ impl fmt::Display for Message {
     }
 }
 
-impl Serialize for Message {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            return serializer.collect_str(self);
-        }
-        self.0.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Message {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if deserializer.is_human_readable() {
-            return String::deserialize(deserializer).map(Self::from);
-        }
-        Stored::deserialize(deserializer).map(Self)
-    }
-}
-
-impl JsonSchema for Message {
-    fn inline_schema() -> bool {
-        true
-    }
-
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        String::schema_name()
-    }
-
-    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        String::json_schema(generator)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec::Encoded;
+    use serde::{Deserialize, Serialize};
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Row(Message);

@@ -10,9 +10,11 @@
 mod cloud;
 pub(crate) mod code;
 mod message;
+mod workflow;
 
+pub use crate::message::Message;
 pub use cloud::CloudReason;
-pub use message::Message;
+pub use workflow::Interruption;
 
 use crate::JobId;
 use crate::automation::orchestration::describe_step;

@@ -4,7 +4,7 @@ use super::RefusalKind;
 use crate::binary::BinaryError;
 use crate::environment::{ENVIRONMENTS_MAX, SOURCE_NAME_BYTES_MAX, SOURCES_MAX};
 use crate::files::{Environment, ObjectId, TreeKind};
-use crate::rollback::files_command;
+use crate::rollback::{describe_hold, files_command};
 use crate::{LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 
@@ -24,12 +24,7 @@ pub enum FilesRefusal {
          change was not made; review `saltern files log`, then push again"
     )]
     RemovedMeanwhile { tree: TreeKind, environment: Environment },
-    #[error(
-        "{tree}/{environment} is held at revision {}, to which {by} rolled it back at {time}; it \
-         takes no changes until you run `{}`",
-        commit.short(),
-        files_command("resume", *tree, environment)
-    )]
+    #[error("{}", describe_hold(*tree, environment, *commit, by, *time))]
     Held {
         tree: TreeKind,
         environment: Environment,

@@ -40,7 +40,6 @@ pub use secret::SecretRefusal;
 pub use webhook::WebhookRefusal;
 
 use crate::access::Denied;
-use crate::api::{ApiError, ApiErrorCode};
 use crate::automation::peers::PeerDenied;
 use crate::event::EventError;
 use crate::settings::SettingError;
@@ -213,20 +212,4 @@ wrap! {
     Rollout(RolloutRefusal),
     Secret(SecretRefusal),
     Webhook(WebhookRefusal),
-}
-
-impl From<CommandError> for ApiError {
-    fn from(error: CommandError) -> Self {
-        let code = match error.kind() {
-            RefusalKind::Invalid => ApiErrorCode::Invalid,
-            RefusalKind::NotFound => ApiErrorCode::NotFound,
-            RefusalKind::NoTargets => ApiErrorCode::NoMatch,
-            RefusalKind::Conflict | RefusalKind::RequestIdReused => ApiErrorCode::Conflict,
-            RefusalKind::Limit => ApiErrorCode::Busy,
-            RefusalKind::BadRow => ApiErrorCode::Internal,
-            RefusalKind::Token => ApiErrorCode::Denied,
-            RefusalKind::Denied => ApiErrorCode::Forbidden,
-        };
-        Self::new(code, error.to_string())
-    }
 }

@@ -3,7 +3,7 @@
 
 use crate::access::PatternList;
 use crate::access::{AccessError, CallPattern, Denied, Grant, Role};
-use crate::catalog::DescribedCall;
+use crate::excerpt::DescribedCall;
 use crate::function::Invocation;
 use crate::limits::{TARGET_BYTES_MAX, TARGET_MEMORY_BYTES_MAX};
 use crate::target::{Budget, Target, TargetError, TargetKind};

@@ -8,7 +8,6 @@ mod parse;
 mod python;
 
 pub use crate::decoder::yaml::from_yaml;
-pub(crate) use parse::number_or_text;
 pub use parse::{TooComplex, from_word};
 pub use python::{quoted, repr};
 

@@ -3,7 +3,7 @@
 //! Digits become a number only if that number prints exactly as it was written. So `3.10`, `007`,
 //! `1e3` and a jid stay strings.
 
-use crate::decoder::yaml::from_untrusted_yaml;
+use crate::decoder::yaml::{from_untrusted_yaml, number_or_text};
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::{Decoder, Value};
 
@@ -45,13 +45,6 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
         [b'\'', inner @ .., b'\''] if !inner.contains(&b'\'') => word[1..word.len() - 1].into(),
         _ => number_or_text(word),
     })
-}
-
-/// Returns `word` as a number if the number prints exactly as `word`, and otherwise as a string.
-pub(crate) fn number_or_text(word: &str) -> Value {
-    let number =
-        word.parse::<serde_json::Number>().ok().filter(|number| number.to_string() == word);
-    number.map_or_else(|| word.into(), Value::Number)
 }
 
 #[cfg(test)]

@@ -26,11 +26,11 @@ use saltern_wire::automation::orchestration::{
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::StartedRunner;
 use saltern_wire::automation::step::Action;
-use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
+use saltern_wire::automation::workflow::{Starter, Workflow, WorkflowKind};
 use saltern_wire::event::{Cursor, Origin, SentEvent};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::ObjectId;
-use saltern_wire::reason::{Message, Reason};
+use saltern_wire::reason::{Interruption, Message, Reason};
 use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
 

@@ -23,11 +23,10 @@ use saltern_wire::audit::{AuditOutcome, AuditTarget};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource};
 use saltern_wire::automation::rollout::RolloutControl;
 use saltern_wire::automation::step::Action;
-use saltern_wire::automation::workflow::{
-    Interruption, Starter, Workflow, WorkflowChange, WorkflowKind,
-};
+use saltern_wire::automation::workflow::{Starter, Workflow, WorkflowChange, WorkflowKind};
 use saltern_wire::automation::{AutomationId, Definition, DefinitionKind, Step};
 use saltern_wire::job::Job;
+use saltern_wire::reason::Interruption;
 use saltern_wire::refusal::AutomationRefusal;
 use saltern_wire::{JobId, LogicalTime};
 use std::collections::BTreeMap;
@@ -190,10 +189,15 @@ pub(in crate::machine) fn interrupt(
     if find(tx.index, workflow.jid).is_none() {
         return Ok(());
     }
-    match workflow.kind {
+
+    let interrupted = tx.part(|tx| match workflow.kind {
         WorkflowKind::Orchestration => orchestration::interrupt(tx, workflow, interruption),
         WorkflowKind::Rollout => rollout::interrupt(tx, workflow.jid, interruption),
-    }
+    })?;
+
+    // A bad row must not prevent a revocation or a restore. The workflow then only takes no further
+    // steps, and its record stays as it is.
+    interrupted.map_or_else(|| close(tx, workflow), Ok)
 }
 
 /// Stops the workflows whose token has ended, or whose rule or schedule has been deleted.

@@ -1,14 +1,13 @@
 //! Tests of a minion that has used up its quota of stored bytes.
 
 use super::jobs::send_return;
-use super::scheduled_runs::{cluster_of, report};
+use super::scheduled_runs::{cluster_of, job_of, report};
 use super::*;
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_store::quota::{Account, Allowance};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
-use saltern_wire::run_report::RunVerdict;
 use saltern_wire::{LogicalTime, Ordinal, Value};
 use serde_json::json;
 
@@ -102,8 +101,9 @@ async fn a_small_return_keeps_its_output() {
 async fn a_state_run_without_its_output_still_counts_for_the_hosts_health() {
     let (cluster, mut web) = over_quota().await;
     let mut run = async |number: u64, result: bool| {
-        let response = web.call(report(number, "state.apply")).await.1;
-        let Ok(CallResponse::Run(RunVerdict::Pinned(jid, _))) = response else { panic!() };
+        // Without a pause, the run would get the jid of the operator's job.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let jid = job_of(&mut web, number).await;
         let state = json!({"result": result, "changes": {}, "comment": "no"});
         let tag = |n: u64| format!("test_|-{}_|-a_|-nop", blake3::hash(&n.to_be_bytes()));
         let states = (0..200).map(|n| (tag(n), state.clone())).collect();

@@ -29,7 +29,7 @@ pub(super) fn report(number: u64, function: &str) -> Call {
     Call::ScheduledRun { number, report: Box::new(report) }
 }
 
-async fn job_of(minion: &mut Minion, number: u64) -> JobId {
+pub(super) async fn job_of(minion: &mut Minion, number: u64) -> JobId {
     let response = minion.call(report(number, "state.apply")).await.1;
     let Ok(CallResponse::Run(RunVerdict::Pinned(jid, _))) = response else {
         panic!("{response:?}")

@@ -2,7 +2,7 @@
 //! the original does in Salt. An error is a clause with the reason and the remedy.
 
 use saltern_wire::access::{CallPattern, Grant, Role};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use saltern_wire::target::Glob;
 use saltern_wire::{MinionId, Value};

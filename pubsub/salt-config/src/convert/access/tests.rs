@@ -4,7 +4,7 @@ use crate::tests::convert_files;
 use crate::{Conversion, Role};
 use saltern_wire::MinionId;
 use saltern_wire::access::{AccessRules, Grant, Identity, Provider};
-use saltern_wire::catalog::DescribedCall;
+use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
 use serde_json::json;
 

@@ -12,7 +12,7 @@ pub use record::{
 
 use crate::access::{ReadScope, TokenId};
 use crate::event::Cause;
-use crate::reason::Message;
+use crate::message::Message;
 use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

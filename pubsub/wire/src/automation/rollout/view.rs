@@ -3,8 +3,8 @@
 use crate::automation::AutomationId;
 use crate::files::{Environment, ObjectId};
 use crate::freeze::name_some;
+use crate::message::Message;
 use crate::plan::PlanId;
-use crate::reason::{Message, Reason};
 use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -396,28 +396,6 @@ impl fmt::Display for RollbackTarget {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "files/{} {}", self.environment, self.commit.short())?;
         if self.subject.is_empty() { Ok(()) } else { write!(out, " ({})", self.subject) }
-    }
-}
-
-impl fmt::Display for StopReason {
-    /// Formats the reason as a clause that can follow "stopped, because".
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}", Reason::from(self))
-    }
-}
-
-impl From<&StopReason> for Reason {
-    fn from(reason: &StopReason) -> Self {
-        match reason {
-            StopReason::Budget => Self::BudgetUsed,
-            StopReason::LateFailure => Self::LateFailure,
-            StopReason::Check(error) => Self::UrlCheckFailed { error: error.clone() },
-            StopReason::Killed(by) => Self::Killed { by: by.clone() },
-            StopReason::Error(message) => {
-                Self::CannotContinue { reason: Box::new(message.reason()) }
-            }
-            StopReason::Restored => Self::RolloutRestored,
-        }
     }
 }
 

@@ -42,9 +42,9 @@ use saltern_wire::automation::rollout::view::JobPurpose;
 use saltern_wire::automation::rollout::{
     Rollout, RolloutControl, RolloutSpec, StopReason, WAVES_MAX,
 };
-use saltern_wire::automation::workflow::{Interruption, Starter, Workflow, WorkflowKind};
+use saltern_wire::automation::workflow::{Starter, Workflow, WorkflowKind};
 use saltern_wire::event::{Origin, SentEvent};
-use saltern_wire::reason::Reason;
+use saltern_wire::reason::{Interruption, Reason};
 use saltern_wire::refusal::RolloutRefusal;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
@@ -311,7 +311,7 @@ pub(in crate::machine) fn advance_all(tx: &mut Transaction<'_>) -> Result<(), St
     let rollouts = tx.index.automations.rollouts.values();
     let current: Vec<JobId> =
         rollouts.filter_map(Rollout::current_job).map(|job| job.jid).collect();
-    current.into_iter().try_for_each(|jid| job::close_if_done(tx, jid))
+    current.into_iter().try_for_each(|jid| tx.part(|tx| job::close_if_done(tx, jid)).map(drop))
 }
 
 /// Moves the end of each soak time, and the recorded expiry of each current job, by the size that

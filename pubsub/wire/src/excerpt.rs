@@ -7,10 +7,10 @@
 //!
 //! Clients and minions send an [`Invocation`], which has no place for any of this.
 
-use crate::JobId;
 use crate::function::Invocation;
 use crate::plan::deployment_scope;
-use crate::state_run::StateCall;
+use crate::state_call::StateCall;
+use crate::{JobId, catalog};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ impl DescribedCall {
 /// Returns the names of the function's single-valued parameters that can be passed by position, up
 /// to the last one that `call` passes.
 fn passed_parameters(call: &Invocation) -> Vec<String> {
-    let parameters = super::parameters_of(&call.function).unwrap_or_default();
+    let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
     let positional = parameters.iter().take_while(|parameter| parameter.is_single());
     let mut names: Vec<String> = positional.map(|parameter| parameter.name.to_owned()).collect();
 
