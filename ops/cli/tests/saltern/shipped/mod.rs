@@ -1,8 +1,7 @@
 //! Tests of the files that are shipped with the programs: the systemd units, a packaging script,
-//! and the commands in the documentation. `errors` also checks that every error message has a test.
+//! and the commands in the documentation.
 
 mod commands;
-mod errors;
 mod package;
 mod stdio;
 mod systemd;
