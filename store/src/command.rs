@@ -822,7 +822,8 @@ pub enum Reply {
     /// The records of the minion keys that changed. For deleted keys, these are the records before
     /// deletion.
     Keys(Vec<saltern_wire::key::KeyRecord>),
-    /// Whether each claim has won, in the order of the command.
+    /// Whether each claim has won, in the order of the command. If the list is shorter, the other
+    /// claims are undecided and have to be proposed again.
     Claimed(Vec<bool>),
     /// The job was opened.
     Opened {

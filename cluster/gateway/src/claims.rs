@@ -56,7 +56,8 @@ impl Claims {
             let proposal = ProposeRequest::bulk(Command::Gateway(GatewayCommand::Claim(claims)));
             match to_call_result(context.consensus.propose(proposal).await) {
                 Ok((Reply::Claimed(verdicts), _)) => {
-                    for ((_, sender), has_won) in batch.drain(..).zip(verdicts) {
+                    let decided = batch.drain(..verdicts.len().min(batch.len()));
+                    for ((_, sender), has_won) in decided.zip(verdicts) {
                         // If the subscription has ended, the next one finds the job missing.
                         let _ = sender.send(has_won);
                     }

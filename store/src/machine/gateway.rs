@@ -56,6 +56,9 @@ pub(super) fn apply(
         GatewayCommand::Claim(claims) => {
             let mut verdicts = Vec::with_capacity(claims.len());
             for each in claims {
+                if tx.must_defer_parts() {
+                    break;
+                }
                 verdicts.push(tx.part(|tx| claim(tx, *each))?.unwrap_or(false));
             }
             return Ok(Reply::Claimed(verdicts));
@@ -275,5 +278,6 @@ fn claim(tx: &mut Transaction<'_>, claim: Claim) -> Result<bool, StoreError> {
     claims.push(claim);
     claims.drain(..claims.len().saturating_sub(RECENT_CLAIMS_MAX));
     gateway::put_claims(&mut tx.overlay, minion, claims);
-    Ok(job::accept(tx, &[(jid, minion)]).is_ok())
+    job::accept(tx, &[(jid, minion)])?;
+    Ok(true)
 }

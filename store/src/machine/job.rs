@@ -196,7 +196,7 @@ pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Jo
 pub(super) fn accept(
     tx: &mut Transaction<'_>,
     accepted: &[(JobId, Ordinal)],
-) -> Result<Reply, ApplyError> {
+) -> Result<(), StoreError> {
     let mut changed = Vec::new();
     for (jid, ordinal) in accepted {
         let batch = tx.index.open.get(jid).filter(|open| open.batch.is_some());
@@ -223,7 +223,7 @@ pub(super) fn accept(
         tx.effects.push(Effect::JobAccepted { accepted: changed });
     }
 
-    Ok(Reply::Done)
+    Ok(())
 }
 
 /// Moves the expiry of each open job by the size that the jump in `clock` had when the job was

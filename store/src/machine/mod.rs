@@ -309,7 +309,10 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         }
         // `Accept` notes that minions have taken jobs, `Record` stores their returns, and `Deliver`
         // does both in one entry.
-        Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),
+        Command::Job(JobCommand::Accept { accepted }) => {
+            job::accept(tx, accepted)?;
+            Ok(Reply::Done)
+        }
         Command::Job(JobCommand::Record { returns }) => record::record(tx, returns),
         Command::Job(JobCommand::Deliver { accepted, returns }) => {
             job::accept(tx, accepted)?;

@@ -5,6 +5,9 @@
 //! entry and apply it again without that part. If the row is needed outside of any part, they apply
 //! the entry again as a refusal.
 //!
+//! Each omitted part costs a load of the index, and an entry can have thousands of parts. A loop
+//! over many parts therefore stops after a few omissions, and leaves the rest to a later entry.
+//!
 //! Parts are numbered in the order in which they start. That order depends only on the replicated
 //! state, so replicas with the same rows omit the same parts. A replica that alone has a bad row
 //! gets another hash than the others, and stops.
@@ -14,9 +17,11 @@ use crate::bad_row::RowId;
 use crate::error::StoreError;
 use std::collections::BTreeSet;
 
-/// The maximum number of parts that are omitted from one entry before it is refused as a whole. Each
-/// costs a load of the index, and a sender can put thousands of parts into an entry.
-const OMITTED_MAX: usize = 16;
+/// The number of omitted parts after which an entry leaves its remaining work to a later one.
+const OMITTED_BEFORE_DEFERRING: usize = 16;
+/// The maximum number of parts that are omitted from one entry before it is refused as a whole. It
+/// bounds the cost of work that cannot be deferred.
+const OMITTED_MAX: usize = 4 * OMITTED_BEFORE_DEFERRING;
 
 /// The record of the parts of one log entry, across the attempts to apply it.
 #[derive(Debug, Default)]
@@ -53,6 +58,12 @@ impl Parts {
 }
 
 impl Transaction<'_> {
+    /// Returns whether so many parts have been omitted that the caller has to leave its remaining
+    /// parts to a later log entry.
+    pub(super) fn must_defer_parts(&self) -> bool {
+        self.parts.omitted.range(..self.parts.started).count() >= OMITTED_BEFORE_DEFERRING
+    }
+
     /// Runs `work` as one part of the current log entry. Returns `None`, and changes nothing, if
     /// the part needs a bad row.
     ///

@@ -45,6 +45,12 @@ pub(super) fn record(
 ) -> Result<Reply, ApplyError> {
     let mut verdicts = Vec::with_capacity(items.len());
     for (ordinal, item) in items {
+        // The minion sends a return again until one of its parts gets another verdict than `Part`.
+        if tx.must_defer_parts() {
+            verdicts.push(ReturnVerdict::Part);
+            continue;
+        }
+
         let body_bytes = match item {
             ProposedReturn::Whole(part, _) | ProposedReturn::Part(part) => part.body.len(),
             ProposedReturn::Assembled { .. } => 0,
@@ -59,16 +65,38 @@ pub(super) fn record(
             }
         })?;
 
-        // A return that needs a bad row is kept like that of an unknown job.
-        if verdict.is_none()
-            && let ProposedReturn::Whole(part, _) | ProposedReturn::Part(part) = item
-        {
-            verdict = tx.part(|tx| orphan::store_orphan(tx, *ordinal, part))?;
+        if verdict.is_none() {
+            verdict = tx.part(|tx| keep_as_orphan(tx, *ordinal, item))?;
         }
-        verdicts.push(verdict.unwrap_or(ReturnVerdict::Orphan));
+        verdicts.push(verdict.unwrap_or(ReturnVerdict::Part));
         quota::charge(tx)?;
     }
     Ok(Reply::Recorded(verdicts))
+}
+
+/// Stores `item`, which needs a bad row, like the return of an unknown job.
+fn keep_as_orphan(
+    tx: &mut Transaction<'_>,
+    ordinal: Ordinal,
+    item: &ProposedReturn,
+) -> Result<ReturnVerdict, StoreError> {
+    let (jid, digest) = match item {
+        ProposedReturn::Whole(part, _) | ProposedReturn::Part(part) => {
+            return orphan::store_orphan(tx, ordinal, part);
+        }
+        ProposedReturn::Assembled { jid, digest, .. } => (*jid, *digest),
+    };
+
+    let mut verdict = ReturnVerdict::Part;
+    let Some(AssemblyRow { parts, .. }) = complete_assembly(tx, jid, ordinal, &digest)? else {
+        return Ok(verdict);
+    };
+    for (part, body) in (0..).zip(returns::bodies(&tx.overlay, jid, ordinal)?) {
+        let part = ReturnPart { jid, part, parts, digest, body };
+        verdict = orphan::store_orphan(tx, ordinal, &part)?;
+    }
+    drop_assembly(tx, jid, ordinal)?;
+    Ok(verdict)
 }
 
 /// Records one part of a job return from the minion numbered `ordinal`, and returns the
@@ -201,8 +229,7 @@ fn record_assembled(
     digest: &[u8; 32],
     summary: &Summarized,
 ) -> Result<ReturnVerdict, StoreError> {
-    let assembly = returns::assembly(&tx.overlay, jid, ordinal)?;
-    let Some(assembly) = assembly.filter(|row| row.digest == *digest && row.is_complete()) else {
+    let Some(assembly) = complete_assembly(tx, jid, ordinal, digest)? else {
         let stored = returns::get(&tx.overlay, jid, ordinal)?;
         let is_recorded = stored.is_some_and(|stored| stored.digest == *digest);
         return Ok(if is_recorded { ReturnVerdict::Duplicate } else { ReturnVerdict::Part });
@@ -217,6 +244,17 @@ fn record_assembled(
 
     let row = ReturnRow::empty(*digest, assembly.parts, tx.proposer, tx.time);
     record_complete_return(tx, jid, ordinal, row, summary)
+}
+
+/// Returns the assembly row of the return with `digest`, or `None` unless all its parts are stored.
+fn complete_assembly(
+    tx: &Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    digest: &[u8; 32],
+) -> Result<Option<AssemblyRow>, StoreError> {
+    let assembly = returns::assembly(&tx.overlay, jid, ordinal)?;
+    Ok(assembly.filter(|row| row.digest == *digest && row.is_complete()))
 }
 
 /// Records the return to which `part` belongs as a failure because of `defect`.

@@ -39,6 +39,9 @@ const DEFERRED_MINIONS_PER_TICK_MAX: usize = 4096;
 /// The maximum number of minions, across all jobs, that one periodic `Tick` command marks as
 /// expired because they did not accept a job in time. Each costs a row and a notification.
 const EXPIRED_PER_TICK_MAX: usize = 4096;
+/// The time after which a job's deadline is handled again, if handling it has needed a bad row. A
+/// timer that stayed due would slow down every tick, and could keep other timers from their turn.
+const BAD_DEADLINE_RETRY: Duration = Duration::from_secs(600);
 
 /// Applies the `Tick` command, which the leader proposes periodically. Handles a bounded number of
 /// due timers of each kind, and then does routine maintenance.
@@ -60,11 +63,21 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
         for (time, subject) in
             timeline::upto(&tx.overlay, &tx.overlay.horizons, kind, cutoff, due_max(kind))?
         {
+            if tx.must_defer_parts() {
+                break;
+            }
+
             // A job's acceptance timer stays until all its late minions have been expired.
             if kind == TimerKind::AcceptDeadline {
                 let budget = EXPIRED_PER_TICK_MAX.saturating_sub(expired_minions);
-                let expired = tx.part(|tx| expire_late_minions(tx, time, &subject, budget))?;
-                expired_minions += expired.unwrap_or(0);
+                match tx.part(|tx| expire_late_minions(tx, time, &subject, budget))? {
+                    Some(expired) => expired_minions += expired,
+                    None => {
+                        let retry_at = tx.time.plus(BAD_DEADLINE_RETRY);
+                        timeline::delete(&mut tx.overlay, kind, time, &subject);
+                        timeline::put(&mut tx.overlay, kind, retry_at, &subject);
+                    }
+                }
                 continue;
             }
 
@@ -206,11 +219,11 @@ fn fire_timer(
     Ok(())
 }
 
-/// Marks up to `budget` minions as expired because they did not accept a job by its deadline,
-/// `expires`. Returns the number of minions marked.
+/// Marks up to `budget` minions as expired because they did not accept a job by its deadline.
+/// Returns the number of minions marked.
 ///
-/// `subject` is the encoded jid. The deadline's timer is deleted only when no late minion remains,
-/// so the next `Tick` command continues the work.
+/// `expires` is the time of the deadline's timer, and `subject` is the encoded jid. The timer is
+/// deleted only when no late minion remains, so the next `Tick` command continues the work.
 fn expire_late_minions(
     tx: &mut Transaction<'_>,
     expires: LogicalTime,

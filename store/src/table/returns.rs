@@ -218,10 +218,21 @@ pub(crate) fn clear_parts(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
 ///
 /// Fails if the table cannot be read.
 pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec<u8>, StoreError> {
+    Ok(bodies(read, jid, ordinal)?.concat())
+}
+
+/// Returns the stored parts of a minion's return, in the order of their numbers.
+///
+/// Fails if the table cannot be read.
+pub(crate) fn bodies(
+    read: &impl Read,
+    jid: JobId,
+    ordinal: Ordinal,
+) -> Result<Vec<Vec<u8>>, StoreError> {
     let mut span = KeyRange::prefix(key(jid, ordinal));
     span.start = part_key(jid, ordinal, 0).into();
     let rows = read.scan(Table::Parts, &span, Direction::Forward, usize::MAX)?;
-    Ok(rows.into_iter().flat_map(|(_, body)| body).collect())
+    Ok(rows.into_iter().map(|(_, body)| body).collect())
 }
 
 /// Returns the number of stored parts of conflicting returns for this job and minion, but at most

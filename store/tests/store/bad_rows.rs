@@ -4,19 +4,23 @@ use crate::access::{bearer, create_token};
 use crate::archives::{force_new_cluster, populated_replica};
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, deliver, digest, minion_id, outcome,
-    record_return, reject_key, report_grains, report_mine, return_parts, set_setting, submit_key,
+    public_key, record_return, reject_key, report_grains, report_mine, return_parts, set_setting,
+    submit_key,
 };
 use saltern_store::archive::{Export, Import};
 use saltern_store::bad_row::RowId;
 use saltern_store::command::{
-    Command, CommandError, EventCommand, FreezeAction, FreezeCommand, JobCommand, Proposal, Reply,
+    Command, CommandError, EventCommand, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
+    Proposal, Reply,
 };
 use saltern_store::kv::{Batch, Direction, KeyRange, Table};
+use saltern_store::quota::Account;
 use saltern_store::repair::{EntryId, RepairCommand};
 use saltern_store::{Payload, Snapshots, StoreError, StoreHealth, Tables};
 use saltern_wire::access::{Grant, Role};
 use saltern_wire::event::Cursor;
 use saltern_wire::job::ReturnVerdict;
+use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::refusal::RepairRefusal;
 use saltern_wire::{JobId, MasterId, Ordinal, RequestId};
 use serde_json::json;
@@ -41,25 +45,49 @@ fn spoil(
     table: Table,
     choose: impl FnOnce(Vec<Vec<u8>>) -> Vec<u8>,
 ) -> Result<(TestReplica, RowId), StoreError> {
+    let (replica, mut rows) = spoil_many(replica, storage, table, |keys| vec![choose(keys)])?;
+    Ok((replica, rows.remove(0)))
+}
+
+/// Does the same as [`spoil`] for several rows.
+fn spoil_many(
+    replica: TestReplica,
+    storage: &TestStorage,
+    table: Table,
+    choose: impl FnOnce(Vec<Vec<u8>>) -> Vec<Vec<u8>>,
+) -> Result<(TestReplica, Vec<RowId>), StoreError> {
     let TestReplica { tables, next_index, now } = replica;
     tables.flush().unwrap();
     drop(tables);
 
-    let key = choose(keys(storage, table));
+    let chosen = choose(keys(storage, table));
     let kv = storage.engine.open_state(&storage.dir("state/state-1")).unwrap();
-    let mut value = GARBAGE.to_vec();
-    if table == Table::Events {
-        value[..16].copy_from_slice(&kv.get(table, &key).unwrap().unwrap()[..16]);
-    }
     let mut batch = Batch::default();
-    batch.put(table, key.clone(), value);
+    for key in &chosen {
+        let mut value = GARBAGE.to_vec();
+        if table == Table::Events {
+            value[..16].copy_from_slice(&kv.get(table, key).unwrap().unwrap()[..16]);
+        }
+        batch.put(table, key.clone(), value);
+    }
     kv.write(batch).unwrap();
     kv.flush().unwrap();
     drop(kv);
 
     let tables = Tables::open(storage.engine.clone(), &storage.dir("state"), StoreHealth::new())?;
-    let row = RowId { table: table.name().into(), subject: key[2..].to_vec() };
-    Ok((TestReplica { tables, next_index, now }, row))
+    let row_of = |key: &Vec<u8>| RowId { table: table.name().into(), subject: key[2..].to_vec() };
+    Ok((TestReplica { tables, next_index, now }, chosen.iter().map(row_of).collect()))
+}
+
+/// Spoils the single value with this `name`, such as a counter.
+pub fn spoil_value(
+    replica: TestReplica,
+    storage: &TestStorage,
+    name: &str,
+) -> (TestReplica, RowId) {
+    let named =
+        |keys: Vec<Vec<u8>>| keys.into_iter().find(|key| key[2..] == *name.as_bytes()).unwrap();
+    spoil(replica, storage, Table::Meta, named).unwrap()
 }
 
 fn last(mut keys: Vec<Vec<u8>>) -> Vec<u8> {
@@ -190,6 +218,144 @@ fn a_return_for_a_bad_job_is_kept_and_spares_the_other_returns_of_its_entry() {
     let reply = replica.run(Command::Job(JobCommand::Record { returns }));
 
     assert_eq!(reply, Ok(Reply::Recorded(vec![ReturnVerdict::Orphan, ReturnVerdict::Committed])));
+}
+
+#[test]
+fn returns_behind_many_that_need_bad_rows_are_stored_when_they_are_sent_again() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let mut pending: Vec<JobId> = (1..=100).map(|slot| replica.open_job(slot, &[1])).collect();
+    pending.sort_unstable();
+    let all = pending.clone();
+    let all_but_last = |keys: Vec<Vec<u8>>| keys[..keys.len() - 1].to_vec();
+    let (mut replica, _) = spoil_many(replica, &storage, Table::Jobs, all_but_last).unwrap();
+
+    while !pending.is_empty() {
+        let parts = pending.iter().flat_map(|jid| return_parts(*jid, &outcome("true", true)));
+        let verdicts = replica.record_items(1, parts.map(Into::into).collect());
+
+        assert_ne!(verdicts[0], ReturnVerdict::Part, "every entry makes progress");
+        let mut verdicts = verdicts.into_iter();
+        pending.retain(|_| verdicts.next() == Some(ReturnVerdict::Part));
+    }
+
+    let (good, bad) = all.split_last().unwrap();
+    assert_eq!(replica.tables.returns(good).unwrap().len(), 1);
+    assert!(bad.iter().all(|jid| replica.tables.orphans(jid, 9).unwrap().len() == 1));
+}
+
+#[test]
+fn timers_behind_many_that_need_bad_rows_still_fire() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    for number in 0..100 {
+        let name = format!("db{number}");
+        replica.enrol(&[&name]);
+        let public_key = public_key(&name, 1);
+        let denied = KeyCommand::Submit { minion: minion_id(&name), public_key, source: None };
+        replica.run(Command::Key(denied)).unwrap();
+    }
+    let jid = replica.open_job(1, &[1]);
+    replica.run(set_setting("pending_keys_seconds", json!(60))).unwrap();
+    let (mut replica, rows) = spoil_many(replica, &storage, Table::Denied, |keys| keys).unwrap();
+    assert_eq!(rows.len(), 100);
+
+    replica.advance_seconds(120);
+    for _ in 0..10 {
+        replica.run(Command::Tick).unwrap();
+    }
+
+    assert!(!replica.tables.open_jobs().contains(&jid));
+}
+
+#[test]
+fn a_large_return_that_needs_a_bad_row_is_kept_in_full() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let jid = replica.open_job(1, &[1]);
+    replica.advance_seconds(61);
+    replica.run(Command::Tick).unwrap();
+    let parts = return_parts(jid, &outcome(&incompressible_text(RETURN_PART_BYTES_MAX * 2), true));
+    replica.run(record_return(1, parts.clone())).unwrap();
+    let summary = replica.tables.summarize_parts(jid, Ordinal(1)).unwrap().unwrap();
+    let (mut replica, _) = spoil(replica, &storage, Table::JobEnds, last).unwrap();
+
+    assert_eq!(replica.record_items(1, vec![summary]), [ReturnVerdict::Orphan]);
+
+    assert_eq!(replica.tables.orphans(&jid, 9).unwrap().len(), parts.len());
+}
+
+/// Returns `length` hexadecimal digits without a pattern.
+fn incompressible_text(length: usize) -> String {
+    let blocks = (0..length / 64).map(|block| blake3::hash(&block.to_be_bytes()).to_string());
+    blocks.collect()
+}
+
+#[test]
+fn every_late_return_for_a_bad_job_is_kept() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let jid = replica.open_job(1, &[1, 2]);
+    replica.advance_seconds(61);
+    replica.run(Command::Tick).unwrap();
+    let (mut replica, _) = spoil(replica, &storage, Table::Jobs, last).unwrap();
+
+    let part = return_parts(jid, &outcome("true", true)).remove(0);
+    let returns = [1, 2].map(|ordinal| (Ordinal(ordinal), part.clone().into())).into();
+    replica.run(Command::Job(JobCommand::Record { returns })).unwrap();
+
+    assert_eq!(replica.tables.orphans(&jid, 9).unwrap().len(), 2);
+}
+
+#[test]
+fn a_bad_counter_of_failures_does_not_keep_a_failure_from_its_job() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let jid = replica.open_job(1, &[1, 2]);
+    replica.record(1, return_parts(jid, &outcome("no", false)));
+    let (mut replica, _) = spoil_value(replica, &storage, "failed_returns");
+
+    let verdicts = replica.record(2, return_parts(jid, &outcome("no", false)));
+
+    assert_eq!(verdicts, [ReturnVerdict::Committed]);
+    assert_eq!(replica.tables.failed_minions(&jid).unwrap().len(), 2);
+}
+
+#[test]
+fn retention_spares_an_open_job_that_has_a_bad_row() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    let [before, open, after] = [&[1][..], &[1, 2], &[1]].map(|minions| {
+        replica.advance_seconds(1);
+        replica.open_job(1, minions)
+    });
+    for jid in [before, open, after] {
+        replica.run(deliver(jid, 1, 1)).unwrap();
+    }
+    replica.run(set_setting("keep_jobs_seconds", json!(60))).unwrap();
+    let second = |keys: Vec<Vec<u8>>| keys[1].clone();
+    let (mut replica, _) = spoil(replica, &storage, Table::Jobs, second).unwrap();
+
+    replica.advance_seconds(3600);
+    replica.run(Command::Tick).unwrap();
+
+    let is_kept = |jid| replica.tables.return_of(&jid, Ordinal(1)).unwrap().is_some();
+    assert_eq!([before, open, after].map(is_kept), [false, true, false]);
+}
+
+#[test]
+fn a_command_that_is_refused_for_a_bad_row_is_charged_to_its_sender() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled_replica(&storage);
+    replica.run(create_token(1, "ci", Grant::from_role(Role::Admin), 60_000)).unwrap();
+    let (mut replica, _) = spoil(replica, &storage, Table::Keys, last).unwrap();
+    let account = Account::Token(bearer(1, "ci").token.unwrap());
+    let used_before = replica.tables.used_bytes(&account);
+
+    let refused = replica.run_as(bearer(1, "ci"), submit_key("web2"));
+
+    assert_eq!(refused, Err(RepairRefusal::BadRow { table: "keys".into() }.into()));
+    assert!(replica.tables.used_bytes(&account) > used_before);
 }
 
 #[test]

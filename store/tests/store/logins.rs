@@ -1,6 +1,7 @@
 //! Tests of the access rules, of users who sign in, and of their logins.
 
 use crate::access::{assert_denied, create_token, open_job_as};
+use crate::bad_rows::spoil_value;
 use crate::world::{TestReplica, TestStorage, bootstrap_at, cluster, digest, job, sign};
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, JobCommand, LoginKey, LoginOwner, MasterCommand,
@@ -87,6 +88,18 @@ pub fn sample_commands() -> [(&'static str, Command); 4] {
 pub fn add_every_kind_of_row(replica: &mut TestReplica) {
     replica.run(set_rules(&[WEB, DB])).unwrap();
     replica.run(log_in("operator1", &["web", "db"], 1)).unwrap();
+}
+
+#[test]
+fn a_sign_in_while_the_rules_cannot_be_read_ends_no_work() {
+    let storage = TestStorage::memory();
+    let mut replica = signed_in(&storage, &[WEB]);
+    open_job_as(&mut replica, operator1(), 1, "test.ping", &[1]).unwrap();
+    let (mut replica, _) = spoil_value(replica, &storage, "access_rules");
+
+    assert!(replica.run(log_in("operator1", &["web"], 2)).is_err());
+
+    assert_eq!((waiting_jobs(&replica), logins(&replica)), ([1, 0], vec![1]));
 }
 
 #[test]
