@@ -13,8 +13,24 @@ use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::value::MASK;
 use crate::{Map, Value};
 
-/// The arguments of `http.query` that usually hold a password or a token.
-const CONFIDENTIAL: [&str; 5] = ["password", "header_dict", "header_list", "params", "data"];
+/// The keywords of `http.query` that the events of a call show. All others are masked, because they
+/// may hold a password or a token.
+///
+/// The state machine writes those events, so changing this list needs a new feature level. Adding a
+/// parameter to the runner does not, because every build masks it.
+const PUBLIC_HTTP_KEYWORDS: [&str; 11] = [
+    "url",
+    "method",
+    "username",
+    "status",
+    "headers",
+    "text",
+    "decode",
+    "decode_type",
+    "raise_error",
+    "verify_ssl",
+    "timeout",
+];
 
 /// One built-in function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -632,6 +648,8 @@ impl RunnerCall {
 
     /// Returns the call as others may see it. Of an HTTP request, only the host and the options are
     /// shown, because the path of a webhook is its password.
+    ///
+    /// The state machine stores the result, so masking more or less needs a new feature level.
     pub fn masked(&self) -> Self {
         let mut call = self.clone();
         if call.function != "http.query" {
@@ -642,7 +660,7 @@ impl RunnerCall {
             *url = masked_url(url.as_str().unwrap_or_default()).into();
         }
         for (name, argument) in &mut call.keywords {
-            if CONFIDENTIAL.contains(&name.as_str()) {
+            if !PUBLIC_HTTP_KEYWORDS.contains(&name.as_str()) {
                 *argument = MASK.into();
             }
         }
@@ -720,5 +738,13 @@ mod tests {
             Value::from(request.public_arguments()),
             json!(["https://chat.example/(secret)", {"method": "PUT", "password": MASK}])
         );
+    }
+
+    #[test]
+    fn a_parameter_that_only_a_later_version_knows_is_masked() {
+        let mut request = call("http.query https://chat.example/");
+        request.keywords.insert("client_key".into(), "pw".into());
+
+        assert_eq!(request.public_arguments()[1], json!({ "client_key": MASK }));
     }
 }
