@@ -191,6 +191,8 @@ impl Cause {
     }
 
     /// Returns the word by which messages refer to the automation, such as `rule` or `schedule`.
+    ///
+    /// The state machine stores it in the names of actors, so changing it needs a feature level.
     pub fn noun(&self) -> &'static str {
         match self.workflow() {
             Some((kind, _)) => kind.noun(),

@@ -55,7 +55,8 @@ fn regex_sizes() -> Vec<String> {
     [r"\w", r"\d", ".", "[a-z0-9]"].map(describe).into()
 }
 
-/// Describes the cost of the targets under `peer`, which depends on the automata of the library.
+/// Describes the cost of the targets under `peer`. It depends on the automata of the library, on
+/// the compiler's layout of types, and on how vectors grow.
 fn target_costs() -> Vec<String> {
     let id = MinionId::new("web-12.example").expect("an id");
     let grains = Map::from_iter([("labels".to_owned(), json!({ "role": "Web-12" }))]);
@@ -70,9 +71,9 @@ fn target_costs() -> Vec<String> {
             budget.bytes()
         )
     };
-    [r"E@(db|web)-\d{1,3}\..*", r"P@labels:role:\w+-1[0-9]", "G@labels:role:WEB-*"]
-        .map(describe)
-        .into()
+    let regexes = [r"E@(db|web)-\d{1,3}\..*", r"P@labels:role:\w+-1[0-9]"];
+    let globs = ["G@labels:role:WEB-*", "web-?[0-9a-f].* and not L@db-1,db-2"];
+    regexes.into_iter().chain(globs).map(describe).collect()
 }
 
 /// Describes the parts of Rust's Unicode tables that names, patterns and targets can reach.

@@ -159,7 +159,8 @@ impl FromStr for CallPattern {
 }
 
 impl fmt::Display for CallPattern {
-    /// Formats the pattern like a call, such as `cmd.run(uptime, runas=www)`.
+    /// Formats the pattern like a call, such as `cmd.run(uptime, runas=www)`. Refusals and the
+    /// audit log store this notation, so changing it needs a new feature level.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = self.kwargs.iter().map(|(name, pattern)| format!("{name}={pattern}"));
         write!(

@@ -6,7 +6,8 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A list of patterns in a grant or an access rule.
+/// A list of patterns in a grant or an access rule. The audit log stores the words for the lists
+/// from `Events` to `DestroyMachines`, so changing one of those needs a new feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PatternList {
     Functions,

@@ -399,6 +399,31 @@ mod tests {
         );
     }
 
+    /// The summary is made by functions that also serve for display, where a change looks harmless.
+    #[test]
+    fn the_notation_in_the_summary_of_a_grant_is_fixed() {
+        let grant = serde_json::json!({
+            "role": "operator",
+            "calls": [{ "function": "cmd.run", "args": ["id"], "kwargs": { "runas": "www" } }],
+            "targets": ["web*"],
+            "events": ["a"],
+            "keys": ["b"],
+            "urls": ["https://example.com/c"],
+            "runners": ["d"],
+            "create_machines": ["e"],
+            "destroy_machines": ["f"],
+        });
+        let summary = GrantSummary::of(&serde_json::from_value(grant).expect("a grant"));
+
+        let masters = "events:a; keys:b; urls:https://example.com/(secret); runners:d; \
+                       create_machines:e; destroy_machines:f";
+        let jobs = [["cmd.run(id, runas=www)", "web*"]];
+        assert_eq!(
+            serde_json::json!(summary),
+            serde_json::json!({ "role": "operator", "jobs": jobs, "push": "", "masters": masters })
+        );
+    }
+
     #[test]
     fn text_is_truncated_at_a_character_boundary() {
         assert_eq!(truncate_audit_text("short"), "short");

@@ -67,6 +67,8 @@ impl Definition {
     }
 
     /// Returns the word by which messages refer to the automation, such as `rule`.
+    ///
+    /// The state machine stores it in the names of actors, so changing it needs a feature level.
     pub fn noun(&self) -> &'static str {
         match &self.kind {
             DefinitionKind::Workflow(workflow) => workflow.kind.noun(),
