@@ -94,8 +94,8 @@ fn is_suspended(tx: &Transaction<'_>, jid: JobId) -> bool {
 
 /// Checks a batch policy against the limits.
 ///
-/// Fails with `Invalid` if the batch size, the wait between minions or a minion's time for
-/// accepting the job is out of range.
+/// Fails if the batch size, the wait between minions or a minion's time for accepting the job is
+/// out of range.
 pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
         return Err(JobRefusal::InvalidBatchSize { size: policy.size.to_string() }.into());

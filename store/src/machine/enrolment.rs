@@ -136,7 +136,7 @@ pub(super) fn delete_all_enrolments(tx: &mut Transaction<'_>) -> Result<(), Stor
 /// minion that proves such a secret has its key accepted automatically. `keys` holds the secrets'
 /// public keys.
 ///
-/// Fails with `Invalid` if the request exceeds a limit.
+/// Fails if the request exceeds a limit.
 fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Result<(), ApplyError> {
     let EnrolmentRequest { keys, grain, minions, uses, ttl_ms } = request;
 

@@ -59,7 +59,7 @@ pub(super) fn apply(
 
 /// Checks the form and the size of an event. It does not check who may use the tag.
 ///
-/// Fails with `Invalid` if the tag is malformed, or if the data is too large.
+/// Fails if the tag is malformed, or if the data is too large.
 pub(super) fn check(tag: &str, data: &Opaque) -> Result<(), CommandError> {
     check_opaque_event(tag, data).map_err(CommandError::Event)
 }

@@ -357,7 +357,7 @@ fn require_unchanged(
     Err(refusal.into())
 }
 
-/// Fails with `Invalid` if a rollback holds the environment.
+/// Fails if a rollback holds the environment.
 fn require_not_held(row: &EnvironmentRow) -> Result<(), CommandError> {
     match row.current().filter(|_| row.held) {
         Some(current) => Err(FilesRefusal::Held {

@@ -114,9 +114,8 @@ pub(super) fn submit(
     Ok(Some(record))
 }
 
-/// Checks that the `minions` can be accepted together. Fails with `Invalid` if an id differs only
-/// in case from that of an accepted minion, or from another one in `minions`, or if it is the id of
-/// the masters.
+/// Checks that the `minions` can be accepted together. Fails if an id differs only in case from
+/// that of an accepted minion, or from another one in `minions`, or if it is the id of the masters.
 pub(super) fn check_spellings<'a>(
     index: &'a Index,
     minions: impl IntoIterator<Item = &'a MinionId>,

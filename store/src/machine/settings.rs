@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// Sets one cluster-wide setting, and notifies the rest of the master if its value changed.
 ///
-/// Fails with `Invalid` if the setting is unknown or the value is not allowed.
+/// Fails if the setting is unknown or the value is not allowed.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &SettingsCommand,
