@@ -422,6 +422,16 @@ async fn the_audit_log_is_exported_to_a_file_and_to_syslog_which_catches_up() ->
         shell.retry(&format!("grep 'token.create.*{name}' {file}"))?;
     }
 
+    // An edited text in the export is not shown, and an edited code fails the verification.
+    let read_edited = |script: &str| {
+        format!("sed '{script}' {file} >{file}.edited && saltern audit --file {file}.edited")
+    };
+    let edit_text = read_edited(r#"s/"target":"first/"target":"forged/"#);
+    let shown = shell.run(&edit_text)?;
+    ensure!(shown.contains("first") && !shown.contains("forged"), "{shown}");
+    shell.run(&format!("{edit_text} 2>&1 | grep 'do not match their codes'"))?;
+    shell.check_output(&read_edited("s/second/forged/g"), 65, &[])?;
+
     // Rotate the file and start syslog only now. The new file gets only new entries, while syslog
     // also gets those that it missed.
     test_cluster.kill_master(0)?;

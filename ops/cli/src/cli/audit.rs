@@ -1,16 +1,18 @@
-//! The command `saltern audit`, which shows the audit log or verifies its hash chain.
+//! The command `saltern audit`, which shows the audit log or an export of it, or verifies its hash
+//! chain.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{AuditPage, ClusterStatus};
-use saltern_wire::audit::{AuditEntry, AuditHead, ChainVerifier};
+use saltern_wire::audit::{AuditEntry, AuditHead, ChainError, ChainVerifier};
 use saltern_wire::cast;
-use saltern_wire::{Map, MasterId, Value};
+use saltern_wire::{Decoder, Map, MasterId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The number of entries requested per page when verifying the audit log.
@@ -54,16 +56,29 @@ pub struct AuditArguments {
     /// Read the entire audit log, oldest first, and check that no entry was changed or removed
     #[arg(long, conflicts_with_all = ["actor", "action", "refused", "via", "since", "before"])]
     verify: bool,
+    /// Verify an exported audit log against the cluster, and show its entries. The file has one
+    /// JSON object per line
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with_all = [
+            "actor", "action", "refused", "via", "since", "limit", "before", "verify"
+        ]
+    )]
+    file: Option<PathBuf>,
 }
 
 /// Prints the audit entries that match the filters, or verifies the audit log with `--verify`.
 /// Returns the exit code.
 ///
-/// Fails if `--via` names an unknown master, if a request fails, or if the output cannot be
-/// written.
+/// Fails if `--via` names an unknown master, if `--file` cannot be read, if a request fails, or if
+/// the output cannot be written.
 pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8, CliError> {
     if arguments.verify {
         return verify(session).await;
+    }
+    if let Some(file) = &arguments.file {
+        return show_export(file, session).await;
     }
 
     let via = match arguments.via {
@@ -188,6 +203,103 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
     }
 }
 
+/// Verifies the exported audit log in `file`, and prints its entries, newest first. Returns the
+/// exit code.
+///
+/// The hash does not cover the texts in the file, and an edited text cannot be told from the
+/// wording of another version. So the printed texts are made from the codes.
+async fn show_export(file: &Path, session: &mut Session) -> Result<u8, CliError> {
+    let mut exported = read_export(file)?;
+    exported.sort_by_key(|entry| entry.number);
+
+    // The chain has no key, so it proves nothing unless its end is also in the cluster's log.
+    let last = exported.last().map_or(0, |entry| entry.number);
+    let in_cluster = fetch_entries(&[], Some(last.saturating_add(1)), 1, session).await?;
+    if let Err(error) = verify_export(&exported, in_cluster.first()) {
+        session.screen.error(&format!("{}: {error}", file.display()))?;
+        return Ok(EXIT_BROKEN);
+    }
+
+    let mut entries: Vec<_> = exported.iter().map(AuditEntry::with_texts_from_codes).collect();
+    let differing = exported.iter().zip(&entries).find(|(exported, shown)| exported != shown);
+    if let Some((entry, _)) = differing {
+        session.screen.warn(&format!(
+            "the file has texts that do not match their codes, first in entry {}; they were \
+             edited, or worded by another version; rely on this output instead of the file",
+            entry.number
+        ))?;
+    }
+
+    entries.dedup();
+    entries.reverse();
+    session.screen.show(&Entries(entries))?;
+    Ok(0)
+}
+
+/// Reads the entries in `file`. Fails if it cannot be read, or if a line is not an audit entry.
+fn read_export(file: &Path) -> Result<Vec<AuditEntry>, CliError> {
+    let failure = |cause: String| CliError::Input { path: file.to_owned(), cause };
+    let text = std::fs::read_to_string(file).map_err(|error| failure(error.to_string()))?;
+
+    let mut entries = Vec::new();
+    for (position, line) in text.lines().enumerate() {
+        let entry = Decoder::ANSWER.json(line).map_err(|error| {
+            failure(format!("line {} is not an audit entry: {error}", position + 1))
+        })?;
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+/// Checks that the `exported` entries, which are sorted by number, form a chain that ends with the
+/// entry `in_cluster`. An entry may be repeated, because masters export it at least once.
+fn verify_export(
+    exported: &[AuditEntry],
+    in_cluster: Option<&AuditEntry>,
+) -> Result<(), ExportError> {
+    let mut chain = ChainVerifier::default();
+    let mut last = None;
+    for entry in exported {
+        let hash = entry.hash();
+        match last.replace((entry.number, hash)) {
+            Some((_, previous)) if previous == hash => {}
+            Some((number, _)) if number == entry.number => return Err(ExportError::Twice(number)),
+            Some(_) | None => chain.push(entry)?,
+        }
+    }
+
+    let (number, hash) = last.ok_or(ExportError::Empty)?;
+    match in_cluster.filter(|entry| entry.number == number) {
+        Some(entry) if entry.hash() == hash => Ok(()),
+        Some(_) => Err(ExportError::Differs(number)),
+        None => Err(ExportError::NotInCluster(number)),
+    }
+}
+
+/// The reason why an exported audit log fails verification.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum ExportError {
+    #[error("the file has no audit entries")]
+    Empty,
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    #[error(
+        "the file has two different entries with the number {0}; it was edited, or the cluster was \
+         restored from a backup after that entry"
+    )]
+    Twice(u64),
+    #[error(
+        "the file's last entry ({0}) differs from the cluster's; the file or the cluster's audit \
+         log was tampered with, or the cluster was restored from a backup"
+    )]
+    Differs(u64),
+    #[error(
+        "the cluster does not have the file's last entry ({0}), so the file cannot be verified; if \
+         that entry has expired, append the newer exports to the file"
+    )]
+    NotInCluster(u64),
+}
+
 /// A list of audit entries, for printing.
 struct Entries(Vec<AuditEntry>);
 
@@ -269,5 +381,55 @@ impl Printable for Verdict {
             hash.to_string(),
         ]);
         table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::access::Role;
+    use saltern_wire::audit::{AuditHash, AuditOutcome, AuditRecord, AuditTarget};
+    use saltern_wire::{LogIndex, LogicalTime};
+
+    /// Returns a valid chain with one entry for each of `minions`.
+    fn chain(minions: [&str; 3]) -> [AuditEntry; 3] {
+        let mut number = 0;
+        let mut previous = AuditHash::default();
+        minions.map(|minion| {
+            number += 1;
+            let record = AuditRecord {
+                number,
+                revision: LogIndex(number),
+                time: LogicalTime::ZERO,
+                actor: "ann".into(),
+                role: Role::Admin,
+                token: None,
+                action: "key.delete".into(),
+                target: AuditTarget::name(minion).code(),
+                outcome: AuditOutcome::Done.code(),
+                via: MasterId(1),
+                previous,
+            };
+            previous = record.hash();
+            record.into()
+        })
+    }
+
+    #[test]
+    fn an_export_verifies_only_if_its_chain_ends_in_the_cluster() {
+        let [first, second, third] = chain(["a", "b", "c"]);
+        let [_, forged_second, forged_third] = chain(["a", "x", "c"]);
+        let verify = |exported: &[&AuditEntry]| {
+            let exported: Vec<AuditEntry> = exported.iter().copied().cloned().collect();
+            verify_export(&exported, Some(&third))
+        };
+
+        assert_eq!(verify(&[&first, &second, &second, &third]), Ok(()));
+        assert_eq!(verify(&[&first, &forged_second, &forged_third]), Err(ExportError::Differs(3)));
+        assert_eq!(verify(&[&second, &forged_second, &third]), Err(ExportError::Twice(2)));
+        assert_eq!(verify(&[&forged_second, &third]), Err(ChainError::Broken { number: 3 }.into()));
+        assert_eq!(verify(&[&first, &third]), Err(ChainError::Gap { after: 1, found: 3 }.into()));
+        assert_eq!(verify(&[]), Err(ExportError::Empty));
+        assert_eq!(verify_export(&[first], None), Err(ExportError::NotInCluster(1)));
     }
 }

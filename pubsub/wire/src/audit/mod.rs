@@ -169,7 +169,19 @@ impl<T: fmt::Display> fmt::Display for Shown<T> {
 impl AuditEntry {
     /// Returns the hash of this entry, which the next entry stores in `previous`.
     pub fn hash(&self) -> AuditHash {
-        let record = AuditRecord {
+        self.record().hash()
+    }
+
+    /// Returns this entry with the texts that this build makes from its codes. The hash does not
+    /// cover the texts, so a reader who verifies an entry must not show those that came with it.
+    #[must_use]
+    pub fn with_texts_from_codes(&self) -> Self {
+        self.record().into()
+    }
+
+    /// Returns the fields that the hash covers.
+    fn record(&self) -> AuditRecord {
+        AuditRecord {
             number: self.number,
             revision: self.revision,
             time: self.time,
@@ -181,8 +193,7 @@ impl AuditEntry {
             outcome: self.outcome_code.clone(),
             via: self.via,
             previous: self.previous,
-        };
-        record.hash()
+        }
     }
 }
 
@@ -397,6 +408,15 @@ mod tests {
             verify(&[], &AuditHead { first: 1, last: 0, hash: AuditHash::default() }),
             Ok(())
         );
+    }
+
+    #[test]
+    fn edited_texts_are_replaced_by_those_of_the_codes() {
+        let (entries, _) = valid_chain(1);
+        let edited =
+            AuditEntry { target: "db-1".into(), outcome: "denied".into(), ..entries[0].clone() };
+
+        assert_eq!(edited.with_texts_from_codes(), entries[0]);
     }
 
     /// The summary is made by functions that also serve for display, where a change looks harmless.
