@@ -3,14 +3,16 @@
 //! A stock minion makes about forty requests in one small state run. Each of them needs the same
 //! rows, and reading those costs more than answering most requests.
 
-use saltern_wire::lock::Mutex;
+use saltern_wire::lock::PrivateMutex;
 
 /// The last value that was derived from the tables, with the log index at which it was derived.
-pub(crate) struct Memo<T>(Mutex<Option<(u64, T)>>);
+///
+/// It changes with one assignment, so a panic in deriving a value need not stop the master.
+pub(crate) struct Memo<T>(PrivateMutex<Option<(u64, T)>>);
 
 impl<T> Default for Memo<T> {
     fn default() -> Self {
-        Self(Mutex::new(None))
+        Self(PrivateMutex::new(None))
     }
 }
 
@@ -40,6 +42,22 @@ impl<T: Clone> Memo<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    #[test]
+    fn a_panic_in_deriving_a_value_keeps_the_former_one_and_does_not_stop_the_master() {
+        static WOULD_STOP: AtomicBool = AtomicBool::new(false);
+        saltern_wire::lock::set_panic_handler(|| WOULD_STOP.store(true, Ordering::Relaxed));
+        let memo = Memo::default();
+        assert_eq!(memo.get::<()>(1, |_| Ok('a')), Ok('a'));
+
+        let ended = catch_unwind(AssertUnwindSafe(|| memo.get::<()>(2, |_| panic!("on purpose"))));
+
+        assert!(ended.is_err());
+        assert!(!WOULD_STOP.load(Ordering::Relaxed));
+        assert_eq!(memo.get(1, |_| Err(())), Ok('a'));
+    }
 
     #[test]
     fn a_value_is_reused_only_at_its_own_index() {

@@ -192,18 +192,21 @@ impl Services {
         let ordinal = record.ordinal?;
         let identity = record.public_key;
 
-        let load = || {
-            let caller = StockCaller::new(id.clone(), ordinal, self.context.io.clock.monotonic());
-            Ok::<_, ProtocolError>(Arc::new(AcceptedMinion {
-                minion: Minion { id: id.clone(), ordinal, identity, caller },
-                key: MinionKey::from_pem(&pem.0)?,
-                requests: Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)),
-                connections: Arc::new(Semaphore::new(PROTECTED_CONNECTIONS_MAX)),
-                nonces: RequestNonces::default(),
-                token: OnceLock::new(),
-            }))
-        };
-        self.minions.lock().try_get_or_insert((identity, ordinal), load).ok().cloned()
+        if let Some(known) = self.minions.lock().get(&(identity, ordinal)) {
+            return Some(Arc::clone(known));
+        }
+
+        // The minion has chosen the key, so it is parsed outside of the lock.
+        let caller = StockCaller::new(id.clone(), ordinal, self.context.io.clock.monotonic());
+        let loaded = Arc::new(AcceptedMinion {
+            minion: Minion { id: id.clone(), ordinal, identity, caller },
+            key: MinionKey::from_pem(&pem.0).ok()?,
+            requests: Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)),
+            connections: Arc::new(Semaphore::new(PROTECTED_CONNECTIONS_MAX)),
+            nonces: RequestNonces::default(),
+            token: OnceLock::new(),
+        });
+        Some(Arc::clone(self.minions.lock().get_or_insert((identity, ordinal), || loaded)))
     }
 
     /// Runs `work`, which uses the private key for `minion`, outside of the sessions' runtime.

@@ -9,9 +9,10 @@ const MASTER_DIRS: [&str; 3] = ["cluster/", "pubsub/src/", "store/"];
 
 /// The files that may use tokio's locks, which do not notice a panic.
 const ASYNC_LOCK_FILES: [&str; 7] = [
-    // Sessions and requests take these locks through `Exclusive`.
-    "cluster/consensus/src/mesh/caller.rs",
+    // Requests take these locks through `Exclusive`.
     "cluster/sources/src/follow.rs",
+    // The data under this lock is valid after every step.
+    "cluster/consensus/src/mesh/caller.rs",
     // These locks guard no data that changes.
     "cluster/fileserver/src/local.rs",
     "cluster/fileserver/src/serve/mod.rs",

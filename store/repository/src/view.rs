@@ -6,7 +6,7 @@ use crate::recent::ObjectCache;
 use saltern_wire::files::{
     Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
 };
-use saltern_wire::lock::Mutex;
+use saltern_wire::lock::PrivateMutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,12 +31,14 @@ pub struct TreeCache {
     trees: ObjectCache<Arc<Tree>>,
     /// A lock that is held while a directory is read, so that only one directory at a time takes
     /// memory outside the cache.
-    loading: Mutex<()>,
+    ///
+    /// It guards no data, so a panic in the parser need not stop the master.
+    loading: PrivateMutex<()>,
 }
 
 impl Default for TreeCache {
     fn default() -> Self {
-        Self { trees: ObjectCache::new(CACHE_BYTES_MAX), loading: Mutex::default() }
+        Self { trees: ObjectCache::new(CACHE_BYTES_MAX), loading: PrivateMutex::default() }
     }
 }
 

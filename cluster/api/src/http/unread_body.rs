@@ -7,7 +7,7 @@
 use axum::body::{Body, Bytes, HttpBody};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming, SizeHint};
-use saltern_wire::lock::Mutex;
+use saltern_wire::lock::PrivateMutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,19 +21,19 @@ const REMAINDER_BYTES_MAX: u64 = 64 << 10;
 const REMAINDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A handle on a request's body, which outlives the handler's use of that body.
-pub(super) struct UnreadBody(Arc<Mutex<Incoming>>);
+pub(super) struct UnreadBody(Arc<PrivateMutex<Incoming>>);
 
 impl UnreadBody {
     /// Returns a handle on `incoming`, and the body to give to the handler.
     pub(super) fn track(incoming: Incoming) -> (Self, Body) {
-        let shared = Arc::new(Mutex::new(incoming));
+        let shared = Arc::new(PrivateMutex::new(incoming));
         (Self(Arc::clone(&shared)), Body::new(Self(shared)))
     }
 
     /// Reads and discards what the handler has not read. Does nothing if that part is large or of
     /// unknown size, or if a task is still reading the body.
     pub(super) async fn discard(self) {
-        let Some(mut body) = Arc::into_inner(self.0).map(Mutex::into_inner) else { return };
+        let Some(mut body) = Arc::into_inner(self.0).map(PrivateMutex::into_inner) else { return };
         let remainder = body.size_hint().upper();
         if !remainder.is_some_and(|bytes| (1..=REMAINDER_BYTES_MAX).contains(&bytes)) {
             return;

@@ -9,7 +9,7 @@ use saltern_wire::MasterId;
 use saltern_wire::cast;
 use saltern_wire::io::{Link, LinkReceiver, LinkSender};
 use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
-use saltern_wire::lock::{Exclusive, Mutex};
+use saltern_wire::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -136,7 +136,9 @@ impl Caller {
         mesh: &Arc<Mesh>,
         timeout: Duration,
     ) -> Result<Arc<Connection>, MeshError> {
-        let mut slot = Exclusive::new(self.slot.lock().await);
+        // The slot is valid after every step. An `Exclusive` guard would stop the master whenever a
+        // session panics for another reason while one of its calls waits here.
+        let mut slot = self.slot.lock().await;
         if let Some(connection) =
             slot.connection.as_ref().filter(|connection| !connection.closed.is_cancelled())
         {
@@ -283,5 +285,49 @@ async fn receive_loop(
     closed.cancel();
     if let Some(connection) = connection.upgrade() {
         connection.close();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mesh::{MeshListener, MeshTransport};
+    use futures::FutureExt;
+    use saltern_wire::io::{Address, TransportError};
+    use std::panic::AssertUnwindSafe;
+    use std::sync::atomic::AtomicBool;
+
+    /// A network in which no master answers.
+    struct SilentNetwork;
+
+    #[async_trait::async_trait]
+    impl MeshTransport for SilentNetwork {
+        async fn dial(&self, _: MasterId, _: &Address) -> Result<Link, TransportError> {
+            std::future::pending().await
+        }
+
+        async fn listen(&self, _: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test]
+    async fn a_session_that_panics_while_it_waits_for_a_dead_master_does_not_stop_this_one() {
+        static WOULD_STOP: AtomicBool = AtomicBool::new(false);
+        saltern_wire::lock::set_panic_handler(|| WOULD_STOP.store(true, Ordering::Relaxed));
+        let mesh = Mesh::new(Arc::new(SilentNetwork));
+        mesh.add_member_address(MasterId(2), Address::new("m2", 4510));
+        let caller = Caller::new(MasterId(2), Channel::Control);
+
+        let session = async {
+            let mut call = Box::pin(caller.get_or_connect(&mesh, DIAL_TIMEOUT));
+            assert!(futures::poll!(call.as_mut()).is_pending());
+            panic!("on purpose");
+        };
+        let ended: Result<(), _> = AssertUnwindSafe(session).catch_unwind().await;
+
+        assert!(ended.is_err());
+        assert!(!WOULD_STOP.load(Ordering::Relaxed));
+        assert!(caller.slot.lock().await.dialling.is_some(), "the attempt continues");
     }
 }

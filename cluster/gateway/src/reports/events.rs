@@ -133,8 +133,9 @@ impl DirectEvents {
             return json!(job);
         }
 
+        let digest = hash(&json!(event));
         let mut recent = self.0.lock();
-        let first = recent.get_or_insert_mut((minion, hash(&json!(event))), || now);
+        let first = recent.get_or_insert_mut((minion, digest), || now);
         if now >= *first + DIRECT_COPIES_WITHIN {
             *first = now;
         }
