@@ -25,6 +25,7 @@ use saltern_wire::opaque::Opaque;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, Value, cast};
 use serde_json::json;
+use std::hint::black_box;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -49,12 +50,30 @@ pub(super) fn apply(
 
     // Tests switch on this deliberate bug to rehearse getting past a poisonous log entry.
     if planted::is(Planted::PoisonousEvent) {
-        assert_ne!(tag, "poison", "a planted bug");
+        fail_on_poison(tag);
     }
 
     let origin = Origin::User(sender_name(tx, actor));
     let event = send_alone(tx, tag.clone(), data.clone(), origin);
     Ok(Reply::Sent { event, repeated: false })
+}
+
+/// Panics, hangs or overflows the stack if `tag` asks for it. This is a planted bug.
+fn fail_on_poison(tag: &str) {
+    fn recurse(depth: u64) -> u64 {
+        if black_box(true) { black_box(recurse(depth + 1)) } else { depth }
+    }
+
+    assert_ne!(tag, "poison", "a planted bug");
+    if tag == "poison/overflow" {
+        black_box(recurse(0));
+    }
+    if tag == "poison/hang" {
+        tracing::warn!("a planted bug hangs");
+        loop {
+            std::thread::park();
+        }
+    }
 }
 
 /// Checks the form and the size of an event. It does not check who may use the tag.

@@ -59,21 +59,34 @@ pub enum Found {
     Nothing,
 }
 
+/// A step of a [`replay`].
+pub enum Step<'a> {
+    /// This entry, which holds this proposal, is about to be decoded and applied.
+    Applying(EntryId, &'a EncodedProposal),
+    /// That entry has been applied.
+    Applied,
+}
+
 /// Applies the log entries that `copy`, a scratch copy of the tables, has not applied yet. Calls
-/// `announce` before each one that has a command, so that a caller can tell which of them has ended
-/// the process.
+/// `announce` before and after each one that has a command, so that a caller can tell whether one
+/// of them has ended the process.
 ///
 /// Fails if an entry cannot be read or applied.
 pub fn replay(
     log: &Log<LogRecord>,
     copy: &Tables,
-    mut announce: impl FnMut(EntryId, &EncodedProposal),
+    mut announce: impl FnMut(Step<'_>),
 ) -> Result<(), ForceNewClusterError> {
     for_each_entry(log, copy.applied_index() + 1, |entry| {
-        if let Some(proposal) = proposal_of(entry) {
-            announce(EntryId::of(entry.log_id.index(), proposal.bytes()), proposal);
+        let proposal = proposal_of(entry);
+        if let Some(proposal) = proposal {
+            announce(Step::Applying(EntryId::of(entry.log_id.index(), proposal.bytes()), proposal));
         }
+
         copy.apply(&decode_entries(copy, std::slice::from_ref(entry))?)?;
+        if proposal.is_some() {
+            announce(Step::Applied);
+        }
         Ok(())
     })
 }

@@ -1,13 +1,13 @@
 //! `saltern-master recover skip`: finds and skips a log entry that stops a master at every start.
 //!
 //! A poisonous entry may overflow the stack or never finish, which no process can survive. So the
-//! caller runs [`replay`] in a process of its own, and sees which entry was announced last.
+//! caller runs [`replay`] in a process of its own, and sees which entry was not finished.
 
 use super::RecoverError;
 use super::plan::open;
 use super::replay::SCRATCH_DIR;
 use saltern_config::Config;
-use saltern_consensus::raft::skip::{self, Found};
+use saltern_consensus::raft::skip::{self, Found, Step};
 use saltern_store::Tables;
 use saltern_store::archive::scratch_copy;
 use saltern_store::command::Proposal;
@@ -26,9 +26,11 @@ pub enum Progress {
     Entry(EntryId),
     /// The entry was decoded. The text says which command it holds, and who has sent it.
     Command(String),
+    /// The entry has been applied.
+    Applied,
 }
 
-/// Applies the rest of the log to a scratch copy of the tables, and calls `report` before each step.
+/// Applies the rest of the log to a scratch copy of the tables, and calls `report` at each step.
 /// The caller removes the copy with [`remove_scratch_copy`].
 ///
 /// Fails if the master's data cannot be opened or read.
@@ -42,11 +44,14 @@ pub fn replay(
     let dir = config.data_dir.join(SCRATCH_DIR);
     let copy = scratch_copy(Arc::clone(engine), &stores.tables, &dir)?;
 
-    skip::replay(&stores.log, &copy, |entry, encoded| {
-        report(Progress::Entry(entry));
-        if let Ok(proposal) = encoded.proposal() {
-            report(Progress::Command(describe(&copy, &proposal)));
+    skip::replay(&stores.log, &copy, |step| match step {
+        Step::Applying(entry, encoded) => {
+            report(Progress::Entry(entry));
+            if let Ok(proposal) = encoded.proposal() {
+                report(Progress::Command(describe(&copy, &proposal)));
+            }
         }
+        Step::Applied => report(Progress::Applied),
     })?;
     Ok(())
 }

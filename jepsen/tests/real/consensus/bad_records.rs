@@ -86,11 +86,12 @@ async fn three_masters_get_past_a_poisonous_entry_and_lose_no_other_write() -> a
     ensure!(aborted > 0, "the planted bug has stopped no master");
 
     // A majority has the entry. The client's retries may have put it into the log more than once.
+    let expected = ["event.send poison, from "];
     let mut skipped = Vec::new();
     for master in 0..3 {
-        run_skip(&test_cluster, master, skipped.first())?;
-        while let Some(entry) = run_skip(&test_cluster, master, None)? {
-            run_skip(&test_cluster, master, Some(&entry))?;
+        run_skip(&test_cluster, master, skipped.first(), &expected)?;
+        while let Some(entry) = run_skip(&test_cluster, master, None, &expected)? {
+            run_skip(&test_cluster, master, Some(&entry), &expected)?;
             skipped.push(entry);
         }
         let checked = master_command(&test_cluster, master, &["check"])?;
@@ -111,16 +112,60 @@ async fn three_masters_get_past_a_poisonous_entry_and_lose_no_other_write() -> a
     check_replicas_are_equal(&mut test_cluster).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_that_overflows_the_stack_can_be_skipped() -> anyhow::Result<()> {
+    check_skipping("poison/overflow", "has overflowed its stack", "crashes the process").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_that_never_finishes_can_be_skipped() -> anyhow::Result<()> {
+    check_skipping("poison/hang", "a planted bug hangs", "does not finish").await
+}
+
+/// Stops a single master with an event that has `tag`, until its log says `logged`. Checks that
+/// `recover skip` reports `symptom`, and that the master works again afterwards.
+async fn check_skipping(tag: &str, logged: &str, symptom: &str) -> anyhow::Result<()> {
+    let planted_bug = Some(BUG.to_owned());
+    let options = RealClusterOptions { masters: 1, minions: 0, planted_bug, ..Default::default() };
+    let mut test_cluster = RealCluster::start_with(options).await?;
+    let shell = Shell::of(&test_cluster)?;
+    shell.retry("saltern event send acknowledged/before")?;
+
+    let process = test_cluster.cluster.fleet.masters[0].process.take();
+    let process = process.context("it was started")?;
+    eventually(async || {
+        shell.run(&format!("! timeout 3 saltern event send {tag}"))?;
+        ensure!(process.read_log().contains(logged), "the master has not applied the event");
+        Ok(())
+    })
+    .await?;
+    process.kill();
+
+    let expected = [tag, symptom];
+    let mut poisonous = run_skip(&test_cluster, 0, None, &expected)?;
+    ensure!(poisonous.is_some(), "the poisonous entry was not found");
+    while let Some(entry) = poisonous {
+        poisonous = run_skip(&test_cluster, 0, Some(&entry), &expected)?;
+    }
+
+    test_cluster.start_master(0)?;
+    shell.retry("saltern event send acknowledged/after")?;
+    shell.check_output("saltern event list", 0, &["/before", "/after"])?;
+    shell.check_output("saltern audit", 0, &["log.skip"])?;
+    Ok(())
+}
+
 /// Runs `saltern-master recover skip` on `master`, for `entry` if there is one. Returns the
-/// poisonous entry that the command reports afterwards.
+/// poisonous entry that the command reports afterwards, with the `expected` texts.
 fn run_skip(
     test_cluster: &RealCluster,
     master: usize,
     entry: Option<&String>,
+    expected: &[&str],
 ) -> anyhow::Result<Option<String>> {
     let fleet = &test_cluster.cluster.fleet;
     let mut command = Command::new(&fleet.binaries().master);
-    command.args(["recover", "skip", "-c"]).arg(fleet.masters[master].config());
+    command.args(["recover", "skip", "--timeout", "10", "-c"]).arg(fleet.masters[master].config());
     command.args(entry.iter().flat_map(|entry| ["--entry", entry]));
     let output = command.env(PLANTED_BUG_VARIABLE, BUG).output()?;
 
@@ -128,7 +173,7 @@ fn run_skip(
         check_command_output("recover skip", &output, 0, &["It can be started"])?;
         return Ok(None);
     }
-    let text = check_command_output("recover skip", &output, 1, &["event.send poison, from "])?;
+    let text = check_command_output("recover skip", &output, 1, expected)?;
     Ok(text.rsplit(' ').next().map(String::from))
 }
 
