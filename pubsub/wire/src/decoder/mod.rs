@@ -119,8 +119,8 @@ impl Decoder {
         scan::msgpack(bytes, self)
     }
 
-    /// Decodes the YAML document `text`, in which `<<` is an ordinary key. Only `true` and `false`
-    /// are booleans.
+    /// Decodes the YAML document `text`. Only `true` and `false` are booleans. As in Salt, `<<`
+    /// without quotes merges a mapping into the one around it. That is syntax: `"<<"` is a key.
     ///
     /// Fails if it is invalid, has aliases, takes too much memory, or nests deeper than
     /// [`crate::limits::VALUE_DEPTH_MAX`].

@@ -135,7 +135,39 @@ fn a_value_from_any_entrance_can_be_wrapped_in_a_record() {
     assert_eq!(Decoder::RECORD.check_memory(densest), Ok(()));
 }
 
+/// The expected values are those of Salt's `yamlify_arg`.
 #[test]
-fn the_merge_key_of_yaml_is_an_ordinary_key() {
-    assert_eq!(Decoder::MESSAGE.yaml("<<: {a: 1}\nb: 2"), Ok(json!({"<<": {"a": 1}, "b": 2})));
+fn the_merge_key_of_yaml_merges_unless_it_is_quoted() {
+    for (text, expected) in [
+        ("{<<: {a: 1, b: 1}, b: 2}", json!({"a": 1, "b": 2})),
+        ("{b: 2, <<: [{a: 1}, {c: x}]}", json!({"a": 1, "b": 2, "c": "x"})),
+        (r#"{"<<": {"a": 1}, "b": 2}"#, json!({"<<": {"a": 1}, "b": 2})),
+        ("{'<<': 1}", json!({"<<": 1})),
+    ] {
+        assert_eq!(Decoder::STRANGER.yaml(text).as_ref(), Ok(&expected), "{text}");
+        assert_eq!(crate::value::from_word(text), Ok(expected), "{text}");
+    }
+}
+
+#[test]
+fn the_parser_of_yaml_does_not_copy_the_values_for_every_level() {
+    let items = "a,".repeat(12_000);
+    let anchors: String = (0..60).map(|level| format!("&a{level} [")).collect();
+    let brackets = "[".repeat(60);
+    let closing = "]".repeat(60);
+    let tagged = "!t!a a,".repeat(9000);
+
+    for text in [
+        format!("{anchors}{items}{closing}"),
+        format!("<<: {brackets}{{a: [{items}]}}{closing}"),
+        format!("{}{{a: [{items}]}}{}", "{<<: ".repeat(60), "}".repeat(60)),
+        format!("{}[{items}]{}", "{? ".repeat(60), ": 1}".repeat(60)),
+        format!("%TAG !t! {}\n---\n? [{tagged}]\n: 1", "x".repeat(1000)),
+    ] {
+        let memory = allocation_counter::measure(|| drop(Decoder::STRANGER.yaml(&text)));
+
+        let bytes_max = 16 * STRANGER_MEMORY_BYTES_MAX as u64;
+        assert!(memory.bytes_max < bytes_max, "{text:.20}: {memory:?}");
+    }
+    assert_eq!(Decoder::STRANGER.yaml("&unused [&too a]"), Ok(json!(["a"])));
 }

@@ -2,11 +2,13 @@
 //!
 //! As on the command line, digits become a number only if it prints exactly as it was written.
 
+use super::VALUE_BYTES;
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::{Map, Value};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::{MergeKeyPolicy, NonFiniteFloatPolicy, Options};
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::{NonFiniteFloatPolicy, Options};
 
 /// Parses a YAML document. Only `true` and `false` are booleans, so `yes` and `no` stay strings.
 ///
@@ -15,25 +17,43 @@ pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
     parse_yaml(text, serde_saphyr::options! { strict_booleans: true })
 }
 
-/// Parses a YAML document from a client like [`from_yaml`], but with `<<` as an ordinary key.
+/// Parses a YAML document from a client like [`from_yaml`].
 ///
 /// Also fails if it has more than `values_max` values, nests deeper than [`VALUE_DEPTH_MAX`] or
-/// uses aliases, which can expand exponentially.
+/// uses aliases, which can expand exponentially. A document with a merge key may have fewer values.
 pub(crate) fn from_untrusted_yaml(
     text: &str,
     values_max: usize,
 ) -> Result<Value, Box<serde_saphyr::Error>> {
-    let budget = serde_saphyr::budget! {
-        max_depth: VALUE_DEPTH_MAX,
-        max_aliases: 0,
-        max_nodes: values_max.min(serde_saphyr::Budget::default().max_nodes),
+    let parse_within = |values_max: usize, merge_keys_max: usize| {
+        let budget = serde_saphyr::budget! {
+            max_depth: VALUE_DEPTH_MAX,
+            max_aliases: 0,
+            max_nodes: values_max.min(serde_saphyr::Budget::default().max_nodes),
+            max_merge_keys: merge_keys_max,
+            // The parser keeps a copy of a value for each anchor around it.
+            max_recorded_anchor_events: values_max,
+            // A directive can turn each short tag into a long one.
+            max_total_scalar_bytes: 2 * text.len() + values_max * VALUE_BYTES,
+        };
+        parse_yaml(text, serde_saphyr::options! { strict_booleans: true, budget: budget })
     };
-    let options = serde_saphyr::options! {
-        strict_booleans: true,
-        merge_keys: MergeKeyPolicy::AsOrdinary,
-        budget: budget,
-    };
-    parse_yaml(text, options)
+
+    // Below a merge key, the parser copies each value once for every level around it.
+    match parse_within(values_max, 0) {
+        Err(error) if is_about_merge_keys(&error) => {
+            parse_within(values_max / VALUE_DEPTH_MAX, usize::MAX)
+        }
+        parsed => parsed,
+    }
+}
+
+/// Returns whether `error` says that a document has too many merge keys.
+fn is_about_merge_keys(error: &serde_saphyr::Error) -> bool {
+    matches!(
+        error.without_snippet(),
+        serde_saphyr::Error::Budget { breach: BudgetBreach::MergeKeys { .. }, .. }
+    )
 }
 
 /// Parses YAML, keeping a number as a string if it would print differently than it was written.
