@@ -34,6 +34,10 @@ const MINE_FUNCTION: &str = "mine_function";
 /// runs.
 const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
 
+/// The maximum number of schedules within each other whose calls are listed. Each listed call has
+/// a copy of the arguments of all further ones. A longer chain counts as an arbitrary command.
+const NESTED_SCHEDULES_MAX: usize = 2;
+
 /// Checks the name of an execution function.
 ///
 /// Fails with a message for the operator unless `function` has the form `MODULE.FUNCTION`.
@@ -153,8 +157,16 @@ impl Invocation {
     /// with its own further calls, and a placeholder `cmd.run` if the arguments could make the
     /// minion run an arbitrary command.
     pub fn nested(&self) -> Vec<Self> {
+        self.nested_within(NESTED_SCHEDULES_MAX)
+    }
+
+    /// Returns the calls of [`Self::nested`], and follows at most `schedules_max` schedules.
+    fn nested_within(&self, schedules_max: usize) -> Vec<Self> {
         if let Some(scheduled) = self.scheduled_call() {
-            let further = scheduled.nested();
+            let Some(schedules_left) = schedules_max.checked_sub(1) else {
+                return vec![Self::any_command()];
+            };
+            let further = scheduled.nested_within(schedules_left);
             return [scheduled].into_iter().chain(further).collect();
         }
 
@@ -656,6 +668,16 @@ mod tests {
         assert_eq!(add(&["a", "function=saltutil.kill_job"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=saltutil.signal_job"]), ["cmd.run"]);
         assert_eq!(add(&["a", "function=saltutil.term_job"]), ["cmd.run"]);
+    }
+
+    #[test]
+    fn a_long_chain_of_schedules_is_not_copied_for_each_link() {
+        let link = "{function: schedule.add, job_kwargs: ";
+        let chain = format!("job_kwargs={}{{function: a.b}}{}", link.repeat(30), "}".repeat(30));
+
+        let nested = nested_functions("schedule.add", &["a", "function=schedule.add", &chain]);
+
+        assert_eq!(nested, ["schedule.add", "schedule.add", "cmd.run"]);
     }
 
     #[test]
