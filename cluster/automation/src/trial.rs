@@ -16,6 +16,7 @@ use saltern_wire::automation::definition::{PhasedRule, Rule};
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::automation::step::Action;
 use saltern_wire::automation::{Definition, DefinitionKind};
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::event::{Cursor, Event, Origin};
 use saltern_wire::{LogicalTime, Map};
 use std::collections::BTreeMap;
@@ -23,6 +24,9 @@ use std::time::Duration;
 
 /// The maximum number of pages that one search reads, which covers a million log entries.
 const SEARCH_PAGES_MAX: usize = 4096;
+
+/// The maximum size of the data of the events that one trial holds in memory, in bytes.
+const EVENTS_BYTES_MAX: usize = 64 << 20;
 
 /// The time after which a trial stops, because slow templates keep workers from real reactions.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -257,10 +261,22 @@ async fn search(
 ) -> Result<Vec<Event>, Blocked> {
     let wanted = |tag: &str| patterns.iter().any(|pattern| pattern.matches(tag));
     let mut events = Vec::new();
+    let mut bytes = 0;
+    let mut check_size = |page: &[Event]| {
+        bytes += page.iter().map(|event| counted_bytes(&event.data)).sum::<usize>();
+        if bytes > EVENTS_BYTES_MAX {
+            return Err(Blocked(format!(
+                "the matching events exceed the limit of {EVENTS_BYTES_MAX} bytes; try the rule on \
+                 fewer events, or narrow its tag"
+            )));
+        }
+        Ok(())
+    };
 
     if let Some(mut cursor) = after {
         for _ in 0..SEARCH_PAGES_MAX {
             let (page, is_last) = read_page(tables, cursor, &wanted)?;
+            check_size(&page.events)?;
             events.extend(page.events);
             cursor = page.next;
             if is_last || events.len() >= limit {
@@ -275,6 +291,7 @@ async fn search(
     let mut before = None;
     for _ in 0..SEARCH_PAGES_MAX {
         let page = tables.events_before(before, PAGE_ENTRIES, &wanted)?;
+        check_size(&page.events)?;
         events.extend(page.events);
         before = page.next;
         if before.is_none() || events.len() >= limit {

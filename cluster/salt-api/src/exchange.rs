@@ -13,6 +13,7 @@ use saltern_config::salt_api::SaltApiConfig;
 use saltern_pubsub::panic;
 use saltern_wire::api::login::LoginRequest;
 use saltern_wire::api::web_request::{FORM, media_type};
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
@@ -152,7 +153,7 @@ impl Exchange {
             check_result_size(bytes).map_err(with_progress)?;
             let entries = self.run_with_credentials(command).await.map_err(with_progress)?;
             if index + 1 < count {
-                bytes += entries.iter().map(|entry| entry.to_string().len()).sum::<usize>();
+                bytes += entries.iter().map(counted_bytes).sum::<usize>();
             }
             results.extend(entries);
         }

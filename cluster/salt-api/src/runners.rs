@@ -9,6 +9,7 @@ use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode, WhoAmI};
 use saltern_wire::automation::catalog::{Read, Runner, Work};
 use saltern_wire::automation::runner::{Client, RunnerCall};
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::{JobId, LogicalTime, RequestId, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -132,7 +133,7 @@ async fn add_pages(native: &Native, response: &mut RunnerResponse) -> Result<(),
     let mut bytes = 0;
     while let Some(next) = response.next.take() {
         let page: RunnerResponse = native.post(ROUTE, &next).await?;
-        bytes += page.value.to_string().len();
+        bytes += counted_bytes(&page.value);
         check_result_size(bytes)?;
         response.add_page(page);
     }

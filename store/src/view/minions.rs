@@ -140,17 +140,32 @@ impl Tables {
         })
     }
 
-    /// Returns all mine values of `minion`, sorted by function. The list is empty if the minion is
-    /// not accepted.
+    /// Returns all mine values of `minion`, sorted by function. There are none if the minion is not
+    /// accepted.
     ///
+    /// Each value is decoded when it is taken, because together they can take gigabytes of memory.
     /// Fails if the tables cannot be read.
-    pub fn mine_of(&self, minion: &MinionId) -> Result<Vec<MineEntry>, StoreError> {
-        let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Vec::new()) };
-        let rows = self.read_checked(|live| mine::all_of_minion(&live.kv, ordinal))?;
-        let to_entry = |(function, row): (String, mine::MineRow)| {
+    pub fn mine_of(
+        &self,
+        minion: &MinionId,
+    ) -> Result<impl Iterator<Item = MineEntry>, StoreError> {
+        let to_entry = move |(function, row): (String, mine::MineRow)| {
             Some(mine_entry(minion, function, &row.value?, row.stamp))
         };
-        Ok(rows.into_iter().filter_map(to_entry).collect())
+        Ok(self.mine_rows(minion)?.into_iter().filter_map(to_entry))
+    }
+
+    /// Returns the functions of [`Self::mine_of`], without decoding their values.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn mine_functions_of(&self, minion: &MinionId) -> Result<Vec<String>, StoreError> {
+        let rows = self.mine_rows(minion)?.into_iter();
+        Ok(rows.filter(|(_, row)| row.value.is_some()).map(|(function, _)| function).collect())
+    }
+
+    fn mine_rows(&self, minion: &MinionId) -> Result<Vec<(String, mine::MineRow)>, StoreError> {
+        let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Vec::new()) };
+        self.read_checked(|live| mine::all_of_minion(&live.kv, ordinal))
     }
 }
 

@@ -14,6 +14,7 @@ use saltern_store::view::MineReader;
 use saltern_store::{Payload, Tables};
 use saltern_wire::access::ReadScope;
 use saltern_wire::codec::Encoded;
+use saltern_wire::decoder::memory_of;
 use saltern_wire::event::Cursor;
 use saltern_wire::job::{Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
@@ -171,6 +172,25 @@ fn an_undecodable_mine_value_reaches_operators_as_a_note_and_no_minion() {
         assert_eq!(values(None), [UNREADABLE, "10.0.0.2"]);
         assert_eq!(values(Some(reader)), ["10.0.0.2"]);
     });
+}
+
+#[test]
+fn the_mine_values_of_a_minion_are_decoded_one_at_a_time() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let dense = Value::from(vec![json!([[[]]]); 1000]);
+    for number in 0..50 {
+        let report = report_mine(BAD.0, &format!("f{number}"), Some(dense.clone()), (1, 1));
+        replica.run(report).unwrap();
+    }
+    replica.run(report_mine(BAD.0, "f0", None, (1, 2))).unwrap();
+    let minion = minion_id("bad");
+
+    let memory = allocation_counter::measure(|| {
+        assert_eq!(replica.tables.mine_of(&minion).unwrap().count(), 49);
+        assert_eq!(replica.tables.mine_functions_of(&minion).unwrap().len(), 49);
+    });
+
+    assert!(memory.bytes_max < 3 * memory_of(&dense) as u64, "{memory:?}");
 }
 
 #[test]

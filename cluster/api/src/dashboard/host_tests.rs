@@ -236,7 +236,7 @@ pub(super) fn bodies(text: &str, event: &Event, mine: &[MineEntry]) -> Vec<(&'st
         ("host's grains", data::grains_body(&host, &changes)),
         ("host's pillar", data::pillar_body(&host, Ok(&json!({ text: text })))),
         ("host's broken pillar", data::pillar_body(&host, Err(&error))),
-        ("host's mine", data::mine_body(mine)),
+        ("host's mine", data::mine_body(mine.iter().cloned())),
         ("host's schedules", schedules::body(&user, &host, &activity(text, event))),
         ("host's connection", connection::body(&host, &connections)),
     ]

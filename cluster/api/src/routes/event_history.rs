@@ -9,6 +9,7 @@ use axum::extract::State;
 use saltern_store::Tables;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::event::{EventHistory, HISTORY_EVENTS_MAX};
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::event::{Cursor, Event};
 use saltern_wire::{LogicalTime, cast};
 use schemars::JsonSchema;
@@ -122,7 +123,7 @@ fn read(
         }
 
         for event in events.into_iter().filter_map(|event| operator.filter_event(event)) {
-            bytes += event.data.to_string().len();
+            bytes += counted_bytes(&event.data);
             history.events.push(event);
         }
         if history.events.len() > limit {
@@ -203,6 +204,28 @@ mod tests {
         }
         let refusal = list(&format!("*{}b*", "?".repeat(127))).expect_err("it is too slow");
         assert!(refusal.0.message.contains("the glob is too expensive"), "{refusal:?}");
+    }
+
+    #[test]
+    fn a_response_is_limited_in_the_memory_of_its_events() {
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        let send = |data: saltern_wire::Value| {
+            let command = EventCommand::Send { tag: "dense".into(), data: data.into() };
+            consensus.apply(Command::Event(command), None);
+        };
+
+        // Each event has 300 bytes, and takes 60 KB of memory.
+        let nested = (0..30).fold(json!([]), |inner, _| json!([inner]));
+        for _ in 0..3 * ENTRIES_PER_READ {
+            send(json!({ "lists": vec![nested.clone(); 5] }));
+        }
+        let query = HistoryQuery { limit: Some(HISTORY_EVENTS_MAX), ..HistoryQuery::default() };
+        let admin = Operator::local_admin("ops");
+        let page = read(consensus.replica().tables(), &admin, &query, LogicalTime::ZERO);
+
+        let page = page.expect("readable");
+        assert!(page.events.len() <= ENTRIES_PER_READ, "{}", page.events.len());
+        assert!(page.next.is_some());
     }
 
     #[test]

@@ -25,6 +25,7 @@ use saltern_wire::api::{
     SubmittedJob,
 };
 use saltern_wire::cast;
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use schemars::JsonSchema;
@@ -336,9 +337,9 @@ fn restrict_counts(
 
 /// Estimates the size of a job in a JSON page, in bytes.
 fn estimated_bytes(job: &JobSummary) -> usize {
-    let positional: usize = job.arguments.iter().map(|argument| argument.to_string().len()).sum();
+    let positional: usize = job.arguments.iter().map(counted_bytes).sum();
     let keywords: usize =
-        job.keywords.iter().map(|(key, value)| key.len() + value.to_string().len()).sum();
+        job.keywords.iter().map(|(key, value)| key.len() + counted_bytes(value)).sum();
     positional + keywords + job.target.expression.len() + 256
 }
 

@@ -14,6 +14,7 @@ use saltern_wire::automation::catalog::Read;
 use saltern_wire::automation::orchestration::{OrchestrationStatus, OrchestrationSummary};
 use saltern_wire::automation::runner::RunnerCall;
 use saltern_wire::config::list_items;
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::job::Progress;
 use saltern_wire::target::Budget;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal, Value, cast};
@@ -369,7 +370,7 @@ impl Reading<'_> {
                 let is_hidden =
                     readable.as_ref().is_some_and(|set| set.is_disjoint(&record.job.targets));
                 if !is_hidden && has_function(&job.function)? && is_wanted(&job)? {
-                    bytes += summary_fields(&job).to_string().len();
+                    bytes += counted_bytes(&summary_fields(&job));
                     found.jobs.push(job);
                 }
             }

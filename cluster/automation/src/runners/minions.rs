@@ -10,6 +10,7 @@ use saltern_pillar::Pillars;
 use saltern_wire::api::runner::RunnerResponse;
 use saltern_wire::api::{ApiError, ApiErrorCode, MissingMinion, Presence};
 use saltern_wire::automation::catalog::Read;
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, Value};
 use serde_json::json;
@@ -24,23 +25,29 @@ const RETCODE_MISSING: u8 = 3;
 #[derive(Default)]
 struct ByMinion {
     values: Map,
-    /// The size of the values as JSON.
+    /// The number of bytes that the values count for.
     bytes: usize,
 }
 
 impl ByMinion {
     /// Adds the value of `minion`. Fails if the result becomes too large.
     fn insert(&mut self, minion: &MinionId, value: Value) -> Result<(), ApiError> {
-        self.bytes += value.to_string().len();
-        if self.bytes > RESULT_BYTES_MAX {
-            return Err(invalid(format!(
-                "the minions' data exceeds the limit of {RESULT_BYTES_MAX} bytes for one response; \
-                 target fewer minions"
-            )));
-        }
+        self.bytes += counted_bytes(&value);
+        check_size(self.bytes)?;
         self.values.insert(minion.to_string(), value);
         Ok(())
     }
+}
+
+/// Fails if data of this many `bytes` does not fit into one response.
+fn check_size(bytes: usize) -> Result<(), ApiError> {
+    if bytes > RESULT_BYTES_MAX {
+        return Err(invalid(format!(
+            "the minions' data exceeds the limit of {RESULT_BYTES_MAX} bytes for one response; \
+             target fewer minions"
+        )));
+    }
+    Ok(())
 }
 
 /// Runs `cache.pillar`. A minion that has never connected has no pillar, and is left out.
@@ -143,8 +150,15 @@ impl Reading<'_> {
     /// Runs `cache.mine`.
     pub(super) fn all_mine(&self) -> Result<Value, ApiError> {
         self.by_minion(|minion| {
-            let entries = self.tables.mine_of(minion)?.into_iter();
-            Ok(entries.map(|entry| (entry.function, entry.value)).collect())
+            // The values of a single minion can exceed the limit many times over.
+            let mut values = Map::new();
+            let mut bytes = 0;
+            for entry in self.tables.mine_of(minion)? {
+                bytes += counted_bytes(&entry.value);
+                check_size(bytes)?;
+                values.insert(entry.function, entry.value);
+            }
+            Ok(values.into())
         })
     }
 

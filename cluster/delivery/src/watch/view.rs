@@ -10,6 +10,7 @@ use saltern_wire::api::{
     Presence as Presentness, ReturnView,
 };
 use saltern_wire::cast;
+use saltern_wire::decoder::{MEMORY_PER_BYTE, memory_of};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
 use saltern_wire::master::MasterList;
@@ -151,7 +152,7 @@ fn read_returns(
 
         // Measure the return as text, and truncate it if requested.
         let text = view.value.as_str().map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
-        bytes += text.len();
+        bytes += text.len().max(memory_of(&view.value) / MEMORY_PER_BYTE);
         if matches!(selection, Returns::Shortened(except) if except.as_ref() != Some(&minion))
             && text.len() > SHORTENED_CHARS
         {

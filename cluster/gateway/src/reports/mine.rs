@@ -6,6 +6,7 @@
 
 use super::{Sender, Texts, invalid, is_trimmed, target, unexpected_response};
 use saltern_delivery::inbox::{to_call_error, unreadable_table_error};
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::limits::{MINE_VALUE_BYTES_MAX, RETURN_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::session::{Call, CallError, CallResponse};
@@ -113,7 +114,7 @@ pub(super) async fn get(sender: &Sender<'_>, request: Get) -> Result<Value, Call
             return Ok(values);
         }
 
-        bytes += values.to_string().len();
+        bytes += counted_bytes(&values);
         if bytes > RETURN_BYTES_MAX {
             return Err(invalid(format!(
                 "the mine values exceed the limit of {RETURN_BYTES_MAX} bytes; read fewer functions"
@@ -141,11 +142,11 @@ fn deletions(
     stamp: MineStamp,
     is_deleted: impl Fn(&str) -> bool,
 ) -> Result<Vec<MineReport>, CallError> {
-    let stored = sender.context.tables().mine_of(&sender.minion.id);
+    let stored = sender.context.tables().mine_functions_of(&sender.minion.id);
     let stored = stored.map_err(|error| unreadable_table_error(&error))?;
 
-    let deleted = stored.into_iter().filter(|entry| is_deleted(&entry.function));
-    Ok(deleted.map(|entry| MineReport { function: entry.function, value: None, stamp }).collect())
+    let deleted = stored.into_iter().filter(|function| is_deleted(function));
+    Ok(deleted.map(|function| MineReport { function, value: None, stamp }).collect())
 }
 
 /// Returns the reason why `value` cannot be stored, if there is one.

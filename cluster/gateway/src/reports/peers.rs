@@ -6,6 +6,7 @@
 use super::{Sender, Texts, hash, invalid, target, unexpected_response};
 use crate::context::RETRY_PAUSE;
 use saltern_delivery::inbox::unreadable_table_error;
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::function::Invocation;
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::peer::{
@@ -86,7 +87,7 @@ pub(super) async fn read_returns(
         };
 
         for PeerReturn { minion, value, retcode, success } in returns {
-            bytes += value.to_string().len();
+            bytes += counted_bytes(&value);
             let entry = json!({"ret": value, "retcode": retcode, "success": success});
             values.insert(minion.to_string(), entry);
         }

@@ -28,7 +28,7 @@ pub(crate) mod yaml;
 
 use crate::limits::{
     ANSWER_MEMORY_BYTES_MAX, ENTRANCE_DEPTH_MAX, MESSAGE_MEMORY_BYTES_MAX, RECORD_DEPTH_MAX,
-    RECORD_MEMORY_BYTES_MAX, RETURN_MEMORY_BYTES_MAX, STRANGER_MEMORY_BYTES_MAX,
+    RECORD_MEMORY_BYTES_MAX, RETURN_BYTES_MAX, RETURN_MEMORY_BYTES_MAX, STRANGER_MEMORY_BYTES_MAX,
 };
 use crate::{Map, Value};
 use percent_encoding::percent_decode_str;
@@ -40,6 +40,9 @@ pub const VALUE_BYTES: usize = 80;
 /// The estimated further memory of a list or a map, in bytes. Even a short one allocates space for
 /// about four values.
 pub const CONTAINER_BYTES: usize = 304;
+
+/// The most memory that ordinary data takes for each byte of its encoding, in bytes.
+pub const MEMORY_PER_BYTE: usize = RETURN_MEMORY_BYTES_MAX / RETURN_BYTES_MAX;
 
 /// The limits for one kind of input, with the functions that decode within them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,4 +209,12 @@ pub fn memory_of(value: &Value) -> usize {
             VALUE_BYTES + CONTAINER_BYTES + entries
         }
     }
+}
+
+/// Returns the number of bytes that `value` counts towards the limit of a result that gathers many
+/// values. That is its length as JSON, or more if it takes more memory than ordinary data.
+///
+/// The length alone would let a result take 200 times its limit in memory.
+pub fn counted_bytes(value: &Value) -> usize {
+    value.to_string().len().max(memory_of(value) / MEMORY_PER_BYTE)
 }

@@ -115,6 +115,15 @@ fn the_estimate_is_close_to_the_memory_that_values_take() {
 }
 
 #[test]
+fn only_a_value_with_unusually_many_parts_counts_for_more_than_its_length() {
+    let ordinary = json!({"os": "Debian", "fqdn": "web-1.frankfurt.eu-central.example.com"});
+    let dense = Value::from(vec![json!([[[]]]); 1000]);
+
+    assert_eq!(counted_bytes(&ordinary), ordinary.to_string().len());
+    assert!(counted_bytes(&dense) > 10 * dense.to_string().len());
+}
+
+#[test]
 fn a_length_that_exceeds_the_input_is_refused() {
     for marker in [0xc6, 0xc9, 0xdb, 0xdd, 0xdf] {
         let refused = Decoder::ANSWER.check_msgpack(&[marker, 0xff, 0xff, 0xff, 0xff, 0xc0]);

@@ -140,13 +140,16 @@ pub(in crate::dashboard) fn pillar_body(host: &Host, pillar: Result<&Value, &Api
 /// Serves `GET /ui/minions/{id}/mine`. Fails if the mine cannot be read.
 pub async fn mine(request: HostRequest) -> Result<Response, HttpError> {
     let id = request.host.id().clone();
-    let entries = request.api.read_unpinned(move |_, tables| Ok(tables.mine_of(&id)?)).await?;
+    let content =
+        request.api.read_unpinned(move |_, tables| Ok(mine_body(tables.mine_of(&id)?))).await?;
 
-    Ok(request.respond(View::Mine, mine_body(&entries.0.value)))
+    Ok(request.respond(View::Mine, content.0.value))
 }
 
 /// Renders the values that a minion has published.
-pub(in crate::dashboard) fn mine_body(entries: &[MineEntry]) -> Markup {
+pub(in crate::dashboard) fn mine_body(entries: impl Iterator<Item = MineEntry>) -> Markup {
+    let mut entries = entries.peekable();
+    let is_empty = entries.peek().is_none();
     let rows = html! {
         @for entry in entries {
             tr {
@@ -157,7 +160,7 @@ pub(in crate::dashboard) fn mine_body(entries: &[MineEntry]) -> Markup {
     };
 
     let content = html! {
-        @if entries.is_empty() {
+        @if is_empty {
             p class="empty" { "This minion has not published any mine data." }
         } @else {
             (table("Mine data published by the minion", &["Function", "Value"], rows))
