@@ -40,8 +40,13 @@ pub const PACKED_RETURN_DISCOUNT: usize = 16;
 /// The maximum expanded size of a packed state run, in bytes. It counts as one full part.
 pub const PACKED_RETURN_BYTES_MAX: usize = PACKED_RETURN_DISCOUNT * RETURN_PART_BYTES_MAX;
 
-/// The maximum size of an encoded command in the Raft log, in bytes.
+/// The maximum size of the data that a master gathers or splits into one Raft log entry, in bytes.
+/// An item that cannot be split, such as a cloud minion's listing, gets a larger entry to itself.
 pub const LOG_ENTRY_BYTES_MAX: usize = 512 * 1024;
+
+/// The size in bytes above which the leader refuses any proposal. An entry that fits into no
+/// message between masters could never be committed, and neither could any entry after it.
+pub const PROPOSAL_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - LOG_ENTRY_BYTES_MAX;
 
 /// The maximum number of job returns in one Raft log entry. This is enough to amortise an fsync,
 /// and few enough to apply in about a millisecond.

@@ -6,7 +6,8 @@ use crate::raft::runtime::Runtime;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use saltern_store::LogEntry;
 use saltern_store::command::{Applied, Proposal};
-use saltern_wire::codec::{CodecError, Encoded};
+use saltern_wire::codec::{CodecError, Encoded, decode_bounded};
+use saltern_wire::limits::PROPOSAL_BYTES_MAX;
 use saltern_wire::lock::Mutex;
 use saltern_wire::{LogIndex, LogicalTime};
 use serde::de::DeserializeOwned;
@@ -65,12 +66,12 @@ impl EncodedProposal {
     /// Encodes `proposal`, and decodes it again. Every proposal enters the log through this
     /// function, because one that does not decode would stop all masters, again at every start.
     ///
-    /// Fails if the encoded proposal cannot be decoded.
+    /// Fails if the encoded proposal cannot be decoded, or is too large to be replicated.
     pub fn new(proposal: &Proposal) -> Result<Self, UnreadableProposal> {
         let bytes = saltern_wire::encode(proposal);
 
         // The leader applies the decoded copy, as the other masters do.
-        let decoded = saltern_wire::decode(&bytes)?;
+        let decoded = decode_bounded(&bytes, PROPOSAL_BYTES_MAX)?;
         Ok(Self(Arc::new(EncodedProposalInner {
             bytes,
             proposal: Mutex::new(Some(Arc::new(decoded))),
@@ -244,3 +245,26 @@ saltern_formats::fixtures!(
     "raft-vote-request" => Packed<openraft::raft::VoteRequest<Types>>,
     "raft-vote-response" => Packed<openraft::raft::VoteResponse<Types>>,
 );
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_store::command::{Command, EventCommand};
+    use saltern_wire::MasterId;
+    use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
+    use saltern_wire::opaque::Opaque;
+
+    #[test]
+    fn a_proposal_that_fits_into_no_message_between_masters_is_refused() {
+        let encode = |bytes| {
+            let data = Opaque::from_bytes(vec![0; bytes]);
+            let command = Command::Event(EventCommand::Send { tag: "a".into(), data });
+            let stamp = LogicalTime::ZERO;
+            let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+            EncodedProposal::new(&proposal)
+        };
+
+        assert!(encode(PEER_MESSAGE_BYTES_MAX / 2).is_ok());
+        assert!(encode(PEER_MESSAGE_BYTES_MAX).is_err());
+    }
+}
