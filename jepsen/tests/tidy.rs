@@ -92,11 +92,12 @@ const CONFINED_IDENTIFIERS: [(&str, &[&str]); 8] = [
 ];
 
 /// The paths at which code other than tests may read a signed value without verifying it.
-const UNVERIFIED_READERS: [&str; 12] = [
+const UNVERIFIED_READERS: [&str; 13] = [
     "pubsub/wire/src/crypto/identity.rs",
     // Only masters write to the log. Other crates get decoded values from the tables.
     "store/src/machine/",
     "store/src/table/job.rs",
+    "store/src/table/meta.rs",
     "store/src/view/cluster.rs",
     // These get a job that this master has just signed, or that comes from the log.
     "cluster/automation/src/trial.rs",

@@ -137,7 +137,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         SETTINGS => super::decode_value::<SettingsRow>(Table::Meta, row).map(drop),
         ACCESS_RULES => super::decode_value::<AccessRules>(Table::Meta, row).map(drop),
         CA => super::decode_value::<CaRow>(Table::Meta, row).map(drop),
-        MASTER_LIST => super::decode_value::<MasterListRow>(Table::Meta, row).map(drop),
+        MASTER_LIST => readable_master_list(super::decode_value(Table::Meta, row)?).map(drop),
         SECRETS => super::decode_value::<SecretsRow>(Table::Meta, row).map(drop),
         AUDIT => super::decode_value::<AuditHead>(Table::Meta, row).map(drop),
         CA_CUSTODY => super::decode_value::<Custody>(Table::Meta, row).map(drop),
@@ -255,10 +255,16 @@ pub(crate) fn put_ca(overlay: &mut Overlay, row: &CaRow) {
 
 /// Returns the current signed master list, or `None` before the cluster is bootstrapped.
 ///
-/// Fails if the row cannot be read or decoded.
+/// Fails if the row cannot be read, or if it or the list in it cannot be decoded.
 pub(crate) fn master_list(read: &impl Read) -> Result<Option<Signed<MasterList>>, StoreError> {
     let row: Option<MasterListRow> = super::get(read, Table::Meta, &key(MASTER_LIST))?;
-    Ok(row.map(|row| row.0))
+    row.map(readable_master_list).transpose()
+}
+
+/// Returns the list in `row`. Fails if it does not decode, so that no reader takes it for absent.
+fn readable_master_list(row: MasterListRow) -> Result<Signed<MasterList>, StoreError> {
+    row.0.decode_unverified().map_err(|error| bad_row(MASTER_LIST, error))?;
+    Ok(row.0)
 }
 
 pub(crate) fn put_master_list(overlay: &mut Overlay, master_list: &Signed<MasterList>) {

@@ -271,13 +271,8 @@ impl Tables {
     }
 }
 
-/// Decodes the stored master list. The state machine has verified it before storing it.
-///
-/// Logs an error and returns `None` if it is malformed.
+/// Decodes the master list of the index. That succeeds, because the list was decoded before it was
+/// stored, and again when it was loaded.
 fn decode_master_list(signed: &Signed<MasterList>) -> Option<MasterList> {
-    let decoded = signed.decode_unverified().inspect_err(|error| {
-        tracing::error!(%error, "cannot decode the stored master list, so requests that need it \
-                                 fail; use another master, and please report it");
-    });
-    decoded.ok()
+    signed.decode_unverified().ok()
 }

@@ -359,6 +359,29 @@ fn a_command_that_is_refused_for_a_bad_row_is_charged_to_its_sender() {
 }
 
 #[test]
+fn a_master_list_whose_signed_content_does_not_decode_is_a_bad_row() {
+    let storage = TestStorage::memory();
+    enrolled_replica(&storage).tables.flush().unwrap();
+
+    // Rename a required field inside the signed bytes. The row around them still decodes.
+    let key = keys(&storage, Table::Meta).into_iter().find(|key| key.ends_with(b"directory"));
+    let key = key.unwrap();
+    let kv = storage.engine.open_state(&storage.dir("state/state-1")).unwrap();
+    let mut value = kv.get(Table::Meta, &key).unwrap().unwrap();
+    let position = value.windows(7).position(|bytes| bytes == b"cluster").unwrap();
+    value[position] = b'x';
+    let mut batch = Batch::default();
+    batch.put(Table::Meta, key, value);
+    kv.write(batch).unwrap();
+    kv.flush().unwrap();
+    drop(kv);
+
+    let opened = Tables::open(storage.engine.clone(), &storage.dir("state"), StoreHealth::new());
+
+    assert!(matches!(opened, Err(StoreError::BadRow(_))));
+}
+
+#[test]
 fn a_bad_token_grants_nothing() {
     let storage = TestStorage::memory();
     let mut replica = enrolled_replica(&storage);
