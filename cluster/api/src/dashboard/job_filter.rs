@@ -80,6 +80,8 @@ impl ListParameters {
             scheduled: (self.scheduled || !is_narrow).then_some(self.scheduled),
             since: time(&self.since)?,
             until: time(&self.until)?,
+            since_ms: None,
+            until_ms: None,
         })
     }
 

@@ -91,6 +91,12 @@ pub struct JobListQuery {
     pub(crate) since: Option<LogicalTime>,
     /// Only jobs that were submitted at or before this time.
     pub(crate) until: Option<LogicalTime>,
+    /// Only jobs that were submitted at most this many milliseconds ago, by the cluster's time. It
+    /// takes the place of `since`.
+    pub(crate) since_ms: Option<u64>,
+    /// Only jobs that were submitted at least this many milliseconds ago, by the cluster's time. It
+    /// takes the place of `until`.
+    pub(crate) until_ms: Option<u64>,
 }
 
 /// Selects a page of a job's returns.
@@ -156,7 +162,7 @@ pub(super) fn submitted_before(
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(query): Query<JobListQuery>,
+    Query(mut query): Query<JobListQuery>,
     _: Fresh,
 ) -> ApiResult<JobPage> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT);
@@ -167,6 +173,14 @@ pub async fn list(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
+    // The client's clock says nothing about the times of jobs while the cluster's time lags.
+    let now_micros = api.consensus.now().unix_micros();
+    let ago = |millis: u64| {
+        LogicalTime::from_unix_micros(now_micros.saturating_sub(millis.saturating_mul(1000)))
+    };
+    query.since = query.since_ms.map(ago).or(query.since);
+    query.until = query.until_ms.map(ago).or(query.until);
 
     api.read(move |_, tables| {
         let matching = query

@@ -8,12 +8,10 @@ use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use saltern_client::{ClientError, query};
-use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{
     ApiError, ApiErrorCode, JobOutcome, JobPage, JobSummary, JobView, KeyView, MissingMinion,
 };
 use saltern_wire::cast;
-use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
 use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
@@ -60,10 +58,34 @@ pub struct JobFilter {
     /// List only jobs submitted since this time, such as 12h (ago), 2026-11-23 or '2026-11-23
     /// 18:00'. Times are in UTC unless they have an offset
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub since: Option<LogicalTime>,
+    pub since: Option<TimeBound>,
     /// List only jobs submitted until this time, in the same formats as --since
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub until: Option<LogicalTime>,
+    pub until: Option<TimeBound>,
+}
+
+/// One end of a period, as the command line gives it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeBound {
+    /// A date or a time.
+    At(LogicalTime),
+    /// A duration before the present. The master subtracts it from the cluster's time, which can be
+    /// far from this machine's clock.
+    Ago(Duration),
+}
+
+impl TimeBound {
+    /// Returns the time in microseconds since the Unix epoch, or `None` for a duration.
+    fn at_micros(self) -> Option<String> {
+        let Self::At(time) = self else { return None };
+        Some(time.unix_micros().to_string())
+    }
+
+    /// Returns the duration in milliseconds, or `None` for a date or a time.
+    fn ago_ms(self) -> Option<String> {
+        let Self::Ago(duration) = self else { return None };
+        Some(cast::millis(duration).to_string())
+    }
 }
 
 /// Returns the parser of an option that takes one of `values`, each spelled as `name` returns it.
@@ -78,9 +100,12 @@ pub fn one_of<T: Copy + Send + Sync + 'static>(
 }
 
 /// Parses a point in time from the command line, as [`LogicalTime::parse`] describes.
-pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
-    let now = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros());
-    LogicalTime::parse(text, now).map_err(|error| error.to_string())
+pub fn parse_time(text: &str) -> Result<TimeBound, String> {
+    if let Ok(duration) = saltern_wire::duration::parse(text) {
+        return Ok(TimeBound::Ago(duration));
+    }
+    let time = LogicalTime::parse(text, LogicalTime::ZERO).map_err(|error| error.to_string())?;
+    Ok(TimeBound::At(time))
 }
 
 /// Fetches up to `count` jobs, newest first, that pass both `filter` and `predicate`.
@@ -111,8 +136,10 @@ pub async fn fetch_jobs(
             ("function", filter.function.clone()),
             ("user", filter.user.clone()),
             ("scheduled", scheduled.map(|wanted| wanted.to_string())),
-            ("since", filter.since.map(|time| time.unix_micros().to_string())),
-            ("until", filter.until.map(|time| time.unix_micros().to_string())),
+            ("since", filter.since.and_then(TimeBound::at_micros)),
+            ("since_ms", filter.since.and_then(TimeBound::ago_ms)),
+            ("until", filter.until.and_then(TimeBound::at_micros)),
+            ("until_ms", filter.until.and_then(TimeBound::ago_ms)),
         ];
 
         let present: Vec<_> = parameters
@@ -282,12 +309,12 @@ mod tests {
         ] {
             assert_eq!(
                 parse_time(text),
-                Ok(LogicalTime::from_unix_micros(1_795_392_000_000_000)),
+                Ok(TimeBound::At(LogicalTime::from_unix_micros(1_795_392_000_000_000))),
                 "{text}"
             );
         }
 
-        assert!(parse_time("2h").expect("a span") < parse_time("1h").expect("a span"));
+        assert_eq!(parse_time("2h"), Ok(TimeBound::Ago(Duration::from_secs(7200))));
         assert!(parse_time("last night").is_err_and(|error| error.contains("invalid time")));
     }
 }
