@@ -22,12 +22,14 @@ use saltern_store::{FlushBy, Log, Snapshots, StoreHealth, Tables};
 use saltern_wire::crypto::Identity;
 use saltern_wire::excerpt::Excerpt;
 use saltern_wire::feature_level::LEVEL;
-use saltern_wire::io::{Address, Io, Link, TransportError};
+use saltern_wire::io::{Address, Clock, Io, Link, TransportError};
 use saltern_wire::job::Job;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map, MasterId, MinionId, Ordinal};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use zeroize::Zeroizing;
 
 const ID: MasterId = MasterId(1);
@@ -48,9 +50,14 @@ impl SingleMaster {
     /// Starts a cluster of one master for tests, with a real Raft group and no peers. Its tasks end
     /// with the runtime.
     pub async fn start() -> Self {
+        Self::start_with(Arc::new(SystemClock::new())).await
+    }
+
+    /// Like [`Self::start`], but the master reads `clock`.
+    pub async fn start_with(clock: Arc<dyn Clock>) -> Self {
         let io = Io {
             transport: Arc::new(MemoryNetwork::new().host("m1")),
-            clock: Arc::new(SystemClock::new()),
+            clock,
             entropy: Arc::new(SystemEntropy),
             disk: Arc::new(SystemDisk),
         };
@@ -146,6 +153,30 @@ impl SingleMaster {
     pub async fn open(&self, job: &Job) {
         let job = job.clone().sign(&master_key(ID.0));
         self.apply(Command::Job(JobCommand::Open { job })).await;
+    }
+}
+
+/// A clock whose wall time changes only when a test sets it. Its monotonic time is the runtime's.
+#[derive(Default)]
+pub struct SetClock {
+    system: SystemClock,
+    wall_unix_ms: AtomicU64,
+}
+
+impl SetClock {
+    /// Sets the wall time, in milliseconds since the Unix epoch.
+    pub fn set(&self, wall_unix_ms: u64) {
+        self.wall_unix_ms.store(wall_unix_ms, Ordering::SeqCst);
+    }
+}
+
+impl Clock for SetClock {
+    fn monotonic(&self) -> Duration {
+        self.system.monotonic()
+    }
+
+    fn wall_unix_micros(&self) -> u64 {
+        self.wall_unix_ms.load(Ordering::SeqCst) * 1000
     }
 }
 

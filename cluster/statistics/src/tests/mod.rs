@@ -1,5 +1,6 @@
 //! Tests of whole stores, with a clock, a disk and a network that the tests control.
 
+mod clock_jumps;
 mod replication;
 mod reports;
 mod room;

@@ -4,9 +4,10 @@ use crate::support::backup_steps::{restore_backup, save_backup};
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::nemesis::clock::{self, NO_SKEW};
-use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, eventually};
+use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::api::clock::ClockStatus;
+use std::process::Command;
 use std::time::Duration;
 
 const YEAR_AHEAD: &str = "+365d";
@@ -64,6 +65,14 @@ async fn a_cluster_that_was_off_for_a_month_works_before_and_after_the_confirmat
     lab.check_schedule_runs()?;
     lab.shell.run("saltern token create young --role viewer --ttl 1h > $LAB/young")?;
     let young_job = lab.shell.start_job("minion-1 test.ping")?;
+
+    // The client's clock is right, and therefore a month ahead of the job's time.
+    let recent = "saltern job list --since 1h --function test.ping -o json";
+    let month_later = clock::environment(&lab.master_dir(0))?;
+    let variables = month_later.iter().map(|(name, value)| format!("{name}={value}"));
+    let variables = variables.collect::<Vec<_>>().join(" ");
+    lab.shell.run(&format!("{variables} {recent} | grep {young_job}"))?;
+
     lab.shell.run("saltern cluster confirm-clock --yes")?;
 
     // Only what is older than the downtime has expired.
@@ -109,6 +118,32 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
     lab.shell.retry(&format!("grep -x {} $LAB/app", lab.version))?;
     lab.shell.run("saltern automation pause enforce")?;
     lab.shell.retry("saltern deploy minion-1 app -t 120")?;
+    lab.check_minion_runs_jobs()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_with_a_clock_a_year_ahead_destroys_nothing() -> anyhow::Result<()> {
+    let mut lab = ClockLab::start(3).await?;
+    let mut client = lab.test_cluster.cluster.client(0);
+    let cluster = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster;
+    lab.stop_masters();
+
+    lab.set_clock(0, YEAR_AHEAD)?;
+    let fleet = &lab.test_cluster.cluster.fleet;
+    let recovered = Command::new(&fleet.binaries().master)
+        .args(["recover", "apply", "--confirm", &cluster.to_string()])
+        .args(fleet.root_key_arguments())
+        .arg("-c")
+        .arg(fleet.masters[0].config())
+        .envs(clock::environment(&lab.master_dir(0))?)
+        .output()?;
+    ensure!(recovered.status.success(), "{}", describe_output(&recovered));
+    lab.restart(&[YEAR_AHEAD]).await?;
+    lab.wait_for_jump(true).await?;
+
+    lab.set_clock(0, NO_SKEW)?;
+    lab.wait_for_jump(false).await?;
+    lab.check_history()?;
     lab.check_minion_runs_jobs()
 }
 
@@ -189,6 +224,10 @@ impl ClockLab {
         self.shell.retry("saltern run minion-1 test.ping").map(drop)
     }
 
+    fn master_dir(&self, master: usize) -> String {
+        self.test_cluster.cluster.fleet.masters[master].dir.display().to_string()
+    }
+
     fn set_clock(&self, master: usize, skew: &str) -> anyhow::Result<()> {
         Ok(clock::set_skew(&self.test_cluster.cluster.fleet.masters[master].dir, skew)?)
     }
@@ -213,12 +252,17 @@ impl ClockLab {
     async fn check_intact(&mut self) -> anyhow::Result<()> {
         self.wait_for_jump(false).await?;
         self.shell.retry("saltern doctor | grep 'time matches the masters'")?;
+        self.check_history()?;
+        self.check_minion_runs_jobs()?;
+        self.check_schedule_runs()
+    }
+
+    /// Checks that the finished job, the token, the freeze and the audit log are still there.
+    fn check_history(&self) -> anyhow::Result<()> {
         self.shell.run(&format!("saltern job show {} | grep 'from before'", self.old_job))?;
         self.shell.retry("SALTERN_TOKEN=$(cat $LAB/old) saltern key list")?;
         self.shell.run("saltern freezes | grep incident")?;
-        self.shell.run("saltern audit --action minion.freeze -o json | grep incident")?;
-        self.check_minion_runs_jobs()?;
-        self.check_schedule_runs()
+        self.shell.run("saltern audit --action minion.freeze -o json | grep incident").map(drop)
     }
 
     /// Checks that a command, a batch and a state run with a new revision take effect.
