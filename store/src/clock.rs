@@ -133,11 +133,17 @@ impl ClusterClock {
 
     /// Returns when something with the timestamp `stamp` really happened. The two differ for the
     /// time between the latest confirmed jump and its confirmation.
-    pub(crate) fn real_time(&self, stamp: LogicalTime) -> LogicalTime {
+    pub fn real_time(&self, stamp: LogicalTime) -> LogicalTime {
         match self.confirmed.filter(|jump| (jump.since..=jump.until).contains(&stamp)) {
             Some(jump) => stamp.plus(Duration::from_millis(jump.ahead_ms)),
             None => stamp,
         }
+    }
+
+    /// Returns the time that has passed between the timestamp `stamp` and `now`. A confirmed jump
+    /// does not count if it came before `stamp`.
+    pub fn age(&self, stamp: LogicalTime, now: LogicalTime) -> Duration {
+        now.since(self.real_time(stamp))
     }
 
     /// Returns the latest timestamp whose [`Self::real_time`] is not after `real`.

@@ -135,12 +135,12 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
     }
 }
 
-/// Returns why no rule may react to `event` at the time `now`, if the event is too old or ends too
-/// long a chain of rules.
+/// Returns why no rule may react to `event`, which is `age` old, if the event is too old or ends
+/// too long a chain of rules.
 pub(crate) fn exceeded_limit(
     event: &Event,
     max_age_ms: Option<u64>,
-    now: LogicalTime,
+    age: Duration,
 ) -> Option<SkipReason> {
     if chain(event).count() >= CHAIN_MAX {
         return Some(SkipReason::ChainTooLong);
@@ -148,7 +148,7 @@ pub(crate) fn exceeded_limit(
 
     let default_age_max = event.tag.starts_with("salt/beacon/").then_some(BEACON_AGE_MAX);
     let age_max = max_age_ms.map(Duration::from_millis).or(default_age_max)?;
-    (now.since(event.time) > age_max).then_some(SkipReason::MaxAge)
+    (age > age_max).then_some(SkipReason::MaxAge)
 }
 
 /// Returns why the rule `id` skips `event`, whose tag it matches, at the time `now`. This covers
@@ -167,5 +167,5 @@ pub(crate) fn skip_reason(
     if !rule.recursive && chain(event).any(|earlier| earlier == id) {
         return Ok(Some(SkipReason::OwnCause));
     }
-    Ok(exceeded_limit(event, rule.max_age_ms, now))
+    Ok(exceeded_limit(event, rule.max_age_ms, tables.clock().age(event.time, now)))
 }

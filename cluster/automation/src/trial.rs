@@ -91,8 +91,9 @@ async fn try_plain(
     let mut trials = Vec::new();
     for event in events {
         let sender = sender_name(&event);
-        let is_repeated =
-            last_reactions.get(&sender).is_some_and(|last| is_within(rule, *last, event.time));
+        let is_repeated = last_reactions
+            .get(&sender)
+            .is_some_and(|last| is_within(rule, event.time.since(*last)));
         let skipped = skip_reason(tables, &definition.id, rule, &filter, &event, event.time)?
             .or(is_repeated.then_some(SkipReason::OnceWithin));
 
@@ -202,7 +203,7 @@ impl Replay<'_> {
         let exits = Exits::new(context.tables(), &definition.id, self.rule, self.timer.position)?;
         let Some((transition, shown)) = exits.find(context.tables(), event)? else { return Ok(()) };
 
-        let skipped = exceeded_limit(event, None, event.time);
+        let skipped = exceeded_limit(event, None, Duration::ZERO);
         let mut trial = Trial { event: event.clone(), skipped, phase: None, actions: Vec::new() };
         if skipped.is_none() {
             self.values.expire(event.time);

@@ -87,6 +87,19 @@ fn restart_slot_timeouts(
     }
 }
 
+/// Moves the end of every `batch_wait` by `jump`, by which the cluster's time is about to advance.
+pub(super) fn postpone_cooldowns(tx: &mut Transaction<'_>, jump: Duration) {
+    for (jid, open_job) in &mut tx.index.open {
+        let Some(batch) = &mut open_job.batch else { continue };
+        for (ordinal, until) in &mut batch.cooldowns {
+            let subject = table::slot_subject(*jid, Ordinal(*ordinal));
+            timeline::delete(&mut tx.overlay, TimerKind::SlotCooldown, *until, &subject);
+            *until = until.plus(jump);
+            timeline::put(&mut tx.overlay, TimerKind::SlotCooldown, *until, &subject);
+        }
+    }
+}
+
 /// Returns whether the job `jid` is open, and suspended by a jump of the masters' clocks.
 fn is_suspended(tx: &Transaction<'_>, jid: JobId) -> bool {
     tx.index.open.get(&jid).is_some_and(|open_job| tx.index.is_suspended(open_job))
@@ -132,7 +145,7 @@ pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreE
 
 /// Offers a batched job to the next queued minions, as many as the batch size has free slots for.
 /// Does nothing if the job is not batched, is paused or suspended, waits for its window or has
-/// expired.
+/// expired. Tries again at the next tick if the job waits for earlier batches of its schedule.
 fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     if waits_for_window(tx, jid) || is_suspended(tx, jid) {
         return;
@@ -140,6 +153,7 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
 
     let time = tx.time;
     let admitted = super::automation::rollout::admit(tx.index, jid);
+    let must_wait = super::automation::waits_for_earlier_batches(tx.index, jid);
     let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
     let expires = open_job.expires;
     let running = open_job.running();
@@ -160,6 +174,10 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     let minions: RoaringBitmap =
         candidates.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
     if minions.is_empty() {
+        return;
+    }
+    if must_wait {
+        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
         return;
     }
 

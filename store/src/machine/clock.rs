@@ -1,7 +1,9 @@
 //! Records downtime and jumps of the masters' clocks, and applies an admin's confirmation of a
 //! jump. [`crate::clock`] explains the rules.
 
-use super::{ApplyError, Transaction, access, automation, batch, enrolment, freeze, job, master};
+use super::{
+    ApplyError, Transaction, access, automation, batch, deployment, enrolment, freeze, job, master,
+};
 use crate::clock::{ClockCommand, ClockVerdict, ClusterClock, JUMP_TOLERANCE};
 use crate::command::{Effect, Reply};
 use crate::error::StoreError;
@@ -73,6 +75,7 @@ fn confirm(tx: &mut Transaction<'_>, expected: Duration) -> Result<(), ApplyErro
     };
 
     postpone_expiries(tx, &clock)?;
+    postpone_waits(tx, jump)?;
     let now = tx.time;
     update(tx, |clock| clock.confirm_jump(now));
     advance_to(tx, now.plus(jump));
@@ -92,6 +95,14 @@ fn postpone_expiries(tx: &mut Transaction<'_>, clock: &ClusterClock) -> Result<(
     job::postpone_expiries(tx, clock)
 }
 
+/// Moves the end of every wait in progress by `jump`, so that the confirmation ends none of them.
+/// Unlike an expiry, a wait permits nothing, so it does not matter when it began.
+fn postpone_waits(tx: &mut Transaction<'_>, jump: Duration) -> Result<(), StoreError> {
+    batch::postpone_cooldowns(tx, jump);
+    automation::cloud::postpone_waits(tx, jump);
+    automation::postpone_orchestrations(tx, jump)
+}
+
 /// Makes `time` the time of the current entry.
 fn advance_to(tx: &mut Transaction<'_>, time: LogicalTime) {
     let before = std::mem::replace(&mut tx.time, time);
@@ -106,6 +117,9 @@ fn announce(tx: &mut Transaction<'_>) {
     for jid in batches {
         batch::advance_at_next_tick(tx, jid);
     }
+
+    deployment::offer_next_deployments(tx);
+    automation::window::forget_states(tx);
 
     let automations = tx.index.automations.rows.keys();
     tx.effects.extend(automations.map(|id| Effect::Automation { id: id.clone() }));

@@ -9,7 +9,7 @@
 //! # Invariants
 //!
 //! - A minion is offered its deployments one at a time, in log order, so an older revision never
-//!   follows a newer one.
+//!   follows a newer one. Only a deployment that a jump of the clocks has suspended is passed over.
 //! - Of the deployments that a minion has not accepted, only the newest of each scope stays
 //!   pending.
 
@@ -54,6 +54,7 @@ pub(super) fn supersede(tx: &mut Transaction<'_>, newest: JobId) -> Result<(), S
 /// Offers each minion its oldest unfinished deployment (a job that applies states and waits for
 /// offline minions), unless that was already offered. Writes one progress row for each offer.
 pub(super) fn offer_next_deployments(tx: &mut Transaction<'_>) {
+    let clock = &tx.index.clock;
     let mut deployments: Vec<_> =
         tx.index.open.iter_mut().filter(|(_, open)| open.scope.is_some()).collect();
     deployments.sort_by_key(|(_, open)| open.opened);
@@ -62,6 +63,12 @@ pub(super) fn offer_next_deployments(tx: &mut Transaction<'_>) {
     let mut busy = RoaringBitmap::new();
     let mut released = Vec::new();
     for (jid, open) in deployments {
+        // No minion starts a suspended deployment, so it would hold up all later ones.
+        if clock.suspends(open.opened, open.expires, tx.time) {
+            busy |= &open.accepted;
+            continue;
+        }
+
         let free = &open.queued - &busy;
         busy |= &open.queued | &open.waiting | &open.accepted;
         if !free.is_empty() && !open.is_killed() {

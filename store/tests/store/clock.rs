@@ -6,18 +6,23 @@ use crate::world::{
 };
 use saltern_store::clock::ClockCommand;
 use saltern_store::command::{
-    Applied, Command, FreezeAction, FreezeCommand, JobCommand, MasterCommand,
+    Applied, AutomationCommand, Command, FreezeAction, FreezeCommand, JobCommand, MasterCommand,
 };
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
+use saltern_wire::automation::window::WindowState;
+use saltern_wire::automation::{self, AutomationId, Step};
 use saltern_wire::batch::{BatchPolicy, SlotVerdict};
+use saltern_wire::event::Cause;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::{JobId, Ordinal, cast};
+use saltern_wire::{JobId, Ordinal, Value, cast};
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// One of each thing that a jump could destroy. Each lasts a week, except the finished job.
 struct Work {
@@ -90,7 +95,7 @@ fn replica(storage: &TestStorage) -> TestReplica {
 }
 
 /// Reports clocks that are `ahead` of the cluster's time, a second later, and applies a tick.
-fn compare(replica: &mut TestReplica, ahead: Duration) {
+pub fn compare(replica: &mut TestReplica, ahead: Duration) {
     replica.advance_seconds(1);
     let clocks = replica.now.plus(ahead);
     replica.now = replica.apply(Command::Clock(ClockCommand::Compare { clocks })).time;
@@ -98,12 +103,41 @@ fn compare(replica: &mut TestReplica, ahead: Duration) {
 }
 
 /// Confirms a jump of the size `jump`, and applies a tick.
-fn confirm(replica: &mut TestReplica, jump: Duration) -> Applied {
+pub fn confirm(replica: &mut TestReplica, jump: Duration) -> Applied {
     let jump_ms = cast::millis(jump);
     let entry = replica.apply(Command::Clock(ClockCommand::Confirm { jump_ms }));
     replica.now = entry.time;
     replica.run(Command::Tick).unwrap();
     entry.applied
+}
+
+fn push(replica: &mut TestReplica, config: &Value) {
+    let definitions = automation::parse(config).unwrap();
+    let push = AutomationCommand::Push { definitions, based_on: None };
+    replica.run(Command::Automation(push)).unwrap();
+}
+
+/// Opens a batch that gives one slot to both minions in turn, and lives for a week.
+fn open_batch(replica: &mut TestReplica, cause: Option<Cause>, wait_ms: u64) -> JobId {
+    replica.advance_seconds(1);
+    let batch = Job { batched: true, cause, ..job(replica.now, 1, &[1, 2], cast::millis(WEEK)) };
+    let size = "1".parse().unwrap();
+    let policy = BatchPolicy { size, wait_ms, failhard: false, slot_timeout_ms: 60_000 };
+    replica.run(Command::Job(JobCommand::OpenBatch { job: sign(&batch), policy })).unwrap();
+    batch.jid
+}
+
+/// Lets the minion `ordinal` accept the job `jid` and return.
+fn finish(replica: &mut TestReplica, jid: JobId, ordinal: u32) {
+    replica.run(accept_job(jid, ordinal)).unwrap();
+    replica.record(ordinal, return_parts(jid, &outcome("done", true)));
+}
+
+/// Applies a tick after `seconds`, and returns the minions to which the job `jid` is then offered.
+fn offered_after(replica: &mut TestReplica, seconds: u64, jid: JobId) -> Vec<u32> {
+    replica.advance_seconds(seconds);
+    replica.run(Command::Tick).unwrap();
+    replica.tables.waiting_for(&jid).unwrap().iter().collect()
 }
 
 fn audited_actions(replica: &TestReplica) -> Vec<String> {
@@ -248,4 +282,73 @@ fn smaller_jumps_add_up_to_one_that_needs_a_confirmation() {
     compare(&mut replica, HOUR * 5);
 
     assert_eq!(replica.tables.clock().jump(), Some(HOUR * 5));
+}
+
+#[test]
+fn batches_of_one_schedule_take_turns_after_the_clocks_are_corrected() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    let schedule = json!({ "function": "test.ping", "tgt": "*", "seconds": 60, "maxrunning": 1 });
+    push(&mut replica, &json!({ "schedule": { "patch": schedule } }));
+    let cause = || Some(Cause::of(AutomationId("patch".into())));
+    let old = open_batch(&mut replica, cause(), 0);
+
+    // The suspended batch does not hold up the next one.
+    compare(&mut replica, YEAR);
+    let young = open_batch(&mut replica, cause(), 0);
+    assert_eq!(offered_after(&mut replica, 1, young), [1]);
+
+    compare(&mut replica, Duration::ZERO);
+    finish(&mut replica, young, 1);
+    assert!(offered_after(&mut replica, 1, young).is_empty());
+
+    finish(&mut replica, old, 1);
+    assert_eq!(offered_after(&mut replica, 1, old), [2]);
+    assert_eq!(offered_after(&mut replica, 1, young), [2]);
+}
+
+#[test]
+fn a_confirmation_does_not_end_the_wait_between_the_minions_of_a_batch() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    compare(&mut replica, YEAR);
+    let batch = open_batch(&mut replica, None, 60_000);
+    finish(&mut replica, batch, 1);
+
+    confirm(&mut replica, YEAR).unwrap();
+
+    assert!(offered_after(&mut replica, 59, batch).is_empty());
+    assert_eq!(offered_after(&mut replica, 2, batch), [2]);
+}
+
+#[test]
+fn a_jump_closes_a_window_until_the_leader_has_read_the_calendar_again() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    let night = json!({ "cron": "0 2 * * *", "seconds": 7200 });
+    push(&mut replica, &json!({ "windows": { "night": night } }));
+    let id = AutomationId("night".into());
+    let opening = |replica: &TestReplica| {
+        let row = replica.tables.automation(&id).unwrap();
+        let mut step = Step {
+            id: id.clone(),
+            version: row.version,
+            cursor: row.cursor,
+            memory: BTreeMap::new(),
+            decisions: Vec::new(),
+            workflow: None,
+        };
+        let deadline = Some(replica.now.plus(HOUR));
+        WindowState { deadline, ..WindowState::default() }.store_in(&mut step);
+        Command::Automation(AutomationCommand::Step(step))
+    };
+    replica.run(opening(&replica)).unwrap();
+    let late_step = opening(&replica);
+
+    compare(&mut replica, DAY * 3);
+
+    assert!(replica.run(late_step).is_err());
+    assert!(!replica.tables.is_window_open(&id, replica.now));
+    replica.run(opening(&replica)).unwrap();
+    assert!(replica.tables.is_window_open(&id, replica.now));
 }

@@ -1,6 +1,7 @@
 //! Tests of deployments, which wait for offline minions and reach each minion in order, and of
 //! enrolment secrets, which admit a limited number of minions.
 
+use crate::clock::{YEAR, compare};
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, job, minion_id, outcome, public_key,
     record_return, reject_key, return_parts, sign, submit_key,
@@ -143,4 +144,20 @@ fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
 
     replica.run(Command::Tick).unwrap();
     assert_eq!(replica.tables.enrolments().unwrap(), []);
+}
+
+#[test]
+fn a_deployment_that_a_jump_of_the_clocks_suspends_holds_up_no_later_one() {
+    let storage = TestStorage::memory();
+    let mut replica = TestReplica::new(&storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["away"]);
+    let offered = deploy(&mut replica, "web", &[1]);
+    let queued = deploy(&mut replica, "tls", &[1]);
+
+    compare(&mut replica, YEAR);
+    let young = deploy(&mut replica, "db", &[1]);
+
+    let progress = [offered, queued, young].map(|jid| minion_progress(&replica, jid)[0]);
+    assert_eq!(progress, [Waiting, Held, Waiting]);
 }

@@ -2,6 +2,7 @@
 
 use crate::access::{assert_denied, create_token, open_job_as};
 use crate::bad_rows::spoil_value;
+use crate::clock::{YEAR, compare, confirm};
 use crate::world::{TestReplica, TestStorage, bootstrap_at, cluster, digest, job, sign};
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, JobCommand, LoginKey, LoginOwner, MasterCommand,
@@ -14,6 +15,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, Ordinal};
+use std::time::Duration;
 
 const WEB: &str = "groups: [web], role: operator, functions: ['test.*'], targets: ['web*']";
 const DB: &str = "groups: [db], role: operator, functions: [cmd.run], targets: ['db*']";
@@ -281,4 +283,32 @@ fn a_restart_keeps_everything_and_a_restore_only_the_rules() {
         assert_eq!((replica.tables.tokens(), logins(&replica)), (vec![], vec![]));
         assert_eq!(replica.tables.access_rules().rules.len(), 2);
     }
+}
+
+#[test]
+fn a_jump_of_the_clocks_suspends_a_user_until_they_are_corrected() {
+    let mut replica = signed_in(&TestStorage::memory(), &[WEB]);
+    let user = identity("operator1", &["web", "db"]);
+
+    compare(&mut replica, YEAR);
+    assert!(!replica.tables.is_user_current(&user, replica.now));
+    assert_eq!(logins(&replica), [1]);
+
+    compare(&mut replica, Duration::ZERO);
+    assert!(replica.tables.is_user_current(&user, replica.now));
+}
+
+#[test]
+fn only_the_logins_from_after_a_jump_of_the_clocks_outlive_its_confirmation() {
+    let mut replica = signed_in(&TestStorage::memory(), &[WEB]);
+    compare(&mut replica, YEAR);
+    replica.run(log_in("operator1", &["web"], 2)).unwrap();
+
+    confirm(&mut replica, YEAR).unwrap();
+
+    assert_eq!(logins(&replica), [2]);
+    assert!(replica.tables.is_user_current(&identity("operator1", &["web"]), replica.now));
+    replica.advance_seconds(3601);
+    replica.run(Command::Tick).unwrap();
+    assert!(logins(&replica).is_empty());
 }

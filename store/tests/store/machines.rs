@@ -1,5 +1,6 @@
 //! Tests operations on machines. The test plays the leader, the cloud minion and its provider.
 
+use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, job, master_list, minion_id, outcome,
     public_key, return_parts, set_setting, sign, submit_key,
@@ -799,4 +800,33 @@ fn a_key_that_arrives_just_after_its_machine_was_destroyed_is_refused() {
 
     world.replica.advance_seconds(15);
     world.replica.run(submit_key("a")).expect("another host may take the name");
+}
+
+#[test]
+fn a_confirmed_jump_of_the_clocks_gives_up_on_no_job_and_no_enrolment() {
+    let mut world = World::new();
+    compare(&mut world.replica, YEAR);
+    let enrolling = world.run(apply(&["a"])).jid;
+    let (creating, _) = world.start_creating(&["b"]);
+
+    confirm(&mut world.replica, YEAR).unwrap();
+
+    for jid in [enrolling, creating] {
+        assert!(world.replica.tables.next_machine_step(jid, world.replica.now).is_none());
+    }
+    assert_eq!(world.orphans(), []);
+}
+
+#[test]
+fn a_confirmed_jump_of_the_clocks_ends_no_doubt() {
+    let mut world = World::new();
+    compare(&mut world.replica, YEAR);
+    world.forced.insert("a", Outcome::Unknown("no answer".into()));
+    let jid = world.run(apply(&["a"])).jid;
+
+    confirm(&mut world.replica, YEAR).unwrap();
+    world.drive(jid);
+
+    let doubts: Vec<bool> = world.orders.iter().map(|order| order.in_doubt).collect();
+    assert_eq!(doubts, [false, true]);
 }

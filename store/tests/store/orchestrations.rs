@@ -1,5 +1,6 @@
 //! Tests the retention of orchestrations, their limit, and their end at a recovery.
 
+use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, job, master_list, outcome, record_return,
     return_parts, set_setting, sign,
@@ -212,4 +213,46 @@ fn one_operator_leaves_half_of_the_open_workflows_to_others() {
     assert!(refused.contains("orchestrations and rollouts that may be open"), "{refused}");
     start_as(&mut replica, "bob").1.unwrap();
     assert!(replica.tables.automations().is_empty(), "an orchestration is not a definition");
+}
+
+#[test]
+fn a_confirmed_jump_of_the_clocks_ends_no_wait_of_a_step() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    compare(&mut replica, YEAR);
+    let (jid, started) = start_as(&mut replica, "ann");
+    started.unwrap();
+
+    let ping = job(replica.now, 1, &[1], 60_000);
+    let waits_from = |since: LogicalTime| {
+        let until = since.plus(Duration::from_secs(600));
+        let event = Wait::Event {
+            tag: "ready".into(),
+            cursor: Cursor::default(),
+            seen: Vec::new(),
+            has_gap: false,
+            missing: Vec::new(),
+            missing_count: 1,
+            since,
+            until,
+        };
+        [Wait::Job { jid: ping.jid, deadline: Some(until) }, Wait::Retry { until }, event]
+    };
+    let mut change = first_change(&ping);
+    let running = change.steps.remove(0).record;
+    for (position, wait) in (0..).zip(waits_from(ping.opened)) {
+        let record = StepRecord { wait: Some(wait), ..running.clone() };
+        change.steps.push(StepUpdate { position, record, actions: Vec::new() });
+    }
+    let version = replica.tables.workflows()[0].version;
+    replica.run(step_command(jid, version, change.clone())).unwrap();
+    let version = replica.tables.workflows()[0].version;
+
+    confirm(&mut replica, YEAR).unwrap();
+
+    // The leader has to read the waits again before it can take another step.
+    assert_ne!(replica.tables.orchestration_record(jid).unwrap().unwrap().stamp, change.stamp);
+    assert!(replica.run(step_command(jid, version, change)).is_err());
+    let wait_at = |position| replica.tables.orchestration_step(jid, position).unwrap()?.wait;
+    assert_eq!([0, 1, 2].map(wait_at), waits_from(ping.opened.plus(YEAR)).map(Some));
 }

@@ -1,6 +1,7 @@
 //! Tests of the rules for rollouts that no working leader gets to see. The crate
 //! `saltern-automation` tests whole rollouts.
 
+use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, cluster, digest, job, master_list, outcome,
     public_key, record_return, return_parts, set_setting, sign,
@@ -25,6 +26,7 @@ use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Builds the command that starts the rollout `id` with one wave of `minions`.
 pub fn start(id: JobId, minions: &[u32]) -> Command {
@@ -263,4 +265,38 @@ fn a_rollout_waits_until_its_token_may_open_a_job() {
     assert_refused(scene.step(open), "has used up its share of open jobs");
     let waiting_for = scene.view().summary.waiting_for.unwrap().to_string();
     assert_eq!(waiting_for, "other jobs to finish, because too many are open");
+}
+
+#[test]
+fn a_rollout_waits_during_a_jump_of_the_clocks_and_continues_after_their_correction() {
+    let storage = TestStorage::memory();
+    let mut scene = Scene::new(&storage, &[1]);
+    let (jid, open) = scene.wave_job(&[1]);
+    scene.step(open).unwrap();
+
+    compare(&mut scene.replica, YEAR);
+    scene.replica.run(accept_job(jid, 1)).unwrap();
+    assert!(scene.replica.tables.waiting_for(&jid).unwrap().contains(1));
+
+    compare(&mut scene.replica, Duration::ZERO);
+    scene.replica.run(accept_job(jid, 1)).unwrap();
+    scene.replica.run(record_return(1, return_parts(jid, &outcome("yes", true)))).unwrap();
+    assert_refused(scene.step(RolloutAction::OpenJob(None)), "ms of the soak time are left");
+}
+
+#[test]
+fn a_confirmed_jump_of_the_clocks_does_not_shorten_the_soak_time() {
+    let storage = TestStorage::memory();
+    let mut scene = Scene::new(&storage, &[1]);
+    compare(&mut scene.replica, YEAR);
+    let (jid, open) = scene.wave_job(&[1]);
+    scene.step(open).unwrap();
+    scene.replica.run(accept_job(jid, 1)).unwrap();
+    scene.replica.run(record_return(1, return_parts(jid, &outcome("yes", true)))).unwrap();
+
+    confirm(&mut scene.replica, YEAR).unwrap();
+
+    assert_refused(scene.step(RolloutAction::OpenJob(None)), "ms of the soak time are left");
+    scene.replica.advance_seconds(61);
+    scene.step(RolloutAction::OpenJob(None)).unwrap();
 }

@@ -204,13 +204,13 @@ impl RuleKind {
             return Ok(true);
         }
         let last = tables.automation_memory_value(&step.id, &sender)?;
-        Ok(last.is_some_and(|last| self.is_recent(&last, now)))
+        Ok(last.is_some_and(|last| self.is_recent(tables, &last, now)))
     }
 
     /// Returns whether a time from the rule's memory lies within `once_within`.
-    fn is_recent(&self, time: &Value, now: LogicalTime) -> bool {
+    fn is_recent(&self, tables: &Tables, time: &Value, now: LogicalTime) -> bool {
         let time = time.as_u64().map(LogicalTime::from_unix_micros);
-        time.is_some_and(|time| is_within(&self.rule, time, now))
+        time.is_some_and(|time| is_within(&self.rule, tables.clock().age(time, now)))
     }
 
     /// Makes `step` delete the senders whose last reaction no longer matters.
@@ -225,7 +225,7 @@ impl RuleKind {
         }
 
         let memory = tables.automation_memory(&step.id)?;
-        let expired = memory.into_iter().filter(|(_, time)| !self.is_recent(time, now));
+        let expired = memory.into_iter().filter(|(_, time)| !self.is_recent(tables, time, now));
         let expired: Vec<String> = expired.map(|(sender, _)| sender).take(FORGET_MAX).collect();
         if expired.len() < FORGET_MAX {
             self.forget_at = now.plus(FORGET_INTERVAL);
@@ -253,7 +253,7 @@ fn read_batch(
     Ok((page, matching.get() <= count))
 }
 
-/// Returns whether a reaction at the time `last` still prevents another one at the time `now`.
-pub(crate) fn is_within(rule: &Rule, last: LogicalTime, now: LogicalTime) -> bool {
-    rule.once_within_ms.is_some_and(|window_ms| now.since(last) < Duration::from_millis(window_ms))
+/// Returns whether a reaction that is `age` old still prevents another one.
+pub(crate) fn is_within(rule: &Rule, age: Duration) -> bool {
+    rule.once_within_ms.is_some_and(|window_ms| age < Duration::from_millis(window_ms))
 }

@@ -21,6 +21,7 @@ use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_store::Tables;
+use saltern_store::clock::ClockCommand;
 use saltern_store::command::{AutomationCommand, Command, EventCommand};
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::automation::AutomationStatus;
@@ -41,6 +42,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+
+/// The size of a jump of the masters' clocks that needs a confirmation.
+const JUMP: Duration = Duration::from_secs(24 * 3600);
 
 /// A renderer whose files do what their names say.
 ///
@@ -239,6 +243,21 @@ impl World {
     fn push(&self, config: &Value) {
         let definitions = automation::parse(config).unwrap();
         self.apply(AutomationCommand::Push { definitions, based_on: None });
+    }
+
+    /// Records that the masters' clocks are ahead by [`JUMP`], and lets the replica's time pass
+    /// that entry. The log's time is a few microseconds ahead of the paused clock.
+    async fn record_jump(&self) {
+        let clocks = self.replica.now().plus(JUMP);
+        self.replica.apply(Command::Clock(ClockCommand::Compare { clocks }), None).applied.unwrap();
+        pass(1).await;
+    }
+
+    /// Confirms the jump, and lets the replica's time follow it. No driver may be running.
+    async fn confirm_jump(&self) {
+        let confirm = ClockCommand::Confirm { jump_ms: saltern_wire::cast::millis(JUMP) };
+        self.replica.apply(Command::Clock(confirm), None).applied.unwrap();
+        pass(JUMP.as_secs()).await;
     }
 
     /// Sends an event as the operator `sender`, and returns its id.

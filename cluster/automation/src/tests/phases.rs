@@ -128,3 +128,20 @@ async fn a_trial_replays_the_phases_on_the_clock_of_past_events() {
     assert_eq!(trials[0].actions[0].minions, [minion("web-1")]);
     assert!(world.replica.proposed_commands().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_confirmed_jump_of_the_clocks_does_not_end_a_phase_early() {
+    let world = World::new(&grow("load"));
+    world.record_jump().await;
+    let driver = world.start();
+    report(&world, &["a", "b"], 9, 80).await;
+    drop(driver);
+
+    world.confirm_jump().await;
+    let driver = world.start();
+
+    pass(60).await;
+    assert_eq!(phase(&world, &driver).await, "growing");
+    pass(600).await;
+    assert_eq!(phase(&world, &driver).await, "stuck");
+}

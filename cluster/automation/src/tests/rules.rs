@@ -253,11 +253,11 @@ async fn old_events_and_other_senders_are_skipped_with_their_reason() {
     assert_eq!(world.record(from_operator).skipped, Some(SkipReason::Sender));
     assert!(world.opened().is_empty());
 
-    let later = LogicalTime::ZERO.plus(Duration::from_secs(601));
+    let age = Duration::from_secs(601);
     let beacon = event_from("web-1", "salt/beacon/web-1/load/");
-    assert_eq!(exceeded_limit(&beacon, None, later), Some(SkipReason::MaxAge));
-    assert_eq!(exceeded_limit(&beacon, Some(3_600_000), later), None);
-    assert_eq!(exceeded_limit(&event_from("web-1", "shop"), None, later), None);
+    assert_eq!(exceeded_limit(&beacon, None, age), Some(SkipReason::MaxAge));
+    assert_eq!(exceeded_limit(&beacon, Some(3_600_000), age), None);
+    assert_eq!(exceeded_limit(&event_from("web-1", "shop"), None, age), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -453,4 +453,25 @@ async fn presence_waits_for_a_silent_master_until_it_counts_as_dead() {
     assert!(waiting_for.contains("a master that does not report its minions"), "{waiting_for}");
     pass(60).await;
     assert_eq!(driver.status(&world.row("presence")).await.waiting_for, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_confirmed_jump_of_the_clocks_ages_no_later_event_or_reaction() {
+    let rule = json!({ "files": "job.sls", "once_within": "5m", "max_age": "1m" });
+    let world = World::new(&shop("shop/*", rule));
+    world.record_jump().await;
+    let driver = world.start();
+    let first = world.send("shop/order");
+    pass(10).await;
+    drop(driver);
+    pass(1).await;
+    let waiting = world.send_as("bob", "shop/order", json!({}));
+
+    world.confirm_jump().await;
+    world.send("shop/order");
+    let _driver = world.start();
+    pass(1).await;
+
+    assert_eq!(world.causes(), [first, waiting]);
+    assert_eq!(world.skipped(SkipReason::OnceWithin), 1);
 }

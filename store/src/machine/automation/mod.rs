@@ -55,7 +55,8 @@ use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-pub(super) use schedule::reset_all as reset_schedules;
+pub(super) use orchestration::postpone_waits as postpone_orchestrations;
+pub(super) use schedule::{reset_all as reset_schedules, waits_for_earlier_batches};
 
 /// Applies a command on automations, on behalf of `actor`.
 ///

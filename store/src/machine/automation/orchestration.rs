@@ -21,7 +21,7 @@ use saltern_wire::JobId;
 use saltern_wire::automation::orchestration::{
     DEPTH_MAX, Ending, OrchestrationChange, OrchestrationRecord, OrchestrationRequest,
     OrchestrationStart, OrchestrationStatus, OrchestrationSummary, SealedPart, StateEntry,
-    StateEvent, StepRecord, StepStatus, StepUpdate,
+    StateEvent, StepRecord, StepStatus, StepUpdate, Wait,
 };
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::StartedRunner;
@@ -33,6 +33,7 @@ use saltern_wire::files::ObjectId;
 use saltern_wire::reason::{Interruption, Message, Reason};
 use saltern_wire::refusal::AutomationRefusal;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The maximum number of running steps that a summary names.
 const CURRENT_STEPS_MAX: usize = 8;
@@ -150,6 +151,51 @@ pub(super) fn use_current_revisions(
     let parent = open.parent;
     workflow::replace(tx, open);
     parent.map_or(Ok(()), |parent| use_current_revisions(tx, parent))
+}
+
+/// Moves the deadlines of all running steps by `jump`, by which the cluster's time is about to
+/// advance.
+pub(in crate::machine) fn postpone_waits(
+    tx: &mut Transaction<'_>,
+    jump: Duration,
+) -> Result<(), StoreError> {
+    let open = workflow::all(tx.index).filter(|each| each.kind == WorkflowKind::Orchestration);
+    for workflow in open.cloned().collect::<Vec<Workflow>>() {
+        tx.part(|tx| postpone_waits_of(tx, &workflow, jump))?;
+    }
+    Ok(())
+}
+
+/// Does the work of [`postpone_waits`] for one orchestration.
+fn postpone_waits_of(
+    tx: &mut Transaction<'_>,
+    workflow: &Workflow,
+    jump: Duration,
+) -> Result<(), StoreError> {
+    let jid = workflow.jid;
+    let mut record = load(tx, jid)?;
+    for position in &record.running {
+        let Some(mut stored) = table::get::<StepRecord>(&tx.overlay, jid, *position)? else {
+            continue;
+        };
+        match &mut stored.wait {
+            Some(Wait::Job { deadline: Some(until), .. } | Wait::Retry { until }) => {
+                *until = until.plus(jump);
+            }
+            Some(Wait::Event { since, until, .. }) => {
+                *since = since.plus(jump);
+                *until = until.plus(jump);
+            }
+            Some(Wait::Job { deadline: None, .. } | Wait::Runners(_)) | None => continue,
+        }
+        table::put(&mut tx.overlay, jid, *position, &stored);
+    }
+
+    // The leader's session, and a step that is on its way, still have the former deadlines.
+    record.stamp = tx.log_index;
+    table::put_record(&mut tx.overlay, &record);
+    workflow::touch(tx, workflow);
+    Ok(())
 }
 
 /// Returns the commits of files and pillar in `revisions`.

@@ -6,8 +6,10 @@
 use super::{history, step};
 use crate::command::CommandError;
 use crate::error::StoreError;
+use crate::index::Index;
 use crate::machine::{ApplyError, Transaction};
 use crate::table::automation::AutomationRow;
+use saltern_wire::JobId;
 use saltern_wire::automation::reaction::ReactionRecord;
 use saltern_wire::automation::schedule::Occurrences;
 use saltern_wire::automation::step::Decision;
@@ -91,6 +93,33 @@ pub(in crate::machine) fn reset_all(tx: &mut Transaction<'_>) {
     for row in schedules.cloned().collect::<Vec<_>>() {
         begin_again(tx, row);
     }
+}
+
+/// Returns whether the job `jid` is a run of a schedule that already has `maxrunning` earlier
+/// batches with minions left.
+///
+/// A schedule opens no such run, unless a jump of the clocks has suspended the earlier batches.
+/// They continue when the clocks are corrected.
+pub(in crate::machine) fn waits_for_earlier_batches(index: &Index, jid: JobId) -> bool {
+    let Some(job) = index.open.get(&jid) else { return false };
+    let Some(id) = &job.rule else { return false };
+    let kind = index.automations.rows.get(id).map(|row| &row.automation.definition.kind);
+    let Some(DefinitionKind::Schedule(schedule)) = kind else { return false };
+
+    // This spares nearly every run a pass over all open jobs.
+    let batches_max = u64::from(schedule.max_running);
+    if u64::from(index.open_jobs_by_rule.held_by(id)) <= batches_max {
+        return false;
+    }
+
+    let earlier = index.open.values().filter(|other| {
+        other.rule == job.rule
+            && other.opened < job.opened
+            && other.batch.is_some()
+            && !other.queued.is_empty()
+            && !index.is_suspended(other)
+    });
+    earlier.count() as u64 >= batches_max
 }
 
 fn begin_again(tx: &mut Transaction<'_>, mut row: AutomationRow) {

@@ -6,7 +6,8 @@
 //! # Invariants
 //!
 //! - A window is closed unless its stored deadline is in the future. It therefore closes without
-//!   any step, and stays closed after a pause or an edit until the leader has stored a new state.
+//!   any step, and stays closed after a pause, an edit or a jump of the clocks until the leader has
+//!   stored a new state.
 //! - While its window is closed, a rule takes no step, a schedule takes no step with an action, and
 //!   a batch job offers no slot.
 //! - A batch job keeps the window with which it was opened, whatever happens to its automation.
@@ -96,6 +97,16 @@ pub(super) fn store_state(tx: &mut Transaction<'_>, row: &mut AutomationRow, ste
     let waiting: Vec<JobId> = waiting_jobs(tx.index, &step.id).collect();
     for jid in waiting {
         batch::advance_at_next_tick(tx, jid);
+    }
+}
+
+/// Closes every window until the leader has stored a new state. After a jump of the clocks,
+/// a stored deadline no longer says when the calendar closes the window.
+pub(in crate::machine) fn forget_states(tx: &mut Transaction<'_>) {
+    let rows = tx.index.automations.rows.values();
+    let windows = rows.filter(|row| is_window(&row.automation.definition));
+    for row in windows.cloned().collect::<Vec<AutomationRow>>() {
+        super::store_new_version(tx, AutomationRow { window: None, ..row });
     }
 }
 

@@ -57,6 +57,7 @@ impl Position {
         let memory = tables.automation_memory(id)?;
         let name = memory.get(PHASE).and_then(Value::as_str);
         let since = memory.get(SINCE).and_then(Value::as_u64).map(LogicalTime::from_unix_micros);
+        let since = since.map(|since| tables.clock().real_time(since));
         Ok(name.zip(since).and_then(|(name, since)| Self::entering(rule, name, since)))
     }
 
@@ -328,7 +329,8 @@ impl Exit<'_> {
         let now = context.replica.now();
         let cause = cause_of(&definition.id, self.event);
         let mut builder = StepBuilder::new(context.tables(), row);
-        if let Some(reason) = exceeded_limit(self.event, None, now) {
+        let age = context.tables().clock().age(self.event.time, now);
+        if let Some(reason) = exceeded_limit(self.event, None, age) {
             builder.push(skip(cause, reason))?;
             return Ok(builder.step);
         }

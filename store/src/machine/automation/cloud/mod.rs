@@ -56,6 +56,7 @@ use saltern_wire::reason::{CloudReason, Reason};
 use saltern_wire::refusal::CloudRefusal;
 use saltern_wire::{JobId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The maximum number of tasks of one user's operations in progress. All are held in memory.
 const OPEN_TASKS_MAX: usize = MACHINES_MAX;
@@ -174,6 +175,24 @@ pub(super) fn abandon(
     }
     advance(tx, &mut open)?;
     store(tx, open)
+}
+
+/// Moves the deadlines of the operations' jobs, and the end of each doubt about an instance, by
+/// `jump`, by which the cluster's time is about to advance.
+pub(in crate::machine) fn postpone_waits(tx: &mut Transaction<'_>, jump: Duration) {
+    for mut open in tx.index.automations.cloud.operations.clone().into_values() {
+        for job in &mut open.jobs {
+            job.deadline = job.deadline.plus(jump);
+        }
+        tx.index.automations.cloud.put_operation(&mut tx.overlay, open);
+    }
+
+    let machines = tx.index.automations.cloud.machines.values();
+    let in_doubt = machines.filter(|row| tx.time < row.in_doubt_until);
+    for mut row in in_doubt.cloned().collect::<Vec<_>>() {
+        row.in_doubt_until = row.in_doubt_until.plus(jump);
+        rows::put(tx, row);
+    }
 }
 
 /// Does everything that the operation can do now without a new job.

@@ -118,7 +118,7 @@ fn enrolment_result(
     }
 
     let wait_ms = open.operation.request.as_apply()?.wait_ms;
-    (now >= machine.since.plus(Duration::from_millis(wait_ms)))
+    (index.clock.age(machine.since, now) >= Duration::from_millis(wait_ms))
         .then(|| Err(CloudReason::NotEnrolledInTime { wait_ms }.into()))
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn find(index: &Index, now: LogicalTime) -> BTreeMap<MachineId, Orpha
     }
 
     for row in index.automations.cloud.machines.values() {
-        if let Some(kind) = kind_of(&row.machine, now) {
+        if let Some(kind) = kind_of(index, &row.machine, now) {
             let Machine { name, id, provider, instances, .. } = row.machine.clone();
             orphans.insert(id, Orphan { kind, name, id, provider, instances });
         }
@@ -133,12 +133,13 @@ pub(super) fn decide(
 }
 
 /// Returns the way in which `machine` is an orphan at the time `now`, if it is one.
-fn kind_of(machine: &Machine, now: LogicalTime) -> Option<OrphanKind> {
+fn kind_of(index: &Index, machine: &Machine, now: LogicalTime) -> Option<OrphanKind> {
+    let is_overdue = index.clock.age(machine.since, now) >= ENROL_WITHIN;
     if machine.instances.len() > 1 && !planted::is(Planted::DuplicateNotReported) {
         Some(OrphanKind::Duplicate)
     } else if rows::should_exist(machine) && machine.instances.is_empty() {
         Some(OrphanKind::Missing)
-    } else if machine.phase == MachinePhase::Enrolling && now.since(machine.since) >= ENROL_WITHIN {
+    } else if machine.phase == MachinePhase::Enrolling && is_overdue {
         Some(OrphanKind::NotEnrolled)
     } else {
         None
