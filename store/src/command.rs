@@ -809,6 +809,25 @@ pub enum AuditCommand {
         /// action simply succeeded.
         outcome: Option<String>,
     },
+    /// Is always refused, and so stores `refusal` as the response to its request. A master proposes
+    /// this in place of a deletion whose target it cannot find, so that a retry spares a successor
+    /// of that target.
+    Refuse {
+        /// The name of the action, such as `token.revoke`.
+        action: String,
+        /// The name of the missing object.
+        target: String,
+        /// The response.
+        refusal: Box<CommandError>,
+    },
+}
+
+impl Command {
+    /// Builds an [`AuditCommand::Refuse`].
+    pub fn refuse(action: &str, target: String, refusal: impl Into<CommandError>) -> Self {
+        let refusal = Box::new(refusal.into());
+        Self::Audit(AuditCommand::Refuse { action: action.to_owned(), target, refusal })
+    }
 }
 
 /// The result of applying a command. It is the same on every replica.

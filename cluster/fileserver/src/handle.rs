@@ -12,6 +12,7 @@ use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, FilesCommand, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::refusal::FilesRefusal;
 use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -150,6 +151,24 @@ impl Files {
         request: Option<RequestId>,
     ) -> Result<LogIndex, ApiError> {
         self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
+    }
+
+    /// Stores `refusal` as the response to `request`, whose `action` has not found its `target`.
+    ///
+    /// Fails with that refusal, unless an earlier attempt of the request has another result. Also
+    /// fails if the command cannot be committed.
+    pub async fn refuse(
+        &self,
+        actor: Actor,
+        action: &str,
+        target: &str,
+        refusal: FilesRefusal,
+        request: RequestId,
+    ) -> Result<(), ApiError> {
+        let command = Command::refuse(action, target.to_owned(), refusal);
+        let write = ProposeRequest::control(command).with_id(request).on_behalf_of(actor);
+        self.consensus.propose(write).await?.applied?;
+        Ok(())
     }
 
     /// Replaces the stale sources of `kind` in an environment. `reasons` says why each is stale, by

@@ -18,6 +18,7 @@ use saltern_wire::environment::Advance;
 use saltern_wire::files::{
     Entry, EntryKind, ObjectHasher, ObjectId, ObjectKind, Root, Tree, TreeKind,
 };
+use saltern_wire::refusal::FilesRefusal;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -100,19 +101,14 @@ pub async fn remove(
     id: BinaryId,
     request: RequestId,
 ) -> Result<(), ApiError> {
-    let earlier_attempt = sources
-        .consensus()
-        .tables()
-        .stored_reply(request)
-        .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
-    if let Some((_, applied)) = earlier_attempt {
-        applied?;
-        return Ok(());
-    }
+    let name = id.environment().clone();
+    let Some(current) = sources.current(TREE, &name) else {
+        let refusal = FilesRefusal::BinaryNotFound { name };
+        let target = id.to_string();
+        return sources.files.refuse(actor, "binary.remove", &target, refusal, request).await;
+    };
 
-    let environment = id.environment().clone();
-    let current = sources.current(TREE, &environment).ok_or_else(|| not_found(id))?;
-    sources.files.remove(Some(actor), TREE, environment, current.version, Some(request)).await?;
+    sources.files.remove(Some(actor), TREE, name, current.version, Some(request)).await?;
     Ok(())
 }
 

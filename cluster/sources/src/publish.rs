@@ -10,14 +10,16 @@ use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_pubsub::panic;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
-use saltern_wire::RequestId;
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{PushResult, RemoveSources};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{
-    Advance, ENVIRONMENTS_MAX, FileRevision, HiddenFile, Source, SourceKind,
+    Advance, ENVIRONMENTS_MAX, EnvironmentRecord, FileRevision, HiddenFile, REVISIONS_KEPT, Source,
+    SourceKind,
 };
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::refusal::{CommandError, FilesRefusal};
+use saltern_wire::{LogIndex, RequestId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,59 +124,86 @@ impl Sources {
     }
 
     /// Removes all file sources of one kind, such as all git remotes, from an environment. If the
-    /// request names no kind, removes the entire environment, once for each `request_id`.
+    /// request names no kind, removes the entire environment. A retry with the same `request_id`
+    /// has the result of the first attempt, without its warnings.
     ///
     /// Fails with `Forbidden` unless `pusher` may force a push to the environment, and with
-    /// `NotFound` if it does not exist. Also fails if the change conflicts with another or cannot
-    /// be committed.
+    /// `NotFound` if there is nothing to remove. Also fails if the change conflicts with another or
+    /// cannot be committed.
     pub async fn remove(
         &self,
         pusher: &Pusher,
         request: RemoveSources,
-        request_id: Option<RequestId>,
+        request_id: RequestId,
     ) -> Result<PushResult, ApiError> {
-        let RemoveSources { tree, environment, source } = request;
+        let RemoveSources { tree, environment, source } = request.clone();
         let force = true;
         self.require_push_permission(pusher, tree, &environment, force).await?;
 
-        let removed = PushResult {
-            tree,
-            environment: environment.clone(),
-            commit: None,
-            changed: true,
-            warnings: Vec::new(),
-        };
-        if let Some(request_id) = request_id
-            && let Some((_, applied)) = self.consensus().tables().stored_reply(request_id)?
-        {
-            applied?;
-            return Ok(removed);
+        let tables = self.consensus().tables();
+        let mut warnings = Vec::new();
+        if tables.stored_reply(request_id)?.is_none() {
+            warnings = self.commit_removal(pusher.actor.clone(), request, request_id).await?;
         }
 
-        let current =
-            self.current(tree, &environment).ok_or_else(|| no_environment(tree, &environment))?;
-        let actor = Some(pusher.actor.clone());
-        let Some(kind) = source else {
-            self.files.remove(actor, tree, environment, current.version, request_id).await?;
-            return Ok(removed);
+        // The first log entry with this request id has decided, which may be another attempt's.
+        let (index, applied) = tables.stored_reply(request_id)?.ok_or_else(|| {
+            let message = "the result of the removal is lost; check `saltern files environments`";
+            ApiError::new(ApiErrorCode::Internal, message)
+        })?;
+        applied?;
+
+        let record = source.and_then(|_| tables.environment(tree, &environment));
+        let commit = record.and_then(|record| commit_after(&record, index));
+        Ok(PushResult { tree, environment, commit, changed: true, warnings })
+    }
+
+    /// Commits one log entry for the removal `request`, even if there is nothing to remove. Returns
+    /// the warnings about the remaining files.
+    async fn commit_removal(
+        &self,
+        actor: Actor,
+        request: RemoveSources,
+        request_id: RequestId,
+    ) -> Result<Vec<String>, ApiError> {
+        let RemoveSources { tree, environment, source } = request;
+        let target = format!("{tree}/{environment}");
+        let refuse = |refusal| {
+            self.files.refuse(actor.clone(), "files.remove", &target, refusal, request_id)
         };
 
-        // Removing one kind is a change that replaces its sources with none.
+        let Some(current) = self.current(tree, &environment) else {
+            refuse(FilesRefusal::EnvironmentNotFound { tree, environment }).await?;
+            return Ok(Vec::new());
+        };
+        let Some(kind) = source else {
+            let actor = Some(actor.clone());
+            self.files.remove(actor, tree, environment, current.version, Some(request_id)).await?;
+            return Ok(Vec::new());
+        };
+
+        let (expected, remaining): (Vec<_>, Vec<_>) =
+            current.sources.iter().cloned().partition(|source| source.kind == kind);
+        if expected.is_empty() {
+            refuse(FilesRefusal::SourceNotFound { tree, environment, source_kind: kind }).await?;
+            return Ok(Vec::new());
+        }
+
+        // Removing one kind is a change that replaces its sources with none. It has one attempt,
+        // because a conflict becomes the stored response to the request.
         let _writing = self.files.block_collection(tree).await;
-        let expected = self.sources_of_kind(tree, &environment, kind);
-        let subject = format!("removed the source {}", kind.as_str());
-        self.publish(SourceChange {
+        let change = SourceChange {
             tree,
             environment,
             kind,
             expected,
             sources: Vec::new(),
-            subject,
+            subject: format!("removed the source {}", kind.as_str()),
             forced: true,
-            actor,
+            actor: Some(actor.clone()),
             notes: Vec::new(),
-        })
-        .await
+        };
+        Ok(self.try_publish(&change, Some(current), remaining, Some(request_id)).await?.warnings)
     }
 
     /// Applies `change` to the environment's file sources and makes the result the current
@@ -191,7 +220,7 @@ impl Sources {
             self.confirm().await?;
             let current = self.current(change.tree, &change.environment);
             let sources = change.applied_to(current.as_ref())?;
-            match self.try_publish(&change, current, sources).await {
+            match self.try_publish(&change, current, sources, None).await {
                 Err(failure)
                     if failure.code == ApiErrorCode::Conflict && attempt < ATTEMPTS_MAX =>
                 {
@@ -210,6 +239,7 @@ impl Sources {
         change: &SourceChange,
         current: Option<FileRevision>,
         sources: Vec<Source>,
+        request_id: Option<RequestId>,
     ) -> Result<PushResult, ApiError> {
         let tree = change.tree;
         let environment = change.environment.clone();
@@ -222,7 +252,7 @@ impl Sources {
         // An environment without any sources is removed.
         if sources.is_empty() {
             if let Some(previous) = previous {
-                self.files.remove(actor, tree, environment, previous, None).await?;
+                self.files.remove(actor, tree, environment, previous, request_id).await?;
             }
             return Ok(PushResult { changed: previous.is_some(), ..change.unchanged_outcome() });
         }
@@ -292,7 +322,7 @@ impl Sources {
                     hidden,
                     restores: None,
                 },
-                None,
+                request_id,
             )
             .await?;
         tracing::info!(source = change.kind.as_str(), "{pushed}");
@@ -599,12 +629,18 @@ pub(crate) fn concurrent_change_error(
     ApiError::new(ApiErrorCode::Conflict, message)
 }
 
+/// Returns the commit that the environment had after the log entry `index`, or `None` if that entry
+/// removed it. Returns the current commit if later revisions may have displaced that one.
+fn commit_after(record: &EnvironmentRecord, index: LogIndex) -> Option<ObjectId> {
+    match record.revisions().find(|revision| revision.version == index.0) {
+        Some(revision) => Some(revision.commit),
+        None => (record.revisions().count() >= REVISIONS_KEPT).then_some(record.current.commit),
+    }
+}
+
 pub(crate) fn no_environment(tree: TreeKind, environment: &Environment) -> ApiError {
-    let message = format!(
-        "environment {tree}/{environment} not found; list the environments with `saltern files \
-         environments`"
-    );
-    ApiError::new(ApiErrorCode::NotFound, message)
+    let environment = environment.clone();
+    CommandError::from(FilesRefusal::EnvironmentNotFound { tree, environment }).into()
 }
 
 pub(crate) fn invalid(message: impl ToString) -> ApiError {

@@ -177,10 +177,15 @@ fn is_routine(command: &Command) -> bool {
     }
 }
 
-/// Applies an audit command, which changes nothing by itself and never fails. [`record_proposal`]
-/// writes the audit entry for the action that the command reports.
-pub(super) fn apply(_: &AuditCommand) -> Result<Reply, ApplyError> {
-    Ok(Reply::Done)
+/// Applies an audit command, which changes nothing by itself. [`record_proposal`] writes the audit
+/// entry for the action that the command reports.
+///
+/// Fails only with the refusal that the command carries.
+pub(super) fn apply(command: &AuditCommand) -> Result<Reply, ApplyError> {
+    match command {
+        AuditCommand::Note { .. } => Ok(Reply::Done),
+        AuditCommand::Refuse { refusal, .. } => Err(ApplyError::Refused(refusal.as_ref().clone())),
+    }
 }
 
 /// Deletes the oldest audit entries that have outlived `audit_keep_seconds`, up to
@@ -342,8 +347,10 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, AuditTarget
             ("login.end", AuditTarget::Login { id: Some(*id), grant: None })
         }
         Command::Files(command) => super::files::describe(index, command),
-        // A note supplies its own action and target.
-        Command::Audit(AuditCommand::Note { action, target, .. }) => {
+        // These supply their own action and target.
+        Command::Audit(
+            AuditCommand::Note { action, target, .. } | AuditCommand::Refuse { action, target, .. },
+        ) => {
             return (action.clone(), AuditTarget::name(target));
         }
     };

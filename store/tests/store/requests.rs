@@ -1,7 +1,7 @@
 //! Tests of request ids, which are bound to a caller and to the content of a request.
 
 use crate::world::{TestReplica, TestStorage, bootstrap, set_setting};
-use saltern_store::command::{Applied, CommandError, Reply};
+use saltern_store::command::{Applied, Command, CommandError, Reply};
 use saltern_wire::RequestId;
 
 /// Applies a command that sets the setting `job_ttl_ms` to `ttl_ms`.
@@ -31,4 +31,20 @@ fn an_id_is_answered_only_for_its_own_caller_and_request() {
         assert_eq!(set_ttl(&mut replica, "root", "first", 4000), Ok(Reply::Done));
         assert_eq!(replica.tables.settings().job_ttl_ms, 4000);
     }
+}
+
+#[test]
+fn a_proposed_refusal_is_the_answer_to_every_retry() {
+    let storage = TestStorage::memory();
+    let mut replica = TestReplica::new(&storage);
+    replica.run(bootstrap()).unwrap();
+    let request = RequestId::from_bytes([7; 16]).bind("ci", b"first");
+    let refuse = Command::refuse("config.set", "job_ttl_ms".into(), CommandError::NoTargets);
+
+    let item = replica.request_entry(Some(request), refuse);
+    let first = replica.tables.apply(&[item]).unwrap().remove(0).applied;
+
+    assert_eq!(first, Err(CommandError::NoTargets));
+    assert_eq!(set_ttl(&mut replica, "ci", "first", 1234), first);
+    assert_ne!(replica.tables.settings().job_ttl_ms, 1234);
 }

@@ -144,7 +144,7 @@ pub async fn confirm_revocation(
     PathPart(id): PathPart,
     _: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = api.read(move |_, tables| token::find(tables, &id)).await?;
+    let answer = api.read(move |_, tables| Ok(token::find(tables, &id)?)).await?;
     let (freshness, record) = Freshness::split(answer);
     let is_own = operator.token == Some(record.id);
 

@@ -235,7 +235,8 @@ pub async fn push(
 /// Handles `POST /v1/files/remove`: removes the files that the given sources contribute to an
 /// environment.
 ///
-/// Fails if the caller may not push there or the change cannot be committed.
+/// Fails if the caller may not push there, if there is nothing to remove, or if the change cannot
+/// be committed.
 pub async fn remove(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
@@ -244,7 +245,7 @@ pub async fn remove(
     JsonBody(request): JsonBody<RemoveSources>,
 ) -> ApiResult<PushResult> {
     let request_id = request_id.bind(&api, &operator, "files.remove", &request)?;
-    Ok(api.answer(api.sources().remove(&pusher, request, Some(request_id)).await?))
+    Ok(api.answer(api.sources().remove(&pusher, request, request_id).await?))
 }
 
 /// Handles `POST /v1/files/rollback`: makes an earlier revision current again, and holds the

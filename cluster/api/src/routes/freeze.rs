@@ -124,6 +124,12 @@ async fn propose(
     let actor = operator.actor();
     let (minions, unmatched) = api.jobs.resolve(Some(&actor), target).await?;
 
+    // A retry gets the result of its first attempt, even if the target no longer matches.
+    if let Some((_, applied)) = api.consensus.tables().stored_reply(request_id)? {
+        applied?;
+        return Ok(minions);
+    }
+
     // A misspelt id must not leave the operator believing that the host is protected.
     if !unmatched.is_empty() {
         let message = format!(

@@ -10,6 +10,7 @@ use saltern_store::command::{AccessCommand, Command, CommandError, Reply};
 use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
 use saltern_wire::api::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::io::draw;
+use saltern_wire::refusal::AccessRefusal;
 use std::sync::Arc;
 
 /// Handles `GET /v1/whoami`: returns the caller's name, groups and permissions, and the expiry of
@@ -133,15 +134,12 @@ pub async fn revoke(
 ) -> ApiResult<TokenRecord> {
     let request_id = request_id.bind(&api, &operator, "token.revoke", &id_or_name)?;
 
-    // A retry no longer finds the token, or finds a new one of the same name.
-    let applied = match api.consensus.tables().stored_reply(request_id)? {
-        Some((_, applied)) => applied,
-        None => {
-            let id = find(api.consensus.tables(), &id_or_name)?.id;
-            let command = Command::Access(AccessCommand::Revoke { id });
-            api.propose(&operator, command, request_id).await?.applied
-        }
+    // A retry may find no token, or a new one of the same name. Only the first entry counts.
+    let command = match find(api.consensus.tables(), &id_or_name) {
+        Ok(record) => Command::Access(AccessCommand::Revoke { id: record.id }),
+        Err(refusal) => Command::refuse("token.revoke", format!("{id_or_name:.80}"), refusal),
     };
+    let applied = api.propose(&operator, command, request_id).await?.applied;
     let Reply::Revoked(record) = applied? else {
         return Err(CommandError::RequestIdReused.into());
     };
@@ -155,18 +153,14 @@ pub async fn revoke(
     Ok(api.answer(TokenRecord::from(*record)))
 }
 
-/// Returns the token with the given id or name, or fails with `NotFound`.
-pub(crate) fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, HttpError> {
+/// Returns the token with the given id or name, or fails if there is none.
+pub(crate) fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, CommandError> {
     let id = id_or_name.parse::<TokenId>().ok();
     let found = tables
         .tokens()
         .into_iter()
         .find(|record| Some(record.id) == id || record.name == id_or_name);
     found.ok_or_else(|| {
-        let id_or_name: String = id_or_name.chars().take(80).collect();
-        let message = format!(
-            "API token {id_or_name:?} not found; run `saltern token list` to see the tokens"
-        );
-        HttpError::new(ApiErrorCode::NotFound, message)
+        AccessRefusal::NoSuchToken { id_or_name: format!("{id_or_name:.80}") }.into()
     })
 }

@@ -86,4 +86,10 @@ async fn a_retried_removal_succeeds_but_a_second_one_finds_nothing() {
     remove_with(1).await.unwrap();
 
     assert_eq!(remove_with(2).await.unwrap_err().code, ApiErrorCode::NotFound);
+
+    // Neither retry removes a later upload.
+    upload(&fixture, &content, &content).await.unwrap();
+    remove_with(1).await.unwrap();
+    assert_eq!(remove_with(2).await.unwrap_err().code, ApiErrorCode::NotFound);
+    assert_eq!(fixture.sources.consensus().tables().binaries().len(), 1);
 }

@@ -3,13 +3,16 @@
 use super::*;
 use saltern_config::sources::Backend;
 use saltern_repository::Repository;
+use saltern_wire::RequestId;
 use saltern_wire::api::files::RemoveSources;
 
-/// Removes the source of `kind` from the environment `base`, as an admin.
-async fn remove(fixture: &Fixture, kind: SourceKind) -> PushResult {
+/// Removes the source of `kind` from the environment `base`, as an admin. Every call has the same
+/// request id.
+async fn remove(fixture: &Fixture, kind: SourceKind) -> Result<PushResult, ApiError> {
     let environment = Environment::base();
     let request = RemoveSources { tree: fixture.tree, environment, source: Some(kind) };
-    fixture.sources.remove(&pusher_with(Grant::admin()), request, None).await.unwrap()
+    let request_id = RequestId::from_bytes([1; 16]);
+    fixture.sources.remove(&pusher_with(Grant::admin()), request, request_id).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,7 +95,7 @@ async fn removing_a_source_uncovers_the_files_below_it() {
     fixture.publish(SourceKind::Roots, &[("motd", "watched")]).await.unwrap();
     fixture.publish(SourceKind::Directory, &[("motd", "uploaded")]).await.unwrap();
 
-    remove(&fixture, SourceKind::Directory).await;
+    remove(&fixture, SourceKind::Directory).await.unwrap();
 
     assert_eq!(fixture.read("motd").unwrap(), "watched");
 }
@@ -102,10 +105,36 @@ async fn an_environment_is_removed_with_its_last_source() {
     let fixture = Fixture::start().await;
     fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
 
-    let pushed = remove(&fixture, SourceKind::Push).await;
+    let pushed = remove(&fixture, SourceKind::Push).await.unwrap();
 
     assert!(pushed.changed);
     assert_eq!(fixture.cluster.current(TreeKind::Files, "base"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retried_removal_gets_its_first_answer_and_spares_a_new_source() {
+    let histories: [(&[SourceKind], bool); 4] = [
+        (&[SourceKind::Roots, SourceKind::Directory], true),
+        (&[SourceKind::Directory], true),
+        (&[SourceKind::Roots], false),
+        (&[], false),
+    ];
+
+    for (kinds, is_found) in histories {
+        let fixture = Fixture::start().await;
+        for kind in kinds {
+            fixture.publish(*kind, &[(kind.as_str(), "old")]).await.unwrap();
+        }
+        let first = remove(&fixture, SourceKind::Directory).await;
+        fixture.publish(SourceKind::Directory, &[("motd", "new")]).await.unwrap();
+
+        let retried = remove(&fixture, SourceKind::Directory).await;
+
+        assert_eq!(retried, first, "{kinds:?}");
+        let code = first.err().map(|error| error.code);
+        assert_eq!(code, (!is_found).then_some(ApiErrorCode::NotFound), "{kinds:?}");
+        assert_eq!(fixture.read("motd").unwrap(), "new");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
 use saltern_wire::Value;
+use saltern_wire::target::Target;
 use serde_json::json;
 
 /// The routes that work without a quorum, although their method may write.
@@ -155,6 +156,12 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
         assert_eq!(retried["value"]["changed"], json!([]), "{retried}");
     }
 
+    // A freeze is not reported as refused because its minion has been deleted since.
+    let freeze = json!({"target": Target::glob("minion-1"), "reason": "repair"});
+    assert_eq!(write(&test_cluster, 0, "e", "POST /v1/freezes", &freeze)?.status, 200);
+    shell.run("saltern key delete minion-1 --yes")?;
+    assert_eq!(write(&test_cluster, 1, "e", "POST /v1/freezes", &freeze)?.status, 200);
+
     // Deletions that succeeded spare the successor of what they deleted.
     let create = "mkdir -p $LAB/tree && touch $LAB/tree/motd && saltern files push $LAB/tree \
                   && saltern token create ci --role viewer";
@@ -162,7 +169,11 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
         ("c", "DELETE /v1/tokens/ci", json!(null)),
         ("d", "POST /v1/files/remove", json!({"tree": "files", "environment": "base"})),
     ];
+    let revoke_early = || write(&test_cluster, 0, "f", "DELETE /v1/tokens/ci", &json!(null));
+    assert_eq!(revoke_early()?.status, 404);
     shell.run(create)?;
+    assert_eq!(revoke_early()?.status, 404);
+
     let mut answers = Vec::new();
     for (id, route, body) in &deletions {
         let first = write(&test_cluster, 1, id, route, body)?;

@@ -19,6 +19,8 @@ pub enum AccessRefusal {
         "token {token} not found; it may have expired or been revoked, see `saltern token list`"
     )]
     TokenNotFound { token: TokenId },
+    #[error("API token {id_or_name:?} not found; run `saltern token list` to see the tokens")]
+    NoSuchToken { id_or_name: String },
     #[error(
         "cannot sign out of the web UI: the session's expiry time {until} is more than a day ahead \
          of the cluster's clock; check the masters' clocks, and revoke the token to end the \
@@ -80,7 +82,7 @@ impl AccessRefusal {
             | Self::InvalidRules
             | Self::SessionTooLong { .. }
             | Self::InvalidLifetime { .. } => RefusalKind::Invalid,
-            Self::TokenNotFound { .. } => RefusalKind::NotFound,
+            Self::TokenNotFound { .. } | Self::NoSuchToken { .. } => RefusalKind::NotFound,
             Self::TokenExists { .. } | Self::IdTaken { .. } => RefusalKind::Conflict,
             Self::TooManyTokens { .. } | Self::TooManyLogins { .. } | Self::TooManyUsers { .. } => {
                 RefusalKind::Limit

@@ -2,7 +2,7 @@
 
 use super::RefusalKind;
 use crate::binary::BinaryError;
-use crate::environment::{ENVIRONMENTS_MAX, SOURCE_NAME_BYTES_MAX, SOURCES_MAX};
+use crate::environment::{ENVIRONMENTS_MAX, SOURCE_NAME_BYTES_MAX, SOURCES_MAX, SourceKind};
 use crate::files::{Environment, ObjectId, TreeKind};
 use crate::rollback::{describe_hold, files_command};
 use crate::{LogicalTime, MasterId};
@@ -13,6 +13,17 @@ use serde::{Deserialize, Serialize};
 pub enum FilesRefusal {
     #[error("{}", name.as_str().parse().map_or_else(|error| error, BinaryError::NotFound))]
     BinaryNotFound { name: Environment },
+    #[error(
+        "environment {tree}/{environment} not found; list the environments with `saltern files \
+         environments`"
+    )]
+    EnvironmentNotFound { tree: TreeKind, environment: Environment },
+    #[error(
+        "environment {tree}/{environment} has no {} source; list its sources with `saltern files \
+         environments`",
+        source_kind.as_str()
+    )]
+    SourceNotFound { tree: TreeKind, environment: Environment, source_kind: SourceKind },
     #[error(
         "environment {tree}/{environment} was changed at the same time ({by} changed it to \
          revision {}), so your change was not made; review `saltern files log`, then push again",
@@ -96,6 +107,8 @@ impl FilesRefusal {
                 RefusalKind::Invalid
             }
             Self::BinaryNotFound { .. }
+            | Self::EnvironmentNotFound { .. }
+            | Self::SourceNotFound { .. }
             | Self::NotRestorable { .. }
             | Self::NotHeld { .. }
             | Self::RevisionTooOld { .. } => RefusalKind::NotFound,
