@@ -329,7 +329,7 @@ impl Authenticator {
     /// and the minions that it may now read.
     ///
     /// Fails with `Denied` if its token, its login or its access rule has ended since.
-    async fn revalidate(&self, operator: &Operator) -> Result<Operator, HttpError> {
+    pub(crate) async fn revalidate(&self, operator: &Operator) -> Result<Operator, HttpError> {
         match (operator.local_uid, operator.login.or(operator.token)) {
             (Some(uid), _) => self.identify_local(uid).await,
             (None, Some(id)) => self.operator_for(id, |_| true),

@@ -56,9 +56,11 @@ pub async fn call(
         return Ok(api.answer(response));
     }
 
-    // The router could not tell that this request writes.
-    operator.require_role(Role::Operator)?;
+    // The router could not tell that this request writes, so it has authenticated the caller on
+    // data that may be old. The state machine would not notice a login that has ended.
     api.consensus.catch_up_for_write(api.time_left()).await?;
+    let operator = api.authenticator.revalidate(&operator).await?;
+    operator.require_role(Role::Operator)?;
 
     // A retry must not plan again, because the keys that the call selects may have changed.
     let request_id = request_id.bind(&api, &operator, "runner.call", &call)?;

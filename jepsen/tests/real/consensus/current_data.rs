@@ -3,7 +3,7 @@
 use crate::support::http::{HttpResponse, request};
 use crate::support::shell::{Shell, check_command_output};
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::faults::FAULTS;
+use saltern_jepsen::real::faults::{FAULTS, FaultControl};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
 use saltern_wire::Value;
 use saltern_wire::target::Target;
@@ -189,6 +189,34 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
         "saltern token list --consistent | grep -w ci \
          && saltern files environments --consistent | grep -w base",
     )?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ended_login_cannot_call_a_wheel_function_at_a_lagging_master() -> anyhow::Result<()> {
+    let master_extra = SLOW_ELECTIONS.into();
+    let options = RealClusterOptions { masters: 3, minions: 0, master_extra, ..Default::default() };
+    let test_cluster = RealCluster::start_masters_only(options).await?;
+    let leader = test_cluster.leader(0).await?;
+    let follower = (leader + 1) % 3;
+
+    let token = Shell::of(&test_cluster)?.run("saltern token create ann --role admin")?;
+    let credentials = json!({"provider": "token", "user": "ann", "password": token});
+    let login = write(&test_cluster, follower, "a", "POST /v1/login", &credentials)?.json();
+    let secret = login["value"]["token"].as_str().with_context(|| format!("{login}"))?;
+    let header = format!("authorization: Bearer {secret}");
+    let send = |master, route, body| request(&test_cluster, master, route, &[&header], body);
+    let call = json!({"function": "key.delete", "keywords": {"match": "web-1"}}).to_string();
+    assert_eq!(send(follower, "POST /v1/runners", &call)?.status, 200);
+
+    // The follower applies the sign-out late.
+    let faults = FaultControl::of(&test_cluster.cluster.fleet.masters[follower].dir);
+    faults.arm("apply.before=sleep:1000")?;
+    assert_eq!(send(leader, "POST /v1/logout", "{}")?.status, 200);
+    let response = send(follower, "POST /v1/runners", &call)?;
+
+    // The follower may also give up waiting.
+    assert!([401, 503].contains(&response.status), "{response:?}");
     Ok(())
 }
 
