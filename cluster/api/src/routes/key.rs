@@ -19,6 +19,7 @@ use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, Key
 use saltern_wire::automation::runner::KeyChange;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The maximum number of minion keys in one Raft log entry. This keeps an entry below its size
@@ -186,14 +187,22 @@ async fn decide(
 
         // There is an entry even if no key is selected, so that a retry changes nothing either. An
         // earlier attempt may still be on its way into the log, and the first entry decides.
-        let entries = split_into_entries(&selected);
-        let is_long = was_long || entries.len() > 1;
+        let is_long = was_long || selected.len() > KEYS_PER_ENTRY_MAX;
         if is_long {
             commit(Vec::new(), STEP_LONG_BEGUN).await?;
         }
-        for keys in entries {
-            changed.extend(commit(keys, step).await?);
-            step += 1;
+        loop {
+            let changed_before = changed.len();
+            for keys in split_into_entries(&selected) {
+                changed.extend(commit(keys, step).await?);
+                step += 1;
+            }
+
+            // Another attempt may have split the keys differently and taken some of these steps.
+            drop_changed_minions(&mut selected, &changed);
+            if !is_long || selected.is_empty() || changed.len() == changed_before {
+                break;
+            }
         }
         if is_long {
             commit(Vec::new(), STEP_LONG_FINISHED).await?;
@@ -234,6 +243,13 @@ fn split_into_entries(keys: &[(MinionId, Fingerprint)]) -> Vec<Vec<(MinionId, Fi
 
     entries.push(entry);
     entries
+}
+
+/// Removes from `selected` all keys of the minions that have a key in `changed`. A log entry has
+/// either all selected keys of a minion or none.
+fn drop_changed_minions(selected: &mut Vec<(MinionId, Fingerprint)>, changed: &[KeyRecord]) {
+    let changed: BTreeSet<&MinionId> = changed.iter().map(|key| &key.minion).collect();
+    selected.retain(|(minion, _)| !changed.contains(minion));
 }
 
 /// Builds the error for a request that changed no key, although its selection matches one by now.
@@ -591,6 +607,18 @@ mod tests {
 
         assert_eq!(lengths, [KEYS_PER_ENTRY_MAX - 1, 2]);
         assert_eq!(split_into_entries(&[]), [Vec::new()]);
+    }
+
+    #[test]
+    fn the_minions_that_no_step_has_changed_stay_selected() {
+        let keys = sample_keys();
+        let mut selected: Vec<_> =
+            keys.iter().map(|key| (key.minion.clone(), key.fingerprint())).collect();
+
+        drop_changed_minions(&mut selected, &[keys[0].clone(), keys[3].clone()]);
+
+        let ids: Vec<&str> = selected.iter().map(|(minion, _)| minion.as_str()).collect();
+        assert_eq!(ids, ["web-1", "web-3"]);
     }
 
     #[test]
