@@ -55,6 +55,13 @@ impl Tables {
         self.summarize_returns(ordinal, first_parts).into_iter().map(drop_output).collect()
     }
 
+    /// Returns whether any of `parts` may belong to a state run. Its summary is then complete only
+    /// if this master has applied the minion's earlier runs.
+    pub fn may_have_state_run(&self, parts: &[ReturnPart]) -> bool {
+        let live = self.live();
+        parts.iter().any(|part| may_run_states(&live.index, part.jid))
+    }
+
     /// Returns whether all parts of a return of the minion `ordinal` for the job `jid` are stored,
     /// and wait for their summary.
     ///
@@ -105,9 +112,8 @@ impl Tables {
     fn summary_needs(&self, jid: JobId, ordinal: Ordinal) -> SummaryNeeds {
         // A job that is not open here may be one that this master has not applied yet.
         let live = self.live();
-        let open = live.index.open.get(&jid);
-        let may_run_states = open.is_none_or(|open| open.state_call.is_some());
-        let driver_reply = match open {
+        let may_run_states = may_run_states(&live.index, jid);
+        let driver_reply = match live.index.open.get(&jid) {
             Some(_) => is_driver_job(&live.index, jid),
             None => is_cloud_minion(&live.index, ordinal),
         };
@@ -120,6 +126,11 @@ impl Tables {
         });
         SummaryNeeds { watched, driver_reply }
     }
+}
+
+/// Returns whether the job `jid` runs states, or is not open here and so might.
+fn may_run_states(index: &Index, jid: JobId) -> bool {
+    index.open.get(&jid).is_none_or(|open| open.state_call.is_some())
 }
 
 fn is_driver_job(index: &Index, jid: JobId) -> bool {

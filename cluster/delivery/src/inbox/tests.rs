@@ -721,6 +721,33 @@ async fn a_repeated_part_completes_a_return_whose_master_failed_before_the_summa
     assert_eq!(repeated.expect("written").0, [ReturnVerdict::Committed]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_long_run_fixes_a_failure_that_is_still_on_its_way_into_the_log() {
+    let fixture = start_inbox();
+    let minion = fixture.enrol(1);
+    let run = |function: &str, number: u64, states: u32, success: bool| {
+        let jid = fixture.open_job_of(function, number, &[minion]);
+        let result = serde_json::json!({"result": success, "changes": {}});
+        let tags = (0..states).map(|state| format!("file_|-{state}_|-{state}_|-managed"));
+        let value: Value = tags.map(|tag| (tag, result.clone())).collect();
+        let outcome =
+            Outcome { kind: OutcomeKind::Finished, success, retcode: 0, value, duration_ms: 1 };
+        ReturnPart::split(jid, &outcome).expect("a small outcome")
+    };
+    let failure = run("state.highstate", 1, 1, false);
+    let fix = run("state.high", 2, 20, true);
+
+    let (first, second) = tokio::join!(
+        fixture.inbox.record(caller(minion), failure),
+        fixture.inbox.record(caller(minion), fix),
+    );
+
+    first.and(second).expect("both are recorded");
+    let health = fixture.master.tables().health_of(minion).expect("readable");
+    assert_eq!(health.last_run.map(|run| run.states), Some(20));
+    assert_eq!(health.failed_run, None);
+}
+
 /// A kind of batch whose command embeds its items, so that a deep one makes it unreadable.
 enum Embedded {}
 
