@@ -71,6 +71,9 @@ fn describe_skip(reason: SkipReason, event: &Event) -> String {
         SkipReason::OwnCause => "the rule caused the event itself, and is not `recursive`".into(),
         SkipReason::ChainTooLong => format!("the event ends a chain of {CHAIN_MAX} reactions"),
         SkipReason::Gap => "the event was deleted before the rule had read it".into(),
+        SkipReason::OverQuota => {
+            "the sender behind the event had used up its quota; see `saltern doctor`".into()
+        }
         SkipReason::Missed | SkipReason::MaxRunning | SkipReason::WindowClosed => {
             saltern_wire::api::reactor::skip_text(reason).into()
         }

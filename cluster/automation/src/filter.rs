@@ -1,7 +1,9 @@
 //! Decides which events a rule hears, and which of those it skips.
 
 use crate::context::Blocked;
+use saltern_consensus::replica::Replica;
 use saltern_store::Tables;
+use saltern_store::quota::Allowance;
 use saltern_wire::Map;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::definition::Rule;
@@ -132,7 +134,34 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
         due_ms: None,
         metadata: None,
         step: None,
+        payer: payer_of(event).cloned().map(Box::new),
     }
+}
+
+/// Returns the minion, token or webhook that pays for the reactions to `event`, if one does. That
+/// is the event's sender, or else the payer of the reaction that has caused the event.
+fn payer_of(event: &Event) -> Option<&Origin> {
+    let has_own_payer = match &event.origin {
+        Origin::Cluster | Origin::Automation(_) => false,
+        // Any stranger can submit a key under the id of a minion.
+        Origin::Minion(_) => !is_about_key(event),
+        Origin::User(_) | Origin::Webhook(_) => true,
+    };
+    if has_own_payer { Some(&event.origin) } else { event.cause.as_ref()?.payer.as_deref() }
+}
+
+/// Returns whether `event` reports a submitted or changed key.
+pub(crate) fn is_about_key(event: &Event) -> bool {
+    matches!(event.tag.as_str(), "salt/auth" | "salt/key")
+}
+
+/// Returns why no rule may react to `event` now, if its payer has used up its quota. The margin
+/// leaves room for the reactions to the last events that the masters have accepted from it.
+pub(crate) fn exceeded_quota(replica: &dyn Replica, event: &Event) -> Option<SkipReason> {
+    let tables = replica.tables();
+    let account = tables.account_of_sender(payer_of(event)?)?;
+    let checked = tables.check_quota(&account, Allowance::Margin, 0, || replica.spare_disk_bytes());
+    checked.is_err().then_some(SkipReason::OverQuota)
 }
 
 /// Returns why no rule may react to `event`, which is `age` old, if the event is too old or ends
@@ -152,7 +181,7 @@ pub(crate) fn exceeded_limit(
 }
 
 /// Returns why the rule `id` skips `event`, whose tag it matches, at the time `now`. This covers
-/// every reason except `once_within`, which depends on earlier reactions.
+/// every reason except `once_within` and the quota, which depend on earlier reactions.
 pub(crate) fn skip_reason(
     tables: &Tables,
     id: &AutomationId,

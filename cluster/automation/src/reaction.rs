@@ -4,7 +4,7 @@
 //! pass is [`Blocked`], so that the rule waits.
 
 use crate::context::{Blocked, Context};
-use crate::filter::cause_of;
+use crate::filter::{cause_of, is_about_key};
 use crate::runners::CallSource;
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::parse_returned;
@@ -262,7 +262,7 @@ pub(crate) async fn plan_runner(
 /// Returns the key that `event` is about, if it is the event of a key. A reaction to that event
 /// must not accept another key that has since been submitted under the same id.
 fn key_of(event: &Event) -> Option<(MinionId, Fingerprint)> {
-    if !matches!(event.tag.as_str(), "salt/auth" | "salt/key") {
+    if !is_about_key(event) {
         return None;
     }
 

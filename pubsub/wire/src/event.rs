@@ -165,6 +165,10 @@ pub struct Cause {
     /// The step, if the cause is an orchestration or a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<Box<WorkflowStep>>,
+    /// The minion, token or webhook whose event led to the reaction. What the reaction stores
+    /// counts against its quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payer: Option<Box<Origin>>,
 }
 
 /// The step of an orchestration, or the wave of a rollout, that has caused a job or an event.
@@ -187,6 +191,7 @@ impl Cause {
             due_ms: None,
             metadata: None,
             step: None,
+            payer: None,
         }
     }
 

@@ -6,16 +6,24 @@
 //!
 //! An account also pays for the bytes that it has put into the log beyond the rows that they
 //! became. A return for another minion's job, for example, writes no row at all.
+//!
+//! The work of an automation is charged to the account that has set it off: the starter of an
+//! orchestration, or the sender of the event to which a rule reacts.
 
 use super::tick::retention_cutoff;
 use super::{REQUEST_RETENTION, Transaction, retention};
-use crate::command::{AccessCommand, Command, JobCommand, MineCommand, MinionCommand, Proposal};
+use crate::command::{
+    AccessCommand, AutomationCommand, Command, JobCommand, MineCommand, MinionCommand, Proposal,
+};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::quota::Account;
 use crate::table::account::{Lifetime, Meter};
 use crate::webhook::WebhookCommand;
+use saltern_wire::automation::step::Decision;
+use saltern_wire::automation::{AutomationId, DefinitionKind};
 use saltern_wire::codec::encode_as;
+use saltern_wire::event::{Cause, Origin};
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::{LogicalTime, MinionId, Ordinal, cast};
 use serde::Serialize;
@@ -65,6 +73,7 @@ pub(crate) fn account_of(index: &Index, proposal: &Proposal) -> Option<Account> 
         Command::Access(AccessCommand::LogIn { owner, .. }) => {
             Some(Account::Token(owner.token_id()))
         }
+        Command::Automation(AutomationCommand::Step(step)) => account_of_starter(index, &step.id),
         Command::Tick
         | Command::Key(_)
         | Command::Minion(MinionCommand::Events { .. })
@@ -87,6 +96,60 @@ pub(crate) fn account_of(index: &Index, proposal: &Proposal) -> Option<Account> 
         | Command::Clock(_)
         | Command::Gateway(_) => None,
     }
+}
+
+/// Returns the account of `sender`, or `None` if it has none.
+pub(crate) fn account_of_sender(index: &Index, sender: &Origin) -> Option<Account> {
+    match sender {
+        Origin::Minion(minion) => index.keys.get(minion)?.ordinal.map(Account::Minion),
+        Origin::User(name) => {
+            let (id, _) = index.access.iter().find(|(_, row)| row.name == *name)?;
+            Some(Account::Token(*id))
+        }
+        Origin::Webhook(name) => Some(Account::Webhook(name.clone())),
+        Origin::Cluster | Origin::Automation(_) => None,
+    }
+}
+
+/// Returns the account that pays for the work that `cause` has led to, if one does.
+fn account_of_cause(index: &Index, cause: &Cause) -> Option<Account> {
+    account_of_sender(index, cause.payer.as_deref()?)
+}
+
+/// Returns the account that has started the workflow or runner call `id`, if one has.
+fn account_of_starter(index: &Index, id: &AutomationId) -> Option<Account> {
+    let definition = &index.automations.rows.get(id)?.automation.definition;
+    let (token, cause) = if let DefinitionKind::Runner(started) = &definition.kind {
+        // An operation on machines replaces its large row in every step, and has its own limits.
+        if index.automations.cloud.operations.contains_key(&started.jid) {
+            return None;
+        }
+        (started.actor.as_ref().and_then(|actor| actor.token), started.cause.as_ref())
+    } else {
+        let starter = &definition.workflow()?.starter;
+        (starter.token(), starter.cause())
+    };
+    token.map(Account::Token).or_else(|| account_of_cause(index, cause?))
+}
+
+/// Runs `work`, which carries out `decision`, and charges the decision's payer for it. If an
+/// account pays for the whole step, that one is charged instead.
+///
+/// Fails only on a storage error.
+pub(super) fn charge_decision(
+    tx: &mut Transaction<'_>,
+    decision: &Decision,
+    work: impl FnOnce(&mut Transaction<'_>) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    // A decision without actions leaves only a record in the history, which has a size limit.
+    let is_charged = tx.overlay.meter.is_none() && !decision.actions.is_empty();
+    let Some(account) = account_of_cause(tx.index, &decision.cause).filter(|_| is_charged) else {
+        return work(tx);
+    };
+
+    start_meter(tx, account, encoded_bytes(decision));
+    work(tx)?;
+    charge(tx)
 }
 
 /// Starts the meter for the account that pays for `proposal`, if there is one.

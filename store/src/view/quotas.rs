@@ -7,6 +7,7 @@ use crate::machine;
 use crate::quota::{Account, Allowance, OverQuota, lowest_quota, quota_in_effect};
 use crate::table::{job, returns, webhook};
 use crate::tables::Tables;
+use saltern_wire::event::Origin;
 use saltern_wire::job::ReturnVerdict;
 use saltern_wire::{JobId, Ordinal};
 use std::cmp::Reverse;
@@ -15,6 +16,11 @@ impl Tables {
     /// Returns the account that pays for all of `proposal`, or `None` if no single account does.
     pub fn account_of(&self, proposal: &Proposal) -> Option<Account> {
         machine::quota::account_of(&self.live().index, proposal)
+    }
+
+    /// Returns the account of an event's `sender`, or `None` if it has none.
+    pub fn account_of_sender(&self, sender: &Origin) -> Option<Account> {
+        machine::quota::account_of_sender(&self.live().index, sender)
     }
 
     /// Returns the bytes that count against the quota of `account`.

@@ -8,6 +8,7 @@ use saltern_store::command::{
     AccessCommand, Applied, AutomationCommand, Command, CommandError, Effect, MasterCommand,
     RefusalKind, Reply,
 };
+use saltern_store::quota::Account;
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::automation::reaction::{ActionOutcome, ActionSource, SkipReason};
 use saltern_wire::automation::runner::{Client, KeyChange, RunnerAction, RunnerCall, RunnerWork};
@@ -46,6 +47,7 @@ fn cause(revision: u64) -> Cause {
         due_ms: None,
         metadata: None,
         step: None,
+        payer: None,
     }
 }
 
@@ -688,4 +690,27 @@ fn a_cursor_moves_without_a_step_only_forwards_and_only_at_its_version() {
     world.run(move_to(600)).unwrap();
     assert_eq!(world.row().cursor, event(500));
     assert_eq!(last_audit_entry(&world).1, "automation.pause");
+}
+
+#[test]
+fn a_reaction_and_its_runner_call_are_charged_to_the_sender_of_the_event() {
+    let mut world = World::new(&json!({ "urls": "https://example.com/" }));
+    let used =
+        |world: &World, name: &str| world.replica.tables.used_bytes(&Account::Webhook(name.into()));
+    let paid_by = |name: &str, revision, actions| Decision {
+        cause: Cause { payer: Some(Box::new(Origin::Webhook(name.into()))), ..cause(revision) },
+        ..decision(revision, actions)
+    };
+
+    let query = world.query("https://example.com/a");
+    let jid = query.jid;
+    let noisy = paid_by("noisy", 100, world.pings(20));
+    let quiet = paid_by("quiet", 101, vec![Action::Runner(Box::new(query))]);
+    world.step(vec![noisy, quiet]).unwrap();
+    assert_eq!(world.outcomes(101), [ActionOutcome::Started(jid)]);
+    assert!(used(&world, "noisy") > 10_000, "{}", used(&world, "noisy"));
+    assert!((1..5_000).contains(&used(&world, "quiet")), "{}", used(&world, "quiet"));
+
+    world.finish(jid, Ok("x".repeat(50_000).into()));
+    assert!(used(&world, "quiet") > 50_000, "{}", used(&world, "quiet"));
 }

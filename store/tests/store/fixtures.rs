@@ -154,6 +154,7 @@ fn sample_schedule_commands() -> [(&'static str, Command); 3] {
         due_ms: Some(7),
         metadata: None,
         step: None,
+        payer: None,
     };
     let run = Decision {
         cause,
@@ -199,6 +200,7 @@ fn sample_automation_commands(opened: LogicalTime) -> [(&'static str, Command); 
         due_ms: None,
         metadata: None,
         step: None,
+        payer: None,
     };
     let call = |slot: u64, function: &str, work: RunnerWork| RunnerAction {
         jid: JobId::mint(opened, slot),

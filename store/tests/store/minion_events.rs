@@ -64,6 +64,7 @@ fn an_event_has_the_cause_of_its_job_only_if_the_job_targets_the_sender() {
         due_ms: None,
         metadata: None,
         step: None,
+        payer: None,
     };
     let caused = Job { cause: Some(cause.clone()), ..job(replica.now, 1, &[web.0], 60_000) };
     replica.run(Command::Job(JobCommand::Open { job: sign(&caused) })).unwrap();

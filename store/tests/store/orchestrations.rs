@@ -1,12 +1,14 @@
 //! Tests the retention of orchestrations, their limit, and their end at a recovery.
 
+use crate::access::{bearer, create_token};
 use crate::clock::{YEAR, compare, confirm};
 use crate::world::{
     TestReplica, TestStorage, bootstrap, cluster, job, master_list, outcome, record_return,
     return_parts, set_setting, sign,
 };
 use saltern_store::command::{Applied, AutomationCommand, Command, JobCommand, MasterCommand};
-use saltern_wire::access::{Actor, Role};
+use saltern_store::quota::Account;
+use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::automation::Step;
 use saltern_wire::automation::orchestration::{
     Ending, Form, OrchestrationChange, OrchestrationStart, OrchestrationStatus, OrchestrationStep,
@@ -255,4 +257,21 @@ fn a_confirmed_jump_of_the_clocks_ends_no_wait_of_a_step() {
     assert!(replica.run(step_command(jid, version, change)).is_err());
     let wait_at = |position| replica.tables.orchestration_step(jid, position).unwrap()?.wait;
     assert_eq!([0, 1, 2].map(wait_at), waits_from(ping.opened.plus(YEAR)).map(Some));
+}
+
+#[test]
+fn the_steps_of_an_orchestration_are_charged_to_the_token_that_started_it() {
+    let mut replica = replica(&TestStorage::memory());
+    replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
+    let actor = bearer(1, "ci");
+    let account = Account::Token(actor.token.unwrap());
+    let jid = JobId::mint(replica.now, 2);
+    replica.run_as(actor, start_command(jid)).unwrap();
+
+    let journal = vec!["x".repeat(50_000)];
+    let change = OrchestrationChange { journal, ..OrchestrationChange::default() };
+    let version = replica.tables.workflows()[0].version;
+    replica.run(step_command(jid, version, change)).unwrap();
+
+    assert!(replica.tables.used_bytes(&account) > 50_000);
 }

@@ -484,6 +484,7 @@ impl ScriptRunner {
             due_ms: None,
             metadata: None,
             step: None,
+            payer: None,
         };
 
         let jid = self.named_jid(next_arg(args)?);

@@ -230,6 +230,7 @@ pub(super) fn job_summary(text: &str) -> JobSummary {
             due_ms: None,
             metadata: None,
             step: None,
+            payer: None,
         }),
     }
 }

@@ -96,13 +96,14 @@ impl Operator {
         Ok(view)
     }
 
-    /// Removes the tag of the event that caused `job` if this operator is restricted, because a tag
-    /// may name any minion.
+    /// Removes the tag and the payer from the cause of `job` if this operator is restricted,
+    /// because they may name any minion.
     pub fn filter_cause(&self, job: &mut JobSummary) {
         if let Some(cause) = &mut job.cause
             && !self.scope.is_unrestricted()
         {
             cause.tag.clear();
+            cause.payer = None;
         }
     }
 

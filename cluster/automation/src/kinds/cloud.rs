@@ -87,6 +87,7 @@ async fn job_step(
     let cause = Cause {
         earlier_rules: started.cause.iter().flat_map(Cause::rules).cloned().collect(),
         step: Some(Box::new(step)),
+        payer: started.cause.as_ref().and_then(|cause| cause.payer.clone()),
         ..Cause::of(id.clone())
     };
     let prepared =

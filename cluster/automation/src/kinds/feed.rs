@@ -90,6 +90,7 @@ pub(super) fn skip_gap(row: &Automation, gap: Cursor) -> Step {
         due_ms: None,
         metadata: None,
         step: None,
+        payer: None,
     };
     let decisions = vec![skip(cause, SkipReason::Gap)];
     Step { cursor: gap.max(row.cursor), decisions, ..step_from(row) }

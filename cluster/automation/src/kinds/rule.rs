@@ -6,7 +6,7 @@ use super::feed::{Feed, just_before, read_page, skip_gap};
 use super::step::{StepBuilder, skip};
 use super::{Blocked, Kind, Next};
 use crate::context::Context;
-use crate::filter::{EventFilter, TagPattern, cause_of, sender_name, skip_reason};
+use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_quota, sender_name, skip_reason};
 use crate::reaction::{self, Call};
 use saltern_store::Tables;
 use saltern_store::view::events::EventPage;
@@ -128,7 +128,8 @@ impl RuleKind {
         let mut reasons = Vec::new();
         let mut to_render = Vec::new();
         for event in events {
-            let mut reason = skip_reason(tables, id, &self.rule, filter, event, now)?;
+            let mut reason = skip_reason(tables, id, &self.rule, filter, event, now)?
+                .or_else(|| exceeded_quota(&*context.replica, event));
             if reason.is_none() && self.has_just_reacted(tables, &builder.step, event, now)? {
                 reason = Some(SkipReason::OnceWithin);
             }

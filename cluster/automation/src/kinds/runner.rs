@@ -276,6 +276,7 @@ fn final_step(
         due_ms: None,
         metadata: None,
         step: None,
+        payer: None,
     };
     actions.push((ActionSource::default(), Action::FinishRunner(storable(result).map(Into::into))));
     let decision = Decision { cause, skipped: None, actions, occurrences: None };

@@ -317,6 +317,7 @@ fn cause(id: &AutomationId, due_ms: u64) -> Cause {
         due_ms: Some(due_ms),
         metadata: None,
         step: None,
+        payer: None,
     }
 }
 

@@ -85,6 +85,7 @@ pub(super) fn without_event(row: &Automation, action: Action) -> Decision {
         due_ms: None,
         metadata: None,
         step: None,
+        payer: None,
     };
     Decision {
         cause,

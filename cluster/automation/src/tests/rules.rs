@@ -2,10 +2,12 @@
 
 use super::*;
 use crate::dispatch::Dispatcher;
-use crate::filter::{EventFilter, TagPattern, exceeded_limit};
+use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_limit};
 use crate::kinds::awaited_tags;
 use crate::reaction;
 use saltern_consensus::handle::ProposeError;
+use saltern_store::command::AccessCommand;
+use saltern_wire::access::TokenId;
 use saltern_wire::automation::step::Action;
 use saltern_wire::event::Origin;
 use saltern_wire::target::{Target, TargetKind};
@@ -474,4 +476,46 @@ async fn a_confirmed_jump_of_the_clocks_ages_no_later_event_or_reaction() {
 
     assert_eq!(world.causes(), [first, waiting]);
     assert_eq!(world.skipped(SkipReason::OnceWithin), 1);
+}
+
+#[test]
+fn a_sender_pays_for_a_whole_chain_of_rules_but_no_minion_pays_for_a_key() {
+    let first = cause_of(&id("shop"), &event_from("web-1", "shop/order"));
+    assert_eq!(first.payer.as_deref(), Some(&Origin::Minion(minion("web-1"))));
+
+    let origin = Origin::Automation(id("shop"));
+    let echo = Event { origin, cause: Some(first.clone()), ..event_from("web-1", "shop/echo") };
+    assert_eq!(cause_of(&id("next"), &echo).payer, first.payer);
+
+    assert_eq!(cause_of(&id("shop"), &event_from("web-1", "salt/auth")).payer, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_skips_only_the_events_of_a_sender_that_is_over_its_quota() {
+    let settings = Settings { token_quota_bytes: 1 << 20, ..Settings::default() };
+    let world = World::with_settings(&shop("shop/*", json!({ "files": "job.sls" })), settings);
+    let token = TokenId([7; 8]);
+    let create = AccessCommand::Create {
+        id: token,
+        public_key: Identity::from_seed([99; 32]).public_key(),
+        name: "ci".into(),
+        grant: Grant::admin(),
+        ttl_ms: 3_600_000,
+    };
+    world.replica.apply(Command::Access(create), None).applied.unwrap();
+    let send_as_ci = |tag: &str, data: Value| {
+        let actor = Actor { token: Some(token), ..admin("ci") };
+        let command = Command::Event(EventCommand::Send { tag: tag.into(), data: data.into() });
+        world.replica.apply_as(Some(actor), command, None).applied.unwrap();
+    };
+
+    send_as_ci("shop/order", json!({}));
+    for _ in 0..70 {
+        send_as_ci("other", json!({ "text": "x".repeat(50_000) }));
+    }
+    let of_ann = world.send("shop/order");
+    let _driver = world.start();
+    pass(5).await;
+
+    assert_eq!((world.causes(), world.skipped(SkipReason::OverQuota)), (vec![of_ann], 1));
 }

@@ -255,6 +255,7 @@ pub fn skip_text(reason: SkipReason) -> &'static str {
         SkipReason::Missed => "missed",
         SkipReason::MaxRunning => "`maxrunning` reached",
         SkipReason::WindowClosed => "window closed",
+        SkipReason::OverQuota => "sender over its quota",
     }
 }
 

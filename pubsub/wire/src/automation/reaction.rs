@@ -82,6 +82,8 @@ pub enum SkipReason {
     MaxRunning,
     /// An occurrence of a schedule was due while its maintenance window was closed.
     WindowClosed,
+    /// The minion, token or webhook behind the event had used up its quota of stored bytes.
+    OverQuota,
 }
 
 /// The stored record of what one rule did about one event.

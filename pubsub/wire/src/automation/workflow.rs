@@ -61,6 +61,7 @@ impl Workflow {
         Cause {
             earlier_rules: rules.cloned().collect(),
             step: Some(Box::new(step)),
+            payer: self.starter.cause().and_then(|cause| cause.payer.clone()),
             ..Cause::of(self.id())
         }
     }

@@ -12,7 +12,7 @@ use super::{cloud, history, runner, schedule, shares, window, workflow};
 use crate::command::{CommandError, Effect};
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::{ApplyError, Transaction, access, audit, job, names};
+use crate::machine::{ApplyError, Transaction, access, audit, job, names, quota};
 use crate::table::automation::{self, AutomationRow};
 use crate::table::overlay::Read;
 use saltern_wire::access::Denied;
@@ -96,7 +96,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &Step) -> Result<(), ApplyEr
     for (position, decision) in (0..).zip(&step.decisions) {
         match decision.occurrences.clone() {
             Some(occurrences) => schedule::decide(tx, &mut row, decision, occurrences, position)?,
-            None => decide(tx, &mut row, decision)?,
+            None => quota::charge_decision(tx, decision, |tx| decide(tx, &mut row, decision))?,
         }
     }
     pause_if_looping(tx, &mut row, &step.decisions)?;

@@ -38,13 +38,14 @@ struct ReasonLabels {
 }
 
 /// Every reason for skipping an event, with its label.
-const SKIP_REASONS: [(SkipReason, &str); 6] = [
+const SKIP_REASONS: [(SkipReason, &str); 7] = [
     (SkipReason::Sender, "sender"),
     (SkipReason::OnceWithin, "once_within"),
     (SkipReason::MaxAge, "max_age"),
     (SkipReason::OwnCause, "own_cause"),
     (SkipReason::ChainTooLong, "chain_too_long"),
     (SkipReason::Gap, "gap"),
+    (SkipReason::OverQuota, "over_quota"),
 ];
 
 /// The label of every reason for a pause.
@@ -177,8 +178,8 @@ fn register_totals(registry: &mut Registry, rules: &[&Automation]) {
     registry.register(
         "reactor_events_skipped",
         "The number of matching events that a reactor rule has skipped since it was defined. The \
-         label `reason` is `sender`, `once_within`, `max_age`, `own_cause`, `chain_too_long` or \
-         `gap`. A gap counts once, however many events were deleted",
+         label `reason` is `sender`, `once_within`, `max_age`, `own_cause`, `chain_too_long`, \
+         `over_quota` or `gap`. A gap counts once, however many events were deleted",
         skipped,
     );
 }

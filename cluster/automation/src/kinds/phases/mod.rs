@@ -14,7 +14,7 @@ use super::feed::{Feed, just_before, read_page, skip_gap};
 use super::step::{StepBuilder, skip, without_event};
 use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
-use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_limit};
+use crate::filter::{EventFilter, TagPattern, cause_of, exceeded_limit, exceeded_quota};
 use crate::reaction::{self, Call};
 use saltern_store::Tables;
 use saltern_wire::automation::definition::{PhasedRule, Transition, Trigger};
@@ -330,7 +330,9 @@ impl Exit<'_> {
         let cause = cause_of(&definition.id, self.event);
         let mut builder = StepBuilder::new(context.tables(), row);
         let age = context.tables().clock().age(self.event.time, now);
-        if let Some(reason) = exceeded_limit(self.event, None, age) {
+        let skipped = exceeded_limit(self.event, None, age)
+            .or_else(|| exceeded_quota(&*context.replica, self.event));
+        if let Some(reason) = skipped {
             builder.push(skip(cause, reason))?;
             return Ok(builder.step);
         }
