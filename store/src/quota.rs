@@ -21,9 +21,9 @@ const SPARE_DIVISOR: u64 = 4;
 /// The quota below which a lack of disk space never lowers a setting, in bytes.
 const LOWERED_QUOTA_BYTES_MIN: u64 = RETURN_BYTES_MAX as u64;
 
-/// The multiple of the median minion's usage below which a lack of disk space never lowers a quota.
-/// If the whole fleet has outgrown the disks, no minion is to blame, and none loses its output.
-const MEDIAN_FACTOR: u64 = 4;
+/// The multiple of the second-largest usage below which a lack of disk space never lowers a quota.
+/// If several minions have outgrown the disks together, none is to blame, and none loses output.
+const RUNNER_UP_FACTOR: u64 = 4;
 
 /// The margin above a quota for [`Allowance::Margin`], as a divisor of the quota.
 const MARGIN_DIVISOR: u64 = 8;
@@ -168,16 +168,13 @@ impl fmt::Display for OverQuota {
     }
 }
 
-/// Returns the lowest quota that [`quota_in_effect`] can give for the setting `setting_bytes`.
-pub(crate) fn lowest_quota(setting_bytes: u64) -> u64 {
-    setting_bytes.min(LOWERED_QUOTA_BYTES_MIN)
-}
-
 /// Returns the quota in bytes that applies under the setting `setting_bytes`, if the masters have
-/// `spare_bytes` above their reserves and the median minion uses `median_bytes`.
-pub(crate) fn quota_in_effect(setting_bytes: u64, spare_bytes: u64, median_bytes: u64) -> u64 {
-    let share = (spare_bytes / SPARE_DIVISOR).max(median_bytes.saturating_mul(MEDIAN_FACTOR));
-    share.clamp(lowest_quota(setting_bytes), setting_bytes)
+/// `spare_bytes` above their reserves, and the second-largest account of the same kind uses
+/// `runner_up_bytes`.
+pub(crate) fn quota_in_effect(setting_bytes: u64, spare_bytes: u64, runner_up_bytes: u64) -> u64 {
+    let blameless_bytes = runner_up_bytes.saturating_mul(RUNNER_UP_FACTOR);
+    let lowered = (spare_bytes / SPARE_DIVISOR).max(blameless_bytes);
+    lowered.max(LOWERED_QUOTA_BYTES_MIN).min(setting_bytes)
 }
 
 #[cfg(test)]
@@ -185,15 +182,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lack_of_space_lowers_the_quota_only_for_those_far_above_the_median() {
-        let quota_mib = |setting: u64, spare: u64, median: u64| {
-            quota_in_effect(setting << 20, spare << 20, median << 20) >> 20
+    fn a_lack_of_space_lowers_the_quota_only_for_an_account_far_above_all_others() {
+        let quota_mib = |setting: u64, spare: u64, runner_up: u64| {
+            quota_in_effect(setting << 20, spare << 20, runner_up << 20) >> 20
         };
 
         assert_eq!(quota_mib(1024, 100_000, 1), 1024);
         assert_eq!(quota_mib(1024, 160, 1), 40);
         assert_eq!(quota_mib(1024, 0, 1), 16, "the largest return still fits");
-        assert_eq!(quota_mib(1024, 0, 50), 200, "the whole fleet uses this much");
+        assert_eq!(quota_mib(1024, 0, 50), 200, "another minion uses this much");
         assert_eq!(quota_mib(2, 160, 50), 2, "the setting is never exceeded");
     }
 }

@@ -4,13 +4,22 @@ use crate::command::Proposal;
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine;
-use crate::quota::{Account, Allowance, OverQuota, lowest_quota, quota_in_effect};
+use crate::quota::{Account, Allowance, OverQuota, quota_in_effect};
 use crate::table::{job, returns, webhook};
 use crate::tables::Tables;
 use saltern_wire::event::Origin;
 use saltern_wire::job::ReturnVerdict;
 use saltern_wire::{JobId, Ordinal};
 use std::cmp::Reverse;
+
+/// The two largest usages among the accounts of each kind, in bytes and in descending order. An
+/// account cannot raise the second on its own, and idle accounts do not lower it.
+#[derive(Default)]
+struct RunnersUp {
+    minions: [u64; 2],
+    tokens: [u64; 2],
+    webhooks: [u64; 2],
+}
 
 impl Tables {
     /// Returns the account that pays for all of `proposal`, or `None` if no single account does.
@@ -47,7 +56,7 @@ impl Tables {
         drop(live);
 
         // Nearly every write passes one of these checks, which need not look at other accounts.
-        if used_bytes < allowance.limit(lowest_quota(setting)) {
+        if used_bytes < allowance.limit(quota_in_effect(setting, 0, 0)) {
             return Ok(());
         }
         let spare_bytes = spare_bytes();
@@ -56,7 +65,7 @@ impl Tables {
         }
 
         let index = &self.live().index;
-        let quota = quota_in_effect(setting, spare_bytes, median_bytes(index));
+        let quota = quota_in_effect(setting, spare_bytes, RunnersUp::of(index).bytes_for(account));
         if used_bytes < allowance.limit(quota) {
             return Ok(());
         }
@@ -96,11 +105,12 @@ impl Tables {
     pub fn over_quota(&self, spare_bytes: u64) -> Result<Vec<OverQuota>, StoreError> {
         self.read_checked(|live| {
             let index = &live.index;
-            let median_bytes = median_bytes(index);
+            let runners_up = RunnersUp::of(index);
 
             let mut over = Vec::new();
             for (account, used_bytes) in index.accounts.iter() {
-                let quota = quota_in_effect(setting_of(index, account), spare_bytes, median_bytes);
+                let setting = setting_of(index, account);
+                let quota = quota_in_effect(setting, spare_bytes, runners_up.bytes_for(account));
                 if used_bytes < quota {
                     continue;
                 }
@@ -121,6 +131,31 @@ impl Tables {
     }
 }
 
+impl RunnersUp {
+    fn of(index: &Index) -> Self {
+        let mut found = Self::default();
+        for (account, used_bytes) in index.accounts.iter() {
+            let [first, second] = match account {
+                Account::Minion(_) => &mut found.minions,
+                Account::Token(_) => &mut found.tokens,
+                Account::Webhook(_) => &mut found.webhooks,
+            };
+            *second = used_bytes.clamp(*second, *first);
+            *first = used_bytes.max(*first);
+        }
+        found
+    }
+
+    /// Returns the second-largest usage among the accounts of the same kind as `account`.
+    fn bytes_for(&self, account: &Account) -> u64 {
+        match account {
+            Account::Minion(_) => self.minions[1],
+            Account::Token(_) => self.tokens[1],
+            Account::Webhook(_) => self.webhooks[1],
+        }
+    }
+}
+
 /// Returns the value of the setting that limits `account`, in bytes.
 fn setting_of(index: &Index, account: &Account) -> u64 {
     match account {
@@ -128,20 +163,6 @@ fn setting_of(index: &Index, account: &Account) -> u64 {
         Account::Token(_) => index.settings.token_quota_bytes,
         Account::Webhook(_) => index.settings.webhook_quota_bytes,
     }
-}
-
-/// Returns the usage in bytes that more than half of the accepted minions reach. A minion cannot
-/// raise it on its own, so it is 0 unless there are at least two.
-fn median_bytes(index: &Index) -> u64 {
-    let accounts = index.accepted.iter().map(|ordinal| Account::Minion(Ordinal(ordinal)));
-    let mut usages: Vec<u64> =
-        accounts.map(|account| index.accounts.used_bytes(&account)).collect();
-    if usages.len() < 2 {
-        return 0;
-    }
-
-    let middle = (usages.len() - 1) / 2;
-    *usages.select_nth_unstable(middle).1
 }
 
 fn describe(index: &Index, account: &Account, used_bytes: u64, quota_bytes: u64) -> OverQuota {

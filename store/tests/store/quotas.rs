@@ -190,8 +190,9 @@ fn only_the_account_that_has_used_up_its_quota_is_refused_and_reported() {
 }
 
 #[test]
-fn small_disks_lower_the_quota_of_one_large_minion_but_not_of_a_large_fleet() {
+fn small_disks_lower_the_quota_of_one_large_minion_but_not_of_two_in_an_idle_fleet() {
     let mut replica = enrolled(&TestStorage::memory());
+    replica.enrol(&["idle1", "idle2", "idle3"]);
     let mut fill = |ordinal: u32| {
         for slot in 0..100 {
             replica.advance_seconds(1);
