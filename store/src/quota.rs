@@ -10,7 +10,7 @@ use crate::command::{
 use crate::webhook::WebhookCommand;
 use saltern_wire::Ordinal;
 use saltern_wire::access::{Role, TokenId};
-use saltern_wire::automation::runner::{RunnerAction, RunnerWork};
+use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerWork};
 use saltern_wire::limits::RETURN_BYTES_MAX;
 use std::fmt;
 
@@ -65,9 +65,9 @@ pub enum Allowance {
 }
 
 impl Allowance {
-    /// Returns the allowance for `proposal`. The calls of minions are checked before they are
-    /// combined into a proposal, so they count as unlimited here.
-    pub fn of(proposal: &Proposal) -> Self {
+    /// Returns the allowance for `proposal`, unless that is a sign-in. The calls of minions are
+    /// checked before they are combined into a proposal, so they count as unlimited here.
+    pub(crate) fn of(proposal: &Proposal) -> Self {
         let role = proposal.actor.as_ref().map(|actor| actor.role);
 
         match &proposal.command {
@@ -83,11 +83,13 @@ impl Allowance {
 
             // An admin must be able to fix anything, and every token may still revoke.
             _ if role.is_none_or(|role| role == Role::Admin) => Self::Unlimited,
-            Command::Access(AccessCommand::LogOut { .. } | AccessCommand::SignOut { .. })
-            | Command::Automation(AutomationCommand::Run(RunnerAction {
-                work: RunnerWork::Keys { .. },
+            Command::Access(AccessCommand::LogOut { .. } | AccessCommand::SignOut { .. }) => {
+                Self::Unlimited
+            }
+            Command::Automation(AutomationCommand::Run(RunnerAction {
+                work: RunnerWork::Keys { change: KeyChange::Reject | KeyChange::Delete, keys },
                 ..
-            })) => Self::Unlimited,
+            })) if !keys.is_empty() => Self::Unlimited,
 
             // These stop or undo work, or record that a request was denied.
             Command::Files(FilesCommand::Advance { advance, .. }) if advance.restores.is_some() => {

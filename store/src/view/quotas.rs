@@ -1,12 +1,13 @@
 //! Reads the accounts of stored bytes, and compares them with their quotas.
 
-use crate::command::Proposal;
+use crate::command::{AccessCommand, Command, LoginOwner, Proposal};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine;
 use crate::quota::{Account, Allowance, OverQuota, quota_in_effect};
 use crate::table::{job, returns, webhook};
 use crate::tables::Tables;
+use saltern_wire::access::Role;
 use saltern_wire::event::Origin;
 use saltern_wire::job::ReturnVerdict;
 use saltern_wire::{JobId, Ordinal};
@@ -25,6 +26,30 @@ impl Tables {
     /// Returns the account that pays for all of `proposal`, or `None` if no single account does.
     pub fn account_of(&self, proposal: &Proposal) -> Option<Account> {
         machine::quota::account_of(&self.live().index, proposal)
+    }
+
+    /// Returns the extent to which a quota restricts `proposal`.
+    pub fn allowance_of(&self, proposal: &Proposal) -> Allowance {
+        let Command::Access(AccessCommand::LogIn { owner, login: Some(_) }) = &proposal.command
+        else {
+            return Allowance::of(proposal);
+        };
+
+        let index = &self.live().index;
+        let Some(row) = index.access.get(&owner.token_id()) else { return Allowance::Unlimited };
+
+        // A sign-in with other groups changes the user's permissions, or revokes the user.
+        let has_other_groups = match owner {
+            LoginOwner::User(identity) => {
+                row.identity != Some(index.access_rules.relevant(identity))
+            }
+            LoginOwner::Token(_) => false,
+        };
+        if has_other_groups || row.grant.role == Role::Admin {
+            Allowance::Unlimited
+        } else {
+            Allowance::Margin
+        }
     }
 
     /// Returns the account of an event's `sender`, or `None` if it has none.

@@ -6,15 +6,16 @@ use crate::clock::{YEAR, compare, confirm};
 use crate::world::{TestReplica, TestStorage, bootstrap_at, cluster, digest, job, sign};
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, JobCommand, LoginKey, LoginOwner, MasterCommand,
-    RefusalKind, Reply,
+    Proposal, RefusalKind, Reply,
 };
+use saltern_store::quota::Allowance;
 use saltern_wire::access::{AccessRules, Actor, Grant, Identity, Provider, Role, TokenId};
 use saltern_wire::automation::reaction::ActionOutcome;
 use saltern_wire::automation::runner::{RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::feature_level::LEVEL;
 use saltern_wire::job::Job;
-use saltern_wire::{JobId, Ordinal};
+use saltern_wire::{JobId, MasterId, Ordinal};
 use std::time::Duration;
 
 const WEB: &str = "groups: [web], role: operator, functions: ['test.*'], targets: ['web*']";
@@ -311,4 +312,19 @@ fn only_the_logins_from_after_a_jump_of_the_clocks_outlive_its_confirmation() {
     replica.advance_seconds(3601);
     replica.run(Command::Tick).unwrap();
     assert!(logins(&replica).is_empty());
+}
+
+#[test]
+fn a_quota_limits_sign_ins_unless_they_change_permissions_or_are_those_of_an_admin() {
+    let mut replica = signed_in(&TestStorage::memory(), &[WEB, DB, "groups: [ops], role: admin"]);
+    replica.run(log_in("ann", &["ops"], 2)).unwrap();
+    let allowance = |command| {
+        let stamp = replica.now;
+        let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+        replica.tables.allowance_of(&proposal)
+    };
+
+    assert_eq!(allowance(log_in("operator1", &["web", "db"], 3)), Allowance::Margin);
+    assert_eq!(allowance(log_in("operator1", &["web"], 3)), Allowance::Unlimited);
+    assert_eq!(allowance(log_in("ann", &["ops"], 3)), Allowance::Unlimited);
 }

@@ -3,12 +3,15 @@
 use crate::access::{create_token, open_job_as};
 use crate::events::{create_webhook, deliver};
 use crate::world::{
-    TestReplica, TestStorage, accept_job, bootstrap, delete_key, outcome, record_return,
-    report_mine, return_parts, set_setting,
+    TestReplica, TestStorage, accept_job, bootstrap, delete_key, fingerprint, minion_id, outcome,
+    record_return, report_mine, return_parts, set_setting,
 };
-use saltern_store::command::{AccessCommand, Command, EventCommand, JobCommand, Proposal};
+use saltern_store::command::{
+    AccessCommand, AutomationCommand, Command, EventCommand, JobCommand, Proposal,
+};
 use saltern_store::quota::{Account, Allowance};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
+use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal};
 use serde_json::json;
 
@@ -210,11 +213,13 @@ fn small_disks_lower_the_quota_of_one_large_minion_but_not_of_two_in_an_idle_fle
 
 #[test]
 fn a_quota_stops_neither_repairs_nor_revocations() {
+    let replica = enrolled(&TestStorage::memory());
     let allowance = |role, command| {
         let id = ApiToken::from_random([1; 40]).id;
         let actor = Some(Actor { name: "ci".into(), role, token: Some(id) });
         let stamp = LogicalTime::ZERO;
-        Allowance::of(&Proposal { request: None, by: MasterId(1), stamp, command, actor })
+        let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor };
+        replica.tables.allowance_of(&proposal)
     };
     let id = ApiToken::from_random([2; 40]).id;
     let jid = JobId::mint(LogicalTime::ZERO, 1);
@@ -232,4 +237,12 @@ fn a_quota_stops_neither_repairs_nor_revocations() {
     let kill = Command::Job(JobCommand::End { jid, by: "ci".into() });
     assert_eq!(allowance(Role::Operator, log_out), Allowance::Unlimited);
     assert_eq!(allowance(Role::Operator, kill), Allowance::Margin);
+
+    let reject = |keys| {
+        let work = RunnerWork::Keys { change: KeyChange::Reject, keys };
+        let action = RunnerAction { jid, call: RunnerCall::default(), work };
+        allowance(Role::Operator, Command::Automation(AutomationCommand::Run(action)))
+    };
+    assert_eq!(reject(vec![(minion_id("web"), fingerprint("web"))]), Allowance::Unlimited);
+    assert_eq!(reject(Vec::new()), Allowance::Quota);
 }

@@ -330,7 +330,7 @@ impl Consensus {
     ///
     /// Fails if that account has reached its limit.
     fn reserve_quota(&self, proposal: &Proposal) -> Result<Option<QuotaReservation>, OverQuota> {
-        let allowance = Allowance::of(proposal);
+        let allowance = self.tables().allowance_of(proposal);
         if allowance == Allowance::Unlimited {
             return Ok(None);
         }
