@@ -30,6 +30,7 @@ use saltern_wire::automation::AutomationId;
 use saltern_wire::batch::{BatchPolicy, EndReason, JobStatus};
 use saltern_wire::build_table::LogOnly;
 use saltern_wire::crypto::Signed;
+use saltern_wire::event::Origin;
 use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
@@ -52,6 +53,8 @@ pub(crate) struct OpenJob {
     pub(crate) rule: Option<AutomationId>,
     /// The minion that opened the job with `publish.*`, if any.
     pub(crate) peer: Option<MinionId>,
+    /// The sender that has paid for the job with a peer call or an event, if any.
+    pub(crate) payer: Option<Box<Origin>>,
     pub(crate) expires: LogicalTime,
     /// The git commits of files and pillar that must stay usable while the job is open.
     pub(crate) revisions: Vec<ObjectId>,
@@ -121,6 +124,12 @@ impl BatchProgress {
 }
 
 impl OpenJob {
+    /// Returns the minion that has asked for `job` in a peer call, or else the payer in its cause.
+    pub(crate) fn payer_of(job: &Job) -> Option<Box<Origin>> {
+        let caller = job.peer.clone().map(|caller| Box::new(Origin::Minion(caller)));
+        caller.or_else(|| job.cause.as_ref()?.payer.clone())
+    }
+
     /// Returns the git commits of files, pillar and minion binaries that `job` refers to.
     pub(crate) fn revisions_of(job: &Job) -> Vec<ObjectId> {
         job.revisions
@@ -431,6 +440,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         token: row.token,
         rule: spec.cause.as_ref().map(|cause| cause.rule.clone()),
         peer: spec.peer.clone(),
+        payer: OpenJob::payer_of(&spec),
         expires: row.postponed_until.unwrap_or_else(|| spec.expires()),
         revisions: OpenJob::revisions_of(&spec),
         accepted: RoaringBitmap::new(),

@@ -31,6 +31,9 @@ const MARGIN_DIVISOR: u64 = 8;
 /// The smallest margin above a quota, in bytes. The last admitted write may use half of it.
 const MARGIN_BYTES_MIN: u64 = 2 << 20;
 
+/// The part of a minion's quota that the jobs of one other account may use, as a divisor.
+const SHARE_DIVISOR: u64 = 2;
+
 /// The minion, token or webhook that is charged for stored bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Account {
@@ -40,6 +43,13 @@ pub enum Account {
     Token(TokenId),
     /// The webhook with this name.
     Webhook(String),
+    /// The part of a minion's account that holds its large returns for the jobs of one opener.
+    Share {
+        /// The minion that has sent the returns.
+        minion: Ordinal,
+        /// The token, webhook or other minion that has paid for opening the jobs.
+        opener: Box<Account>,
+    },
 }
 
 impl Account {
@@ -49,6 +59,15 @@ impl Account {
             Self::Minion(_) => "minion",
             Self::Token(_) => "token",
             Self::Webhook(_) => "webhook",
+            Self::Share { opener, .. } => opener.noun(),
+        }
+    }
+
+    /// Returns the part of a quota of `quota_bytes` that this account may use.
+    pub(crate) fn part_of(&self, quota_bytes: u64) -> u64 {
+        match self {
+            Self::Minion(_) | Self::Token(_) | Self::Webhook(_) => quota_bytes,
+            Self::Share { .. } => quota_bytes / SHARE_DIVISOR,
         }
     }
 }
@@ -60,6 +79,8 @@ pub enum Allowance {
     Quota,
     /// The write is small and important, so it is accepted for a while beyond the quota.
     Margin,
+    /// The write continues a return whose first parts are stored, so the largest return still fits.
+    Completion,
     /// The write is never refused.
     Unlimited,
 }
@@ -126,6 +147,7 @@ impl Allowance {
         match self {
             Self::Quota => quota,
             Self::Margin => quota.saturating_add((quota / MARGIN_DIVISOR).max(MARGIN_BYTES_MIN)),
+            Self::Completion => quota.saturating_add(RETURN_BYTES_MAX as u64 + MARGIN_BYTES_MIN),
             Self::Unlimited => u64::MAX,
         }
     }
@@ -136,7 +158,8 @@ impl Allowance {
 pub struct OverQuota {
     /// The account.
     pub account: Account,
-    /// The id of the minion, or the name of the token or webhook.
+    /// The id of the minion, or the name of the token or webhook. A share has both, as in
+    /// `ci on minion web-1`.
     pub name: String,
     /// The bytes that count against the quota.
     pub used_bytes: u64,
@@ -152,7 +175,13 @@ impl OverQuota {
         if self.is_lowered {
             return "wait until its data expires, or give the masters more disk space".into();
         }
-        format!("wait until its data expires, or raise {}_quota_bytes", self.account.noun())
+
+        let setting = match self.account {
+            Account::Minion(_) | Account::Share { .. } => "minion_quota_bytes",
+            Account::Token(_) => "token_quota_bytes",
+            Account::Webhook(_) => "webhook_quota_bytes",
+        };
+        format!("wait until its data expires, or raise {setting}")
     }
 }
 

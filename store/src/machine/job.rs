@@ -117,6 +117,7 @@ pub(super) fn open(
         token,
         rule: decoded_job.cause.as_ref().map(|cause| cause.rule.clone()),
         peer: decoded_job.peer.clone(),
+        payer: OpenJob::payer_of(&decoded_job),
         expires,
         revisions: OpenJob::revisions_of(&decoded_job),
         waiting,

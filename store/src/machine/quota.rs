@@ -16,16 +16,20 @@ use crate::command::{
     AccessCommand, AutomationCommand, Command, JobCommand, MineCommand, MinionCommand, Proposal,
 };
 use crate::error::StoreError;
-use crate::index::Index;
+use crate::index::{Index, OpenJob};
 use crate::quota::Account;
+use crate::returns::KEPT_RETURN_BYTES_MAX;
 use crate::table::account::{Lifetime, Meter};
+use crate::table::job;
+use crate::table::overlay::Read;
 use crate::webhook::WebhookCommand;
+use saltern_wire::access::TokenId;
 use saltern_wire::automation::step::Decision;
 use saltern_wire::automation::{AutomationId, DefinitionKind};
 use saltern_wire::codec::encode_as;
 use saltern_wire::event::{Cause, Origin};
 use saltern_wire::plan::STARTUP_USER;
-use saltern_wire::{LogicalTime, MinionId, Ordinal, cast};
+use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, cast};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -193,6 +197,53 @@ pub(super) fn charge(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
         add(tx, &meter.account, lifetime, bytes)?;
     }
     Ok(())
+}
+
+/// Counts the return that the running meter has measured in the share of the opener of the job
+/// `jid`, too. A small return is never dropped, so it does not count.
+///
+/// Fails only on a storage error.
+pub(super) fn charge_share(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    minion: Ordinal,
+) -> Result<(), StoreError> {
+    let bytes = tx.overlay.meter.as_ref().map_or(0, |meter| meter.growth[Lifetime::Job as usize]);
+    if bytes <= cast::saturating::<i64>(KEPT_RETURN_BYTES_MAX) {
+        return Ok(());
+    }
+
+    let Some(share) = share_of(&tx.overlay, tx.index, jid, minion)? else { return Ok(()) };
+    add(tx, &share, Lifetime::Job, bytes)
+}
+
+/// Returns the share in which a return of `minion` for the job `jid` counts. Returns `None` if the
+/// job is unknown or has a bad row, or if no other account has paid for opening it.
+///
+/// Fails if the tables cannot be read.
+pub(crate) fn share_of(
+    read: &impl Read,
+    index: &Index,
+    jid: JobId,
+    minion: Ordinal,
+) -> Result<Option<Account>, StoreError> {
+    let share = |token: Option<TokenId>, payer: Option<&Origin>| {
+        let opener = token.map(Account::Token).or_else(|| account_of_sender(index, payer?))?;
+        (opener != Account::Minion(minion))
+            .then(|| Account::Share { minion, opener: Box::new(opener) })
+    };
+    if let Some(open) = index.open.get(&jid) {
+        return Ok(share(open.token, open.payer.as_deref()));
+    }
+
+    // An opener could otherwise avoid its share by killing each job while it runs.
+    let row = match job::get(read, jid) {
+        Ok(Some(row)) => row,
+        Ok(None) | Err(StoreError::BadRow(_)) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let payer = row.job.decode_unverified().ok().and_then(|job| OpenJob::payer_of(&job));
+    Ok(share(row.token, payer.as_deref()))
 }
 
 /// Charges `minion` for `bytes` that the meter cannot attribute, such as its share of a row.

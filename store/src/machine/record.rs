@@ -69,6 +69,7 @@ pub(super) fn record(
             verdict = tx.part(|tx| keep_as_orphan(tx, *ordinal, item))?;
         }
         verdicts.push(verdict.unwrap_or(ReturnVerdict::Part));
+        quota::charge_share(tx, item.jid(), *ordinal)?;
         quota::charge(tx)?;
     }
     Ok(Reply::Recorded(verdicts))

@@ -240,13 +240,24 @@ pub(super) fn check(key: &[u8], row: &[u8]) -> Result<(), StoreError> {
 }
 
 fn key(lifetime: Lifetime, period: LogicalTime, account: &Account) -> Key {
-    let with_owner = |tag: u8, id: &[u8]| {
-        super::key(&[&[lifetime as u8], &period.unix_micros().to_be_bytes(), &[tag], id])
+    let mut key = super::key(&[&[lifetime as u8], &period.unix_micros().to_be_bytes()]);
+    push_owner(&mut key, account);
+    key
+}
+
+fn push_owner(key: &mut Key, account: &Account) {
+    let mut push = |tag: u8, id: &[u8]| {
+        key.append(&[tag]);
+        key.append(id);
     };
     match account {
-        Account::Minion(ordinal) => with_owner(b'm', &ordinal.0.to_be_bytes()),
-        Account::Token(id) => with_owner(b't', &id.0),
-        Account::Webhook(name) => with_owner(b'w', name.as_bytes()),
+        Account::Minion(ordinal) => push(b'm', &ordinal.0.to_be_bytes()),
+        Account::Token(id) => push(b't', &id.0),
+        Account::Webhook(name) => push(b'w', name.as_bytes()),
+        Account::Share { minion, opener } => {
+            push(b's', &minion.0.to_be_bytes());
+            push_owner(key, opener);
+        }
     }
 }
 
@@ -259,15 +270,27 @@ fn parse(key: &[u8], row: &[u8]) -> Result<(Lifetime, Account, Charge), StoreErr
 fn parse_subject(subject: &[u8]) -> Option<(Lifetime, LogicalTime, Account)> {
     let (code, rest) = subject.split_first()?;
     let (period, owner) = rest.split_first_chunk::<8>()?;
-    let account = match owner.split_first()? {
-        (b'm', id) => Account::Minion(Ordinal(u32::from_be_bytes(id.try_into().ok()?))),
-        (b't', id) => Account::Token(TokenId(id.try_into().ok()?)),
-        (b'w', name) => Account::Webhook(String::from_utf8(name.to_vec()).ok()?),
-        _ => return None,
+    let account = match owner.strip_prefix(b"s") {
+        Some(share) => {
+            let (minion, opener) = share.split_first_chunk::<4>()?;
+            let minion = Ordinal(u32::from_be_bytes(*minion));
+            Account::Share { minion, opener: Box::new(parse_owner(opener)?) }
+        }
+        None => parse_owner(owner)?,
     };
 
     let lifetime = *Lifetime::ALL.get(usize::from(*code))?;
     Some((lifetime, LogicalTime::from_unix_micros(u64::from_be_bytes(*period)), account))
+}
+
+/// Parses the minion, token or webhook at the end of a key.
+fn parse_owner(owner: &[u8]) -> Option<Account> {
+    Some(match owner.split_first()? {
+        (b'm', id) => Account::Minion(Ordinal(u32::from_be_bytes(id.try_into().ok()?))),
+        (b't', id) => Account::Token(TokenId(id.try_into().ok()?)),
+        (b'w', name) => Account::Webhook(String::from_utf8(name.to_vec()).ok()?),
+        _ => return None,
+    })
 }
 
 fn parse_bytes(key: &[u8], row: &[u8]) -> Result<u64, StoreError> {

@@ -5,11 +5,12 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine;
 use crate::quota::{Account, Allowance, OverQuota, quota_in_effect};
+use crate::table::overlay::Read;
 use crate::table::{job, returns, webhook};
 use crate::tables::Tables;
 use saltern_wire::access::Role;
 use saltern_wire::event::Origin;
-use saltern_wire::job::ReturnVerdict;
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::{JobId, Ordinal};
 use std::cmp::Reverse;
 
@@ -57,6 +58,23 @@ impl Tables {
         machine::quota::account_of_sender(&self.live().index, sender)
     }
 
+    /// Returns the share in which a large return of `minion` for the job `jid` counts, or `None` if
+    /// it counts only for the minion.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn share_of(&self, jid: JobId, minion: Ordinal) -> Result<Option<Account>, StoreError> {
+        self.read_checked(|live| machine::quota::share_of(&live.kv, &live.index, jid, minion))
+    }
+
+    /// Returns whether other parts of the return to which `part` of `minion` belongs are stored,
+    /// and wait for the rest.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn has_begun_return(&self, part: &ReturnPart, minion: Ordinal) -> Result<bool, StoreError> {
+        let assembly = self.read_checked(|live| returns::assembly(&live.kv, part.jid, minion))?;
+        Ok(assembly.is_some_and(|assembly| assembly.digest == part.digest))
+    }
+
     /// Returns the bytes that count against the quota of `account`.
     pub fn used_bytes(&self, account: &Account) -> u64 {
         self.live().index.accounts.used_bytes(account)
@@ -80,17 +98,21 @@ impl Tables {
         let setting = setting_of(&live.index, account);
         drop(live);
 
+        let quota_with = |spare_bytes, runner_up_bytes| {
+            account.part_of(quota_in_effect(setting, spare_bytes, runner_up_bytes))
+        };
+
         // Nearly every write passes one of these checks, which need not look at other accounts.
-        if used_bytes < allowance.limit(quota_in_effect(setting, 0, 0)) {
+        if used_bytes < allowance.limit(quota_with(0, 0)) {
             return Ok(());
         }
         let spare_bytes = spare_bytes();
-        if used_bytes < allowance.limit(quota_in_effect(setting, spare_bytes, 0)) {
+        if used_bytes < allowance.limit(quota_with(spare_bytes, 0)) {
             return Ok(());
         }
 
         let index = &self.live().index;
-        let quota = quota_in_effect(setting, spare_bytes, RunnersUp::of(index).bytes_for(account));
+        let quota = quota_with(spare_bytes, RunnersUp::of(index).bytes_for(account));
         if used_bytes < allowance.limit(quota) {
             return Ok(());
         }
@@ -131,21 +153,23 @@ impl Tables {
         self.read_checked(|live| {
             let index = &live.index;
             let runners_up = RunnersUp::of(index);
+            let quota_of = |account: &Account| {
+                let setting = setting_of(index, account);
+                let quota = quota_in_effect(setting, spare_bytes, runners_up.bytes_for(account));
+                account.part_of(quota)
+            };
+            let is_over =
+                |account: &Account| index.accounts.used_bytes(account) >= quota_of(account);
 
             let mut over = Vec::new();
             for (account, used_bytes) in index.accounts.iter() {
-                let setting = setting_of(index, account);
-                let quota = quota_in_effect(setting, spare_bytes, runners_up.bytes_for(account));
-                if used_bytes < quota {
-                    continue;
-                }
-
-                let exists = match account {
-                    Account::Minion(ordinal) => index.accepted.contains(ordinal.0),
-                    Account::Token(id) => index.access.contains_key(id),
-                    Account::Webhook(name) => webhook::get(&live.kv, name)?.is_some(),
-                };
-                if exists {
+                // A minion that is over its own quota is reported without its shares.
+                let is_implied = matches!(
+                    account,
+                    Account::Share { minion, .. } if is_over(&Account::Minion(*minion))
+                );
+                let quota = quota_of(account);
+                if used_bytes >= quota && !is_implied && exists(&live.kv, index, account)? {
                     over.push(describe(index, account, used_bytes, quota));
                 }
             }
@@ -164,6 +188,7 @@ impl RunnersUp {
                 Account::Minion(_) => &mut found.minions,
                 Account::Token(_) => &mut found.tokens,
                 Account::Webhook(_) => &mut found.webhooks,
+                Account::Share { .. } => continue,
             };
             *second = used_bytes.clamp(*second, *first);
             *first = used_bytes.max(*first);
@@ -174,7 +199,7 @@ impl RunnersUp {
     /// Returns the second-largest usage among the accounts of the same kind as `account`.
     fn bytes_for(&self, account: &Account) -> u64 {
         match account {
-            Account::Minion(_) => self.minions[1],
+            Account::Minion(_) | Account::Share { .. } => self.minions[1],
             Account::Token(_) => self.tokens[1],
             Account::Webhook(_) => self.webhooks[1],
         }
@@ -184,14 +209,32 @@ impl RunnersUp {
 /// Returns the value of the setting that limits `account`, in bytes.
 fn setting_of(index: &Index, account: &Account) -> u64 {
     match account {
-        Account::Minion(_) => index.settings.minion_quota_bytes,
+        Account::Minion(_) | Account::Share { .. } => index.settings.minion_quota_bytes,
         Account::Token(_) => index.settings.token_quota_bytes,
         Account::Webhook(_) => index.settings.webhook_quota_bytes,
     }
 }
 
+/// Returns whether the owners of `account` still exist.
+fn exists(read: &impl Read, index: &Index, account: &Account) -> Result<bool, StoreError> {
+    Ok(match account {
+        Account::Minion(ordinal) => index.accepted.contains(ordinal.0),
+        Account::Token(id) => index.access.contains_key(id),
+        Account::Webhook(name) => webhook::get(read, name)?.is_some(),
+        Account::Share { minion, opener } => {
+            index.accepted.contains(minion.0) && exists(read, index, opener)?
+        }
+    })
+}
+
 fn describe(index: &Index, account: &Account, used_bytes: u64, quota_bytes: u64) -> OverQuota {
-    let name = match account {
+    let name = name_of(index, account);
+    let is_lowered = quota_bytes < account.part_of(setting_of(index, account));
+    OverQuota { account: account.clone(), name, used_bytes, quota_bytes, is_lowered }
+}
+
+fn name_of(index: &Index, account: &Account) -> String {
+    match account {
         Account::Minion(ordinal) => {
             index.names.get(ordinal).map_or_else(|| ordinal.to_string(), ToString::to_string)
         }
@@ -199,8 +242,9 @@ fn describe(index: &Index, account: &Account, used_bytes: u64, quota_bytes: u64)
             index.access.get(id).map_or_else(|| id.to_string(), |row| row.name.clone())
         }
         Account::Webhook(name) => name.clone(),
-    };
-
-    let is_lowered = quota_bytes < setting_of(index, account);
-    OverQuota { account: account.clone(), name, used_bytes, quota_bytes, is_lowered }
+        Account::Share { minion, opener } => {
+            let minion = name_of(index, &Account::Minion(*minion));
+            format!("{} on minion {minion}", name_of(index, opener))
+        }
+    }
 }

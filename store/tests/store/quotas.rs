@@ -1,13 +1,13 @@
 //! Tests of the accounts that count what each minion, token and webhook stores.
 
-use crate::access::{create_token, open_job_as};
+use crate::access::{bearer, create_token, open_job_as};
 use crate::events::{create_webhook, deliver};
 use crate::world::{
     TestReplica, TestStorage, accept_job, bootstrap, delete_key, fingerprint, minion_id, outcome,
     record_return, report_mine, return_parts, set_setting,
 };
 use saltern_store::command::{
-    AccessCommand, AutomationCommand, Command, EventCommand, JobCommand, Proposal,
+    AccessCommand, AutomationCommand, Command, EventCommand, JobCommand, Proposal, Reply,
 };
 use saltern_store::quota::{Account, Allowance};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
@@ -140,6 +140,29 @@ fn a_token_pays_for_its_jobs_and_events_and_longest_for_its_audit_entries() {
     assert!((1..2_000).contains(&used(&replica)), "{}", used(&replica));
     tick_after(&mut replica, 90 * 24);
     assert_eq!(used(&replica), 0);
+}
+
+#[test]
+fn large_returns_count_in_the_share_of_the_opener_even_after_a_kill_and_a_restart() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    replica.run(set_setting("minion_quota_bytes", json!(1 << 20))).unwrap();
+    replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
+    for slot in 1..=3 {
+        let opened = open_job_as(&mut replica, bearer(1, "ci"), slot, "test.echo", &[1]);
+        let Ok(Reply::Opened { jid, .. }) = opened else { panic!("{opened:?}") };
+        if slot == 1 {
+            replica.run(Command::Job(JobCommand::End { jid, by: "ci".into() })).unwrap();
+        }
+        send_return(&mut replica, jid);
+    }
+
+    replica.tables.flush().unwrap();
+    drop(replica);
+    let over = storage.open_tables().over_quota(u64::MAX).unwrap();
+
+    let names: Vec<_> = over.iter().map(|over| (over.account.noun(), &*over.name)).collect();
+    assert_eq!(names, [("token", "ci on minion web")]);
 }
 
 #[test]

@@ -18,7 +18,7 @@ const NAMED_ACCOUNTS_MAX: usize = 10;
 pub(super) fn over_quota(api: &Api, scope: &ReadScope) -> Vec<OverQuota> {
     let is_visible = |over: &OverQuota| match over.account {
         Account::Minion(_) => MinionId::new(over.name.as_str()).is_ok_and(|id| scope.contains(&id)),
-        Account::Token(_) | Account::Webhook(_) => scope.is_unrestricted(),
+        Account::Token(_) | Account::Webhook(_) | Account::Share { .. } => scope.is_unrestricted(),
     };
 
     // The status and the metrics must stay available even if a row cannot be read.
@@ -80,10 +80,15 @@ fn disk_remedy(disk: &DiskSpace) -> String {
 
 fn quota_warning(over: &OverQuota) -> ClusterWarning {
     let name = &over.name;
-    let (consequence, command) = match over.account {
-        Account::Minion(_) => ("the output of its jobs is dropped", "key reject"),
-        Account::Token(_) => ("its writes are refused", "token revoke"),
-        Account::Webhook(_) => ("its requests are refused", "webhook delete"),
+    let revoke = |command: &str| format!("if it is hostile, run `saltern {command} {name}`");
+    let (consequence, advice) = match over.account {
+        Account::Minion(_) => ("the output of its jobs is dropped", revoke("key reject")),
+        Account::Token(_) => ("its writes are refused", revoke("token revoke")),
+        Account::Webhook(_) => ("its requests are refused", revoke("webhook delete")),
+        Account::Share { .. } => (
+            "the output of its jobs on that minion is dropped",
+            "if one of the two is hostile, revoke it".to_owned(),
+        ),
     };
 
     ClusterWarning {
@@ -91,8 +96,7 @@ fn quota_warning(over: &OverQuota) -> ClusterWarning {
         subject: name.clone(),
         text: format!("{over}, so {consequence}"),
         remedy: format!(
-            "if it is hostile, run `saltern {command} {name}`; otherwise {}; see runbook/quota.md \
-             in the documentation",
+            "{advice}; otherwise {}; see runbook/quota.md in the documentation",
             over.remedy()
         ),
         is_error: true,

@@ -2,11 +2,13 @@
 //!
 //! | call | over the quota |
 //! |---|---|
-//! | a return | is recorded without its output, unless it is small |
+//! | a return | is recorded without its output, unless it is small or partly stored |
 //! | a scheduled run | is accepted within the margin, and then waits on the minion |
 //! | events | wait on the minion |
 //! | mine values | are refused, unless they are deletions |
 //! | acceptances, grains | are accepted at a low rate, because operators' jobs depend on them |
+//!
+//! A return also loses its output if the opener of its job has used up its share of the quota.
 //!
 //! A stock minion cannot hold a report back without delaying its returns. What would wait on a
 //! native minion is therefore refused for good.
@@ -23,10 +25,20 @@ use saltern_wire::limits::RETURN_PART_OVERHEAD_BYTES;
 use saltern_wire::mine::MineReport;
 use saltern_wire::session::CallError;
 use saltern_wire::{LogIndex, Ordinal, cast};
+use std::collections::BTreeMap;
 
 /// The time in milliseconds after which a minion offers its events or scheduled runs again. It is
 /// long because data has to expire first, or an operator has to act.
 const RETRY_AFTER_MS: u64 = 10_000;
+
+/// The parts in one call that are admitted, or that the same account keeps from being stored.
+#[derive(Default)]
+struct Group {
+    refusal: Option<OverQuota>,
+    /// The position of each part in the call.
+    positions: Vec<usize>,
+    parts: Vec<ReturnPart>,
+}
 
 /// Admits a write of `bytes` bytes for `minion`. Hold the result until the write has ended.
 ///
@@ -37,7 +49,16 @@ pub(super) fn reserve(
     allowance: Allowance,
     bytes: usize,
 ) -> Result<QuotaReservation, OverQuota> {
-    let account = Account::Minion(minion);
+    reserve_for(shared, Account::Minion(minion), allowance, bytes)
+}
+
+/// Does the same as [`reserve`] for any `account`.
+fn reserve_for(
+    shared: &SessionsState,
+    account: Account,
+    allowance: Allowance,
+    bytes: usize,
+) -> Result<QuotaReservation, OverQuota> {
     let spare_bytes = || shared.replica.spare_disk_bytes();
     shared.quotas.reserve(shared.replica.tables(), account, allowance, bytes, spare_bytes)
 }
@@ -85,12 +106,77 @@ pub(super) async fn record_returns(
     caller: &Caller<'_>,
     parts: Vec<ReturnPart>,
 ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
-    let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
-    match reserve(shared, caller.ordinal, Allowance::Quota, bytes) {
-        Ok(_reservation) => shared.inbox.record(caller.inbox_caller(), parts).await,
-        // Boxing keeps this rare path from enlarging the future of every call.
-        Err(over) => Box::pin(record_outcomes(shared, caller, parts, &over)).await,
+    let mut reservations = Vec::new();
+    let mut refusals = Vec::with_capacity(parts.len());
+    for of_return in parts.chunk_by(|one, next| one.jid == next.jid && one.digest == next.digest) {
+        let refusal = admit_return(shared, caller.ordinal, of_return, &mut reservations).err();
+        refusals.extend(std::iter::repeat_n(refusal, of_return.len()));
     }
+
+    if refusals.iter().all(Option::is_none) {
+        return shared.inbox.record(caller.inbox_caller(), parts).await;
+    }
+    // Boxing keeps this rare path from enlarging the future of every call.
+    Box::pin(record_in_groups(shared, caller, parts, refusals)).await
+}
+
+/// Admits `parts`, which belong to one return of `minion`, and adds to `reservations`.
+///
+/// Fails if the minion has used up its quota, or the opener of the job its share of that quota.
+fn admit_return(
+    shared: &SessionsState,
+    minion: Ordinal,
+    parts: &[ReturnPart],
+    reservations: &mut Vec<QuotaReservation>,
+) -> Result<(), OverQuota> {
+    let Some(first) = parts.first() else { return Ok(()) };
+    let body_bytes: usize = parts.iter().map(|part| part.body.len()).sum();
+    let bytes = body_bytes + parts.len() * RETURN_PART_OVERHEAD_BYTES;
+
+    // A row that cannot be read counts as absent here. The write itself has to cope with it.
+    let tables = shared.replica.tables();
+    let has_begun = first.parts > 1 && tables.has_begun_return(first, minion).unwrap_or(false);
+    let allowance = if has_begun { Allowance::Completion } else { Allowance::Quota };
+
+    let of_minion = reserve(shared, minion, allowance, bytes)?;
+    if body_bytes > KEPT_RETURN_BYTES_MAX
+        && let Ok(Some(share)) = tables.share_of(first.jid, minion)
+    {
+        reservations.push(reserve_for(shared, share, allowance, bytes)?);
+    }
+    reservations.push(of_minion);
+    Ok(())
+}
+
+/// Records each of `parts` in full, or only its outcome if it has an entry in `refusals`.
+async fn record_in_groups(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    parts: Vec<ReturnPart>,
+    refusals: Vec<Option<OverQuota>>,
+) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
+    let mut verdicts = vec![ReturnVerdict::Part; parts.len()];
+    let mut groups: BTreeMap<Option<Account>, Group> = BTreeMap::new();
+    for (position, (part, refusal)) in parts.into_iter().zip(refusals).enumerate() {
+        let group = groups.entry(refusal.as_ref().map(|over| over.account.clone())).or_default();
+        group.refusal = refusal;
+        group.positions.push(position);
+        group.parts.push(part);
+    }
+
+    // The admitted parts come last, so that they are not written again if the others have to wait.
+    let mut revision = shared.replica.revision();
+    for Group { refusal, positions, parts } in groups.into_values().rev() {
+        let (recorded, recorded_at) = match refusal {
+            Some(over) => record_outcomes(shared, caller, parts, &over).await?,
+            None => shared.inbox.record(caller.inbox_caller(), parts).await?,
+        };
+        for (position, verdict) in positions.into_iter().zip(recorded) {
+            verdicts[position] = verdict;
+        }
+        revision = revision.max(recorded_at);
+    }
+    Ok((verdicts, revision))
 }
 
 /// Records only the outcomes in `parts`, and only those that a job still lacks.
@@ -114,9 +200,13 @@ async fn record_outcomes(
         return Ok((verdicts.into_iter().flatten().collect(), shared.replica.revision()));
     }
 
-    let kept_bytes =
-        |part: &ReturnPart| part.body.len().min(KEPT_RETURN_BYTES_MAX) + RETURN_PART_OVERHEAD_BYTES;
-    pace(shared, caller.ordinal, needed.iter().map(kept_bytes).sum())?;
+    // A share must not slow down the minion's other returns.
+    if over.account == Account::Minion(caller.ordinal) {
+        let kept_bytes = |part: &ReturnPart| {
+            part.body.len().min(KEPT_RETURN_BYTES_MAX) + RETURN_PART_OVERHEAD_BYTES
+        };
+        pace(shared, caller.ordinal, needed.iter().map(kept_bytes).sum())?;
+    }
 
     let reason = format!("ERROR: the output was dropped, because {over}; {}", over.remedy());
     let (recorded, revision) =
@@ -129,8 +219,9 @@ async fn record_outcomes(
 
 /// Returns the verdict for each of the `parts` of `minion`, or `None` if it has to be written.
 ///
-/// Only the first part of a return holds its outcome. If the earlier parts were stored before the
-/// quota ran out, the last one gets the verdict `Part`, on which the minion sends them all again.
+/// Only the first part of a return holds its outcome. If earlier parts were stored before even the
+/// room to complete them ran out, the last one gets the verdict `Part`, on which the minion sends
+/// them all again.
 fn verdicts_without_writing(
     shared: &SessionsState,
     minion: Ordinal,

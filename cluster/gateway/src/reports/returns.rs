@@ -27,7 +27,7 @@ const STARTUP_STATES: &str = "startup_states";
 /// The number of parts of a return in one call. They are as large as a native minion's message.
 const PARTS_PER_CALL: usize = 4;
 
-/// The number of times that the parts of a return are sent. One round does not complete a return
+/// The number of times that the parts of a return are sent. One round may not complete a return
 /// during which the minion's quota runs out.
 const SEND_ATTEMPTS: usize = 3;
 

@@ -181,8 +181,9 @@ async fn a_minion_over_its_quota_runs_jobs_and_its_dropped_output_is_visible() -
     shell.run("saltern config set minion_quota_bytes 1048576")?;
     let dropped = "the output was dropped, because minion";
 
-    // The quota runs out during this return.
+    // The quota runs out during the first return, which is still stored in full.
     let large = "saltern run '*' cmd.run 'seq 900000' -t 60";
+    shell.check_output(&format!("{large} | grep -o 899999"), 0, &["899999"])?;
     shell.check_output(&format!("{large} -o json"), 3, &[dropped, "\"output_dropped\""])?;
     shell.check_output("salt '*' cmd.run 'seq 9000; exit 7'", 1, &[dropped])?;
     shell.run("saltern run '*' test.ping")?;

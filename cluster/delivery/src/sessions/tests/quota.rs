@@ -3,8 +3,9 @@
 use super::jobs::send_return;
 use super::scheduled_runs::{cluster_of, job_of, report};
 use super::*;
-use saltern_store::command::{Command, SettingsCommand};
+use saltern_store::command::{AccessCommand, Command, SettingsCommand};
 use saltern_store::quota::{Account, Allowance};
+use saltern_wire::access::{Actor, Role, TokenId};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
@@ -118,19 +119,73 @@ async fn a_state_run_without_its_output_still_counts_for_the_hosts_health() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_return_during_which_the_quota_runs_out_is_recorded_when_it_is_sent_again() {
+async fn a_return_during_which_the_quota_runs_out_is_stored_in_full() {
     let cluster = cluster_of(1).await;
     let (mut web, _) = cluster.join(0, "web").await;
     set_quota(&cluster, QUOTA_BYTES);
     let jid = cluster.submit(0, "web", 60_000).await;
     let sent = outcome(text(2 * QUOTA_BYTES), 0);
 
-    assert_eq!(send(&mut web, jid, &sent).await, ReturnVerdict::Part);
+    assert_eq!(send(&mut web, jid, &sent).await, ReturnVerdict::Committed);
+
+    assert!(stored(&cluster, jid, WEB) == sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_begun_return_far_beyond_the_quota_loses_its_output_when_it_is_sent_again() {
+    let cluster = cluster_of(1).await;
+    let (mut web, _) = cluster.join(0, "web").await;
+    set_quota(&cluster, QUOTA_BYTES);
+    let jid = cluster.submit(0, "web", 60_000).await;
+    let sent = outcome(text(QUOTA_BYTES), 0);
+    let first_part = ReturnPart::split(jid, &sent).expect("fits").remove(0);
+    web.call(Call::Return(vec![first_part])).await.1.expect("stored");
+
+    let shared = &cluster.masters[0].sessions.shared;
+    let others = crate::sessions::quota::reserve(shared, WEB, Allowance::Quota, 20 * QUOTA_BYTES);
     assert_eq!(send(&mut web, jid, &sent).await, ReturnVerdict::Duplicate);
     assert_eq!(stored(&cluster, jid, WEB).kind, OutcomeKind::OutputDropped);
 
-    set_quota(&cluster, 100 * QUOTA_BYTES);
+    drop(others);
     assert_eq!(send(&mut web, jid, &sent).await, ReturnVerdict::Duplicate);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_asks_for_large_returns_loses_only_the_output_of_its_own_jobs() {
+    let cluster = cluster_of(1).await;
+    let (mut web, _) = cluster.join(0, "web").await;
+    set_quota(&cluster, QUOTA_BYTES);
+    let token = TokenId([7; 8]);
+    let create = AccessCommand::Create {
+        id: token,
+        public_key: key_of("ci").public_key(),
+        name: "ci".into(),
+        grant: saltern_wire::access::Grant::admin(),
+        ttl_ms: 3_600_000,
+    };
+    cluster.masters[0].consensus.apply(Command::Access(create), None).applied.expect("created");
+    let submit_as_ci = async |number: u8| {
+        let actor = Actor { name: "ci".into(), role: Role::Admin, token: Some(token) };
+        let request = RequestId::from_bytes([100 + number; 16]);
+        let timeout = Duration::from_secs(10);
+        let jobs = &cluster.masters[0].jobs;
+        let submitted = jobs.submit_as(actor, None, submission("web", None), request, timeout);
+        submitted.await.expect("a good job").0.jid
+    };
+    for number in 0..6 {
+        send(&mut web, submit_as_ci(number).await, &outcome(text(200_000), 0)).await;
+    }
+
+    // One call carries a return for the token's job, and one for that of another operator.
+    let jids = [submit_as_ci(6).await, cluster.submit(0, "web", 60_000).await];
+    let sent = outcome(text(5_000), 0);
+    let parts = jids.iter().flat_map(|jid| ReturnPart::split(*jid, &sent).expect("fits"));
+    let response = web.call(Call::Return(parts.collect())).await.1;
+
+    assert_eq!(response, Ok(CallResponse::Recorded(vec![ReturnVerdict::Committed; 2])));
+    let dropped = stored(&cluster, jids[0], WEB).value.to_string();
+    assert!(dropped.contains("token ci on minion web has used up its quota"), "{dropped}");
+    assert_eq!(stored(&cluster, jids[1], WEB), sent);
 }
 
 #[tokio::test(start_paused = true)]
