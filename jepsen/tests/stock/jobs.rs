@@ -32,7 +32,23 @@ pub async fn check_jobs(release: Release) -> anyhow::Result<()> {
 
     check_returns(&fleet).await?;
     check_targets(&fleet)?;
-    check_salt_call(&fleet, &minion)
+    check_salt_call(&fleet, &minion)?;
+    check_dropped_output(&fleet).await
+}
+
+/// Checks that a minion over its quota keeps the outcome of a return of one or several parts.
+async fn check_dropped_output(fleet: &StockFleet) -> anyhow::Result<()> {
+    // The minion has already returned more than this.
+    fleet.shell.run("saltern config set minion_quota_bytes 1048576")?;
+
+    for (command, retcode) in [("seq 9000", 0), ("seq 300000; exit 3", 3)] {
+        let jid = fleet.submit("web", "cmd.run", &[command.into()]).await?;
+        let view = fleet.wait_for_return(jid).await?;
+        let shown = format!("{:.300}", format!("{view:?}"));
+        ensure!(view.output_dropped && !view.is_complete_success(), "{shown}");
+        ensure!(view.retcode == retcode && view.success == (retcode == 0), "{shown}");
+    }
+    Ok(())
 }
 
 /// Gives the minion `web` the pillar `role: frontend`.

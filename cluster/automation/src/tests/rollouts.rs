@@ -3,6 +3,7 @@
 use super::*;
 use crate::runners::Outside;
 use saltern_consensus::mesh::presence::AttachedMinion;
+use saltern_delivery::watch::changes::changes;
 use saltern_store::command::{
     AccessCommand, Applied, FreezeAction, FreezeCommand, JobCommand, KeyCommand,
 };
@@ -114,6 +115,20 @@ fn record(world: &World, jid: JobId, number: u32, success: bool, value: Value) {
     let outcome = Outcome { kind: OutcomeKind::Finished, success, retcode, value, duration_ms: 1 };
     let parts = ReturnPart::split(jid, &outcome).unwrap();
     let returns = parts.into_iter().map(|part| (Ordinal(number), part.into())).collect();
+    world.replica.apply(Command::Job(JobCommand::Record { returns }), None).applied.unwrap();
+}
+
+/// Records a large state run whose states have this `result`, as for a minion over its quota.
+fn record_without_output(world: &World, jid: JobId, number: u32, result: bool) {
+    let entry = json!({ "result": result, "changes": {}, "comment": "x".repeat(5_000) });
+    let value = json!({ "file_|-a_|-a_|-managed": entry });
+    let retcode = i32::from(!result);
+    let outcome =
+        Outcome { kind: OutcomeKind::Finished, success: result, retcode, value, duration_ms: 1 };
+    let parts = ReturnPart::split(jid, &outcome).unwrap();
+
+    let items = world.replica.tables().summarize_without_output(Ordinal(number), parts, "dropped");
+    let returns = items.into_iter().map(|item| (Ordinal(number), item)).collect();
     world.replica.apply(Command::Job(JobCommand::Record { returns }), None).applied.unwrap();
 }
 
@@ -714,4 +729,30 @@ async fn a_start_is_refused_with_the_reason_or_happens_once() {
     let start =
         || fleet.driver.automations.start_rollout(admin("ann"), fleet.request(json!({})), request);
     assert_eq!(start().await.unwrap(), start().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_without_its_output_is_an_error_and_not_a_minion_without_changes() {
+    let fleet = Fleet::new().await;
+    let plan = make_plan(&fleet.world, 201, &[1]).await;
+    record_without_output(&fleet.world, plan.jid, 2, true);
+
+    let tables = fleet.world.replica.tables();
+    let report = changes(tables, &fleet.presence, plan, &ReadScope::default()).unwrap().unwrap();
+    assert!(report.unchanged.is_empty(), "{report:?}");
+    assert!(report.errors["dropped"].iter().eq([&web(2)]), "{report:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_return_without_its_output_counts_as_its_function_has_ended() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"] })).await;
+
+    for (number, result) in [(1, true), (2, false)] {
+        run.accept(number);
+        record_without_output(&fleet.world, run.job().jid, number, result);
+    }
+
+    assert_eq!((run.status(), run.reason()), (RolloutStatus::Stopped, StopReason::Budget));
+    assert_eq!(run.states()[..3], [Healthy, Failed, Pending]);
 }

@@ -436,3 +436,24 @@ fn a_condition_that_cannot_be_evaluated_fails_its_state() {
         assert!(result.is_failure() && result.comment.contains(reason), "{result:?}");
     }
 }
+
+#[test]
+fn a_successful_return_without_its_output_fails_the_state() {
+    let dropped = || {
+        let kind = OutcomeKind::Finished;
+        let value = states(true, json!({}));
+        let outcome = JobOutcome { kind, success: true, retcode: 0, value, duration_ms: 1 };
+        let mut results = JobResults::new(jid());
+        results.add_return("helper", outcome.without_output("the output was dropped"));
+        Finished::Job(results)
+    };
+
+    for (function, arguments) in [
+        ("salt.state", json!({"tgt": "*", "sls": "app"})),
+        ("salt.function", json!({"tgt": "*", "name": "cmd.run"})),
+        ("cmd.run", json!({"name": "true"})),
+    ] {
+        let (_, result) = run_one(function, arguments, dropped());
+        assert!(result.is_failure(), "{function}: {result:?}");
+    }
+}
