@@ -25,6 +25,7 @@ use saltern_wire::run_report::{RunReport, RunVerdict};
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, KeyStatus, SessionRole, ToMaster, ToMinion,
 };
+use saltern_wire::template_answers::TemplateAnswers;
 use saltern_wire::{Decoder, Map, MinionId, Value, decode, encode};
 use serde_json::json;
 use std::net::TcpListener;
@@ -32,12 +33,13 @@ use std::net::TcpListener;
 const STOCK_MINION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stock/hostile/poison.py");
 
 /// Publishes a pillar that repeats the grain `a`, so that it passes through a render worker in both
-/// directions. Creates a webhook, and a token that may only send events.
+/// directions. Creates a webhook, an admin's token, and a token that may only send events.
 const SETUP: &str = r#"set -e; cd $LAB; mkdir pillar
     echo 'base: {"*": [echo]}' > pillar/top.sls
     echo 'echo: {{ grains.get("a") | json | load_json | json }}' > pillar/echo.sls
     saltern files push --pillar pillar
     echo the-secret-of-a-webhook | saltern webhook create ci --kind bearer --secret-stdin
+    saltern token create tool --role admin > admin-token
     saltern token create sender --role operator --event 'poison/*' > token"#;
 
 /// The command that posts JSON and prints only the status of the response.
@@ -80,6 +82,7 @@ async fn private_keys_are_ordinary_at_every_entrance() -> anyhow::Result<()> {
             send_as_native_minion(&fleet, &native, &map).await.context("a native minion")?,
             send_as_stock_minion(&fleet, &format!("stock-{number}")).context("a stock minion")?,
             send_as_client(&fleet, number, &map).await.context("a client of the API")?,
+            send_to_salt_api(&fleet, salt_api_port, number, &map).context("salt-api")?,
         ];
         stored.extend(reads.into_iter().flatten().map(|read| (read, map.clone())));
         check_login(&fleet, salt_api_port, &map.to_string())?;
@@ -154,6 +157,9 @@ async fn send_as_native_minion(
     let mine = MineReport { function: "a".into(), value: Some(map.clone()), stamp };
     call(&mut session, Call::MineReport(vec![mine])).await?;
 
+    let answers = TemplateAnswers { options: named("a", map), ..TemplateAnswers::default() };
+    call(&mut session, Call::TemplateAnswers(Box::new(answers))).await?;
+
     // The map is the data of one event, and the preload of another.
     let fields = map.as_object().context("a map")?.clone();
     for (number, data, preload) in [(1, map.clone(), Map::new()), (2, json!({}), fields)] {
@@ -216,6 +222,35 @@ async fn send_as_client(
 
     let webhook = events(&format!("salt/netapi/hook/ci/{number}"));
     Ok(vec![events(&tag), webhook, (format!("/v1/jobs/{jid}"), String::new())])
+}
+
+/// Sends `map` to salt-api as an event, and as the argument of a job in JSON and in YAML.
+fn send_to_salt_api(
+    fleet: &StockFleet,
+    port: u16,
+    number: usize,
+    map: &Value,
+) -> anyhow::Result<Vec<Read>> {
+    let url = format!("https://{}:{port}", fleet.real.cluster.fleet.masters[0].address);
+    let post = |media_type: &str, file: &str, path: &str| {
+        let response = fleet.shell.run(&format!(
+            "cd $LAB; curl -qsSk --noproxy '*' --fail-with-body -H 'Content-Type: {media_type}' \
+             -H \"X-Auth-Token: $(cat admin-token)\" -d @{file} {url}{path}"
+        ))?;
+        anyhow::Ok(Decoder::ANSWER.json::<Value>(&response)?)
+    };
+
+    let job = json!({
+        "client": "local", "tgt": "minion-1", "fun": "test.arg", "arg": [map], "timeout": 60,
+    });
+    std::fs::write(fleet.dir().join("job.json"), job.to_string())?;
+    for media_type in ["application/json", "application/x-yaml"] {
+        let response = post(media_type, "job.json", "/")?;
+        ensure!(response["return"][0]["minion-1"]["args"][0] == *map, "{media_type}");
+    }
+
+    post("application/json", "map.json", &format!("/hook/poison/{number}"))?;
+    Ok(vec![events(&format!("salt/netapi/hook/poison/{number}"))])
 }
 
 /// Checks that salt-api answers a sign-in with `body`, and refuses it.
