@@ -192,7 +192,7 @@ fn a_bad_row_fails_only_the_reads_that_need_it() {
         let error = replica.tables.signed_job(&bad).unwrap_err();
         assert!(matches!(&error, StoreError::BadRow(bad) if bad.row == row), "{error}");
         assert!(error.to_string().contains(&bad.to_string()), "{error}");
-        assert_eq!(known_rows(&replica), [row.clone()]);
+        assert_eq!(known_rows(&replica), std::slice::from_ref(&row));
         assert!(replica.tables.signed_job(&good).unwrap().is_some());
 
         discard(&mut replica, &row).unwrap();
