@@ -10,6 +10,7 @@ use saltern_wire::automation::definition::Rule;
 use saltern_wire::automation::reaction::SkipReason;
 use saltern_wire::event::{Cause, Event, Origin};
 use saltern_wire::pillar::set_labels;
+use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::target::{Budget, Glob, Matcher, Target, TargetError};
 use saltern_wire::time::LogicalTime;
 use std::time::Duration;
@@ -134,20 +135,36 @@ pub(crate) fn cause_of(rule: &AutomationId, event: &Event) -> Cause {
         due_ms: None,
         metadata: None,
         step: None,
-        payer: payer_of(event).cloned().map(Box::new),
+        payer: payer_of(event).map(Box::new),
     }
 }
 
 /// Returns the minion, token or webhook that pays for the reactions to `event`, if one does. That
-/// is the event's sender, or else the payer of the reaction that has caused the event.
-fn payer_of(event: &Event) -> Option<&Origin> {
-    let has_own_payer = match &event.origin {
-        Origin::Cluster | Origin::Automation(_) => false,
+/// is the event's sender, the opener of the job that a return answers, or else the payer of the
+/// reaction that has caused the event.
+fn payer_of(event: &Event) -> Option<Origin> {
+    let inherited = || event.cause.as_ref()?.payer.as_deref().cloned();
+    match &event.origin {
+        Origin::Cluster | Origin::Automation(_) => inherited(),
         // Any stranger can submit a key under the id of a minion.
-        Origin::Minion(_) => !is_about_key(event),
-        Origin::User(_) | Origin::Webhook(_) => true,
-    };
-    if has_own_payer { Some(&event.origin) } else { event.cause.as_ref()?.payer.as_deref() }
+        Origin::Minion(_) if is_about_key(event) => inherited(),
+        Origin::Minion(_) if is_return(event) && event.cause.is_some() => inherited(),
+        Origin::Minion(_) => Some(requester_of(event).unwrap_or_else(|| event.origin.clone())),
+        Origin::User(_) | Origin::Webhook(_) => Some(event.origin.clone()),
+    }
+}
+
+/// Returns whether `event` is the return of a job.
+fn is_return(event: &Event) -> bool {
+    event.tag.starts_with("salt/job/") && event.tag.split('/').nth(3) == Some("ret")
+}
+
+/// Returns the user who has asked for the return in `event`. Returns `None` for any other event,
+/// and for a run that the minion has started itself.
+fn requester_of(event: &Event) -> Option<Origin> {
+    let user = event.data.get("user")?.as_str()?;
+    let is_own_run = user == STARTUP_USER || event.data.get("schedule").is_some();
+    (is_return(event) && !is_own_run).then(|| Origin::User(user.into()))
 }
 
 /// Returns whether `event` reports a submitted or changed key.
@@ -159,7 +176,7 @@ pub(crate) fn is_about_key(event: &Event) -> bool {
 /// leaves room for the reactions to the last events that the masters have accepted from it.
 pub(crate) fn exceeded_quota(replica: &dyn Replica, event: &Event) -> Option<SkipReason> {
     let tables = replica.tables();
-    let account = tables.account_of_sender(payer_of(event)?)?;
+    let account = tables.account_of_sender(&payer_of(event)?)?;
     let checked = tables.check_quota(&account, Allowance::Margin, 0, || replica.spare_disk_bytes());
     checked.is_err().then_some(SkipReason::OverQuota)
 }

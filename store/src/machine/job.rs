@@ -95,7 +95,7 @@ pub(super) fn open(
     };
 
     job::put(&mut tx.overlay, jid, &row);
-    quota::meter_targets(tx, row.expected.len());
+    quota::meter_targets(tx, &decoded_job);
     let expires = decoded_job.expires();
     timeline::put(&mut tx.overlay, TimerKind::AcceptDeadline, expires, &jid.to_bytes());
     if tx.index.newest_job.is_none_or(|newest| newest < jid) {

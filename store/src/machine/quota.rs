@@ -28,6 +28,7 @@ use saltern_wire::automation::step::Decision;
 use saltern_wire::automation::{AutomationId, DefinitionKind};
 use saltern_wire::codec::encode_as;
 use saltern_wire::event::{Cause, Origin};
+use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, cast};
 use serde::Serialize;
@@ -174,10 +175,37 @@ pub(super) fn start_meter(tx: &mut Transaction<'_>, account: Account, sent_bytes
     tx.overlay.meter = Some(Meter::new(account, sent_bytes));
 }
 
-/// Adds the price of a new job for `targets` minions to the running meter, if there is one.
-pub(super) fn meter_targets(tx: &mut Transaction<'_>, targets: u64) {
+/// Adds the price of the minions that `job` targets to the running meter, if there is one.
+///
+/// The sender of an event has not chosen the targets of a reaction. It pays for them only briefly,
+/// which still limits how often it can set off a job on the whole fleet.
+pub(super) fn meter_targets(tx: &mut Transaction<'_>, job: &Job) {
+    let is_reaction = job.cause.as_ref().is_some_and(|cause| cause.payer.is_some());
+    let lifetime = if is_reaction { Lifetime::Log } else { Lifetime::Job };
     if let Some(meter) = &mut tx.overlay.meter {
-        meter.add(Lifetime::Job, cast::saturating(targets * TARGET_BYTES));
+        meter.add(lifetime, cast::saturating(job.targets.len() * TARGET_BYTES));
+    }
+}
+
+/// Returns whether `part` is a small return for which another account has asked, and has paid with
+/// the targets of its job. That account could otherwise use up the minion's quota with many jobs.
+///
+/// Fails only on a storage error.
+pub(super) fn is_prepaid(
+    tx: &Transaction<'_>,
+    minion: Ordinal,
+    part: &ReturnPart,
+) -> Result<bool, StoreError> {
+    Ok(part.body.len() <= KEPT_RETURN_BYTES_MAX
+        && tx.index.open.contains_key(&part.jid)
+        && share_of(&tx.overlay, tx.index, part.jid, minion)?.is_some())
+}
+
+/// Takes a return for which [`is_prepaid`] holds off the running meter.
+pub(super) fn waive_return(tx: &mut Transaction<'_>) {
+    if let Some(meter) = &mut tx.overlay.meter {
+        meter.growth[Lifetime::Job as usize] = 0;
+        meter.sent_bytes = 0;
     }
 }
 

@@ -56,6 +56,10 @@ pub(super) fn record(
             ProposedReturn::Assembled { .. } => 0,
         };
         quota::start_meter(tx, Account::Minion(*ordinal), body_bytes + quota::ITEM_BYTES);
+        let is_prepaid = match item {
+            ProposedReturn::Whole(part, _) => quota::is_prepaid(tx, *ordinal, part)?,
+            ProposedReturn::Part(_) | ProposedReturn::Assembled { .. } => false,
+        };
 
         let mut verdict = tx.part(|tx| match item {
             ProposedReturn::Whole(part, summary) => record_part(tx, *ordinal, part, Some(summary)),
@@ -69,6 +73,10 @@ pub(super) fn record(
             verdict = tx.part(|tx| keep_as_orphan(tx, *ordinal, item))?;
         }
         verdicts.push(verdict.unwrap_or(ReturnVerdict::Part));
+
+        if is_prepaid && verdict == Some(ReturnVerdict::Committed) {
+            quota::waive_return(tx);
+        }
         quota::charge_share(tx, item.jid(), *ordinal)?;
         quota::charge(tx)?;
     }

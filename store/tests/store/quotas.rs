@@ -3,15 +3,18 @@
 use crate::access::{bearer, create_token, open_job_as};
 use crate::events::{create_webhook, deliver};
 use crate::world::{
-    TestReplica, TestStorage, accept_job, bootstrap, delete_key, fingerprint, minion_id, outcome,
-    record_return, report_mine, return_parts, set_setting,
+    TestReplica, TestStorage, accept_job, bootstrap, delete_key, fingerprint, job, minion_id,
+    outcome, record_return, report_mine, return_parts, set_setting, sign,
 };
 use saltern_store::command::{
     AccessCommand, AutomationCommand, Command, EventCommand, JobCommand, Proposal, Reply,
 };
 use saltern_store::quota::{Account, Allowance};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role};
+use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
+use saltern_wire::event::{Cause, Origin};
+use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal};
 use serde_json::json;
 
@@ -163,6 +166,40 @@ fn large_returns_count_in_the_share_of_the_opener_even_after_a_kill_and_a_restar
 
     let names: Vec<_> = over.iter().map(|over| (over.account.noun(), &*over.name)).collect();
     assert_eq!(names, [("token", "ci on minion web")]);
+}
+
+#[test]
+fn a_small_return_for_a_tokens_job_costs_the_minion_nothing_unless_it_is_repeated() {
+    let mut replica = enrolled(&TestStorage::memory());
+    replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
+    let opened = open_job_as(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1, 2]);
+    let Ok(Reply::Opened { jid, .. }) = opened else { panic!("{opened:?}") };
+    let mut send = || {
+        replica.run(record_return(1, return_parts(jid, &outcome("pong", true)))).unwrap();
+        replica.tables.used_bytes(&Account::Minion(Ordinal(1)))
+    };
+
+    assert_eq!(send(), 0);
+    assert!(send() > 0);
+}
+
+#[test]
+fn the_sender_of_an_event_pays_for_the_targets_of_a_reaction_for_an_hour() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let names: Vec<String> = (0..200).map(|number| format!("app{number}")).collect();
+    replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    replica.run(create_token(1, "ci", Grant::admin(), 36_000_000)).unwrap();
+    let account = Account::Token(ApiToken::from_random([1; 40]).id);
+
+    let payer = Some(Box::new(Origin::User("ci".into())));
+    let cause = Some(Cause { payer, ..Cause::of(AutomationId("deploy".into())) });
+    let job =
+        Job { cause, user: "ci".into(), ..job(replica.now, 1, &Vec::from_iter(1..=200), 60_000) };
+    replica.run_as(bearer(1, "ci"), Command::Job(JobCommand::Open { job: sign(&job) })).unwrap();
+
+    assert!(replica.tables.used_bytes(&account) > 50_000);
+    tick_after(&mut replica, 2);
+    assert!(replica.tables.used_bytes(&account) < 5_000);
 }
 
 #[test]

@@ -490,6 +490,20 @@ fn a_sender_pays_for_a_whole_chain_of_rules_but_no_minion_pays_for_a_key() {
     assert_eq!(cause_of(&id("shop"), &event_from("web-1", "salt/auth")).payer, None);
 }
 
+#[test]
+fn the_opener_of_a_job_pays_for_the_reactions_to_its_returns() {
+    let payer = |tag, data| {
+        let event = Event { data, ..event_from("web-1", tag) };
+        *cause_of(&id("shop"), &event).payer.expect("a payer")
+    };
+    let returned = "salt/job/1/ret/web-1";
+    let web = Origin::Minion(minion("web-1"));
+
+    assert_eq!(payer(returned, json!({"user": "ci"})), Origin::User("ci".into()));
+    assert_eq!(payer(returned, json!({"user": "ci", "schedule": "nightly"})), web);
+    assert_eq!(payer("shop/order", json!({"user": "ci"})), web);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_rule_skips_only_the_events_of_a_sender_that_is_over_its_quota() {
     let settings = Settings { token_quota_bytes: 1 << 20, ..Settings::default() };
@@ -517,5 +531,6 @@ async fn a_rule_skips_only_the_events_of_a_sender_that_is_over_its_quota() {
     let _driver = world.start();
     pass(5).await;
 
-    assert_eq!((world.causes(), world.skipped(SkipReason::OverQuota)), (vec![of_ann], 1));
+    assert_eq!(world.skipped(SkipReason::OverQuota), 1);
+    assert!(matches!(world.record(of_ann).actions[0].outcome, ActionOutcome::Opened(_)));
 }
