@@ -111,8 +111,12 @@ impl Tables {
             return Ok(());
         }
 
+        // The other accounts matter only if a lack of space lowers the quota.
         let index = &self.live().index;
-        let quota = quota_with(spare_bytes, RunnersUp::of(index).bytes_for(account));
+        let mut quota = quota_with(spare_bytes, 0);
+        if quota < account.part_of(setting) {
+            quota = quota_with(spare_bytes, RunnersUp::of(index).bytes_for(account));
+        }
         if used_bytes < allowance.limit(quota) {
             return Ok(());
         }

@@ -25,19 +25,63 @@ use saltern_wire::limits::RETURN_PART_OVERHEAD_BYTES;
 use saltern_wire::mine::MineReport;
 use saltern_wire::session::CallError;
 use saltern_wire::{LogIndex, Ordinal, cast};
-use std::collections::BTreeMap;
 
 /// The time in milliseconds after which a minion offers its events or scheduled runs again. It is
 /// long because data has to expire first, or an operator has to act.
 const RETRY_AFTER_MS: u64 = 10_000;
 
-/// The parts in one call that are admitted, or that the same account keeps from being stored.
-#[derive(Default)]
-struct Group {
-    refusal: Option<OverQuota>,
-    /// The position of each part in the call.
-    positions: Vec<usize>,
-    parts: Vec<ReturnPart>,
+/// The admission of the returns in one call. It holds their reservations.
+struct ReturnAdmission<'a> {
+    shared: &'a SessionsState,
+    minion: Ordinal,
+    reservations: Vec<QuotaReservation>,
+    /// The refusals so far. Each may take a pass over all accounts, and a call can have thousands
+    /// of returns.
+    refusals: Vec<(Allowance, OverQuota)>,
+}
+
+impl ReturnAdmission<'_> {
+    /// Admits `parts`, which belong to one return.
+    ///
+    /// Fails if the minion has used up its quota, or the opener of the job its share of that quota.
+    fn admit_return(&mut self, parts: &[ReturnPart]) -> Result<(), OverQuota> {
+        let Some(first) = parts.first() else { return Ok(()) };
+        let body_bytes: usize = parts.iter().map(|part| part.body.len()).sum();
+        let bytes = body_bytes + parts.len() * RETURN_PART_OVERHEAD_BYTES;
+
+        // A row that cannot be read counts as absent here. The write itself has to cope with it.
+        let tables = self.shared.replica.tables();
+        let has_begun =
+            first.parts > 1 && tables.has_begun_return(first, self.minion).unwrap_or(false);
+        let allowance = if has_begun { Allowance::Completion } else { Allowance::Quota };
+
+        let of_minion = self.reserve(Account::Minion(self.minion), allowance, bytes)?;
+        if body_bytes > KEPT_RETURN_BYTES_MAX
+            && let Ok(Some(share)) = tables.share_of(first.jid, self.minion)
+        {
+            let of_share = self.reserve(share, allowance, bytes)?;
+            self.reservations.push(of_share);
+        }
+        self.reservations.push(of_minion);
+        Ok(())
+    }
+
+    fn reserve(
+        &mut self,
+        account: Account,
+        allowance: Allowance,
+        bytes: usize,
+    ) -> Result<QuotaReservation, OverQuota> {
+        let is_same = |(earlier, over): &&(Allowance, OverQuota)| {
+            *earlier == allowance && over.account == account
+        };
+        if let Some((_, over)) = self.refusals.iter().find(is_same) {
+            return Err(over.clone());
+        }
+
+        reserve_for(self.shared, account, allowance, bytes)
+            .inspect_err(|over| self.refusals.push((allowance, over.clone())))
+    }
 }
 
 /// Admits a write of `bytes` bytes for `minion`. Hold the result until the write has ended.
@@ -106,10 +150,15 @@ pub(super) async fn record_returns(
     caller: &Caller<'_>,
     parts: Vec<ReturnPart>,
 ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
-    let mut reservations = Vec::new();
+    let mut admission = ReturnAdmission {
+        shared,
+        minion: caller.ordinal,
+        reservations: Vec::new(),
+        refusals: Vec::new(),
+    };
     let mut refusals = Vec::with_capacity(parts.len());
     for of_return in parts.chunk_by(|one, next| one.jid == next.jid && one.digest == next.digest) {
-        let refusal = admit_return(shared, caller.ordinal, of_return, &mut reservations).err();
+        let refusal = admission.admit_return(of_return).err();
         refusals.extend(std::iter::repeat_n(refusal, of_return.len()));
     }
 
@@ -117,63 +166,27 @@ pub(super) async fn record_returns(
         return shared.inbox.record(caller.inbox_caller(), parts).await;
     }
     // Boxing keeps this rare path from enlarging the future of every call.
-    Box::pin(record_in_groups(shared, caller, parts, refusals)).await
+    Box::pin(record_in_groups(shared, caller, parts, &refusals)).await
 }
 
-/// Admits `parts`, which belong to one return of `minion`, and adds to `reservations`.
-///
-/// Fails if the minion has used up its quota, or the opener of the job its share of that quota.
-fn admit_return(
-    shared: &SessionsState,
-    minion: Ordinal,
-    parts: &[ReturnPart],
-    reservations: &mut Vec<QuotaReservation>,
-) -> Result<(), OverQuota> {
-    let Some(first) = parts.first() else { return Ok(()) };
-    let body_bytes: usize = parts.iter().map(|part| part.body.len()).sum();
-    let bytes = body_bytes + parts.len() * RETURN_PART_OVERHEAD_BYTES;
-
-    // A row that cannot be read counts as absent here. The write itself has to cope with it.
-    let tables = shared.replica.tables();
-    let has_begun = first.parts > 1 && tables.has_begun_return(first, minion).unwrap_or(false);
-    let allowance = if has_begun { Allowance::Completion } else { Allowance::Quota };
-
-    let of_minion = reserve(shared, minion, allowance, bytes)?;
-    if body_bytes > KEPT_RETURN_BYTES_MAX
-        && let Ok(Some(share)) = tables.share_of(first.jid, minion)
-    {
-        reservations.push(reserve_for(shared, share, allowance, bytes)?);
-    }
-    reservations.push(of_minion);
-    Ok(())
-}
-
-/// Records each of `parts` in full, or only its outcome if it has an entry in `refusals`.
+/// Records each of `parts` in full, or only its outcome if it has an entry in `refusals`. The parts
+/// keep their order, because the last state run decides a host's health.
 async fn record_in_groups(
     shared: &SessionsState,
     caller: &Caller<'_>,
     parts: Vec<ReturnPart>,
-    refusals: Vec<Option<OverQuota>>,
+    refusals: &[Option<OverQuota>],
 ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
-    let mut verdicts = vec![ReturnVerdict::Part; parts.len()];
-    let mut groups: BTreeMap<Option<Account>, Group> = BTreeMap::new();
-    for (position, (part, refusal)) in parts.into_iter().zip(refusals).enumerate() {
-        let group = groups.entry(refusal.as_ref().map(|over| over.account.clone())).or_default();
-        group.refusal = refusal;
-        group.positions.push(position);
-        group.parts.push(part);
-    }
-
-    // The admitted parts come last, so that they are not written again if the others have to wait.
+    let mut verdicts = Vec::with_capacity(parts.len());
     let mut revision = shared.replica.revision();
-    for Group { refusal, positions, parts } in groups.into_values().rev() {
-        let (recorded, recorded_at) = match refusal {
-            Some(over) => record_outcomes(shared, caller, parts, &over).await?,
+    let mut parts = parts.into_iter();
+    for group in refusals.chunk_by(PartialEq::eq) {
+        let parts = parts.by_ref().take(group.len()).collect();
+        let (recorded, recorded_at) = match &group[0] {
+            Some(over) => record_outcomes(shared, caller, parts, over).await?,
             None => shared.inbox.record(caller.inbox_caller(), parts).await?,
         };
-        for (position, verdict) in positions.into_iter().zip(recorded) {
-            verdicts[position] = verdict;
-        }
+        verdicts.extend(recorded);
         revision = revision.max(recorded_at);
     }
     Ok((verdicts, revision))

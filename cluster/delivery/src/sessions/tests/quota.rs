@@ -176,16 +176,19 @@ async fn a_token_that_asks_for_large_returns_loses_only_the_output_of_its_own_jo
         send(&mut web, submit_as_ci(number).await, &outcome(text(200_000), 0)).await;
     }
 
-    // One call carries a return for the token's job, and one for that of another operator.
-    let jids = [submit_as_ci(6).await, cluster.submit(0, "web", 60_000).await];
+    // One call carries a return for the job of another operator, and one for the token's job.
+    let jids = [cluster.submit(0, "web", 60_000).await, submit_as_ci(6).await];
     let sent = outcome(text(5_000), 0);
     let parts = jids.iter().flat_map(|jid| ReturnPart::split(*jid, &sent).expect("fits"));
     let response = web.call(Call::Return(parts.collect())).await.1;
 
     assert_eq!(response, Ok(CallResponse::Recorded(vec![ReturnVerdict::Committed; 2])));
-    let dropped = stored(&cluster, jids[0], WEB).value.to_string();
+    let dropped = stored(&cluster, jids[1], WEB).value.to_string();
     assert!(dropped.contains("token ci on minion web has used up its quota"), "{dropped}");
-    assert_eq!(stored(&cluster, jids[1], WEB), sent);
+    assert_eq!(stored(&cluster, jids[0], WEB), sent);
+
+    let record_of = |jid| tables(&cluster).return_of(&jid, WEB).expect("read").expect("recorded");
+    assert!(record_of(jids[0]).recorded < record_of(jids[1]).recorded, "they keep their order");
 }
 
 #[tokio::test(start_paused = true)]
