@@ -6,8 +6,8 @@
 //! next tick.
 
 use super::{
-    ApplyError, REQUEST_RETENTION, Transaction, access, audit, batch, enrolment, job, key, master,
-    orphan, retention, scrub,
+    ApplyError, REQUEST_RETENTION, Transaction, access, audit, batch, deployment, enrolment, job,
+    key, master, orphan, retention, scrub,
 };
 use crate::command::Reply;
 use crate::error::StoreError;
@@ -93,6 +93,11 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
             timeline::delete(&mut tx.overlay, kind, time, &subject);
             tx.part(|tx| fire_timer(tx, kind, time, &subject))?;
         }
+    }
+
+    // While a jump of the clocks is unconfirmed, a deployment can become suspended at any time.
+    if tx.index.clock.jump().is_some() {
+        deployment::offer_next_deployments(tx);
     }
 
     // Do the routine maintenance: note where scans for timers may start (the horizons), delete old

@@ -12,6 +12,7 @@ use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, EnrolmentSecre
 use saltern_wire::job::Job;
 use saltern_wire::job::Progress::{self, Accepted, Held, Returned, Superseded, Waiting};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
+use std::time::Duration;
 
 /// Advances time by one second, and opens a deployment (a state run that waits for offline minions)
 /// of the comma-separated SLS `names`. `ordinals` are the numeric ids of the target minions.
@@ -160,4 +161,20 @@ fn a_deployment_that_a_jump_of_the_clocks_suspends_holds_up_no_later_one() {
 
     let progress = [offered, queued, young].map(|jid| minion_progress(&replica, jid)[0]);
     assert_eq!(progress, [Waiting, Held, Waiting]);
+}
+
+#[test]
+fn a_deployment_that_becomes_suspended_during_a_jump_lets_the_next_one_pass() {
+    let mut replica = TestReplica::new(&TestStorage::memory());
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["away"]);
+    deploy(&mut replica, "web", &[1]);
+    compare(&mut replica, Duration::from_millis(DEPLOY_TTL_MS - 30_000));
+    let young = deploy(&mut replica, "db", &[1]);
+    assert_eq!(minion_progress(&replica, young), [Held]);
+
+    replica.advance_seconds(60);
+    replica.run(Command::Tick).unwrap();
+
+    assert_eq!(minion_progress(&replica, young), [Waiting]);
 }
