@@ -187,7 +187,7 @@ async fn decide(
 
         // There is an entry even if no key is selected, so that a retry changes nothing either. An
         // earlier attempt may still be on its way into the log, and the first entry decides.
-        let is_long = was_long || selected.len() > KEYS_PER_ENTRY_MAX;
+        let mut is_long = was_long || selected.len() > KEYS_PER_ENTRY_MAX;
         if is_long {
             commit(Vec::new(), STEP_LONG_BEGUN).await?;
         }
@@ -199,6 +199,7 @@ async fn decide(
             }
 
             // Another attempt may have split the keys differently and taken some of these steps.
+            is_long |= stored_reply(STEP_LONG_BEGUN)?.is_some();
             drop_changed_minions(&mut selected, &changed);
             if !is_long || selected.is_empty() || changed.len() == changed_before {
                 break;
