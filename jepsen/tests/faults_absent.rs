@@ -310,6 +310,7 @@ fn every_planted_bug_is_registered_and_used() {
     let mut files = BTreeMap::new();
     for dir in [
         "pubsub",
+        "pubsub/wire",
         "store",
         "cluster/consensus",
         "cluster/fileserver",
@@ -331,9 +332,9 @@ fn every_planted_bug_is_registered_and_used() {
 
     // Every registered bug is queried somewhere in the code.
     for (bug, name) in planted::ALL {
-        let call = format!("planted::is(Planted::{bug:?})");
+        let calls = ["is", "cut_if_special_key"].map(|f| format!("planted::{f}(Planted::{bug:?}"));
         assert!(
-            files.values().any(|text| text.contains(&call)),
+            files.values().any(|text| calls.iter().any(|call| text.contains(call))),
             "planted bug {name} is never queried"
         );
     }

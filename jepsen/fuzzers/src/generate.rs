@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 /// The number of steps after which a case gets no further scene.
 const STEPS_MAX: usize = 40;
 
-/// The number of words that one mutation tries as keys. They fit into the limit of an event.
-const KEYS_AT_ONCE: usize = 300;
+/// The numbers of words that one mutation may try as keys. The larger fits into an event.
+const KEYS_AT_ONCE: [usize; 2] = [300, 2000];
 
 /// Numbers at the limits of types, and of usual fields.
 const NUMBERS: [u64; 12] = [
@@ -220,7 +220,7 @@ impl Generator {
         let content = script.choose(&[json!(1), json!("[1]"), json!([]), json!(null)]).clone();
         let words = self.dictionary.iter().cycle().skip(script.random(self.dictionary.len()));
         let to_map = |word: &String| Value::from_iter([(word.clone(), content.clone())]);
-        let maps: Value = words.take(KEYS_AT_ONCE).map(to_map).collect();
+        let maps: Value = words.take(*script.choose(&KEYS_AT_ONCE)).map(to_map).collect();
 
         match value {
             Value::Object(map) => drop(map.insert("keys".into(), maps)),

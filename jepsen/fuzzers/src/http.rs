@@ -20,6 +20,7 @@ use saltern_members::bootstrap;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_salt_api::NativeApi;
 use saltern_sources::{Followers, Sources};
+use saltern_wire::opaque::UNREADABLE;
 use serde_json::{Value, json};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -166,7 +167,8 @@ impl Client {
 
     /// Sends `request` to the API or the web UI. Returns `None` if no response arrives.
     ///
-    /// Fails if the response is a server error, or is JSON that does not decode.
+    /// Fails if the response is a server error, is JSON that does not decode, or shows a stored
+    /// value as unreadable.
     pub(crate) async fn send(&self, request: Request<Body>) -> anyhow::Result<Option<Response>> {
         send(&self.router, request).await
     }
@@ -252,6 +254,7 @@ async fn send(router: &Router, mut request: Request<Body>) -> anyhow::Result<Opt
         head.status != StatusCode::INTERNAL_SERVER_ERROR,
         "{name} causes a server error: {text:.500}"
     );
+    ensure!(!text.contains(UNREADABLE), "{name} shows that a stored value does not decode");
 
     let content_type = head.headers.get(header::CONTENT_TYPE);
     let json = if is_complete && content_type.is_some_and(|kind| kind == "application/json") {

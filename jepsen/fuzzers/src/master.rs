@@ -9,6 +9,7 @@ use saltern_automation::returners::{Batch, Destination, Setup, WriteError};
 use saltern_automation::runners::Outside;
 use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
+use saltern_consensus::handle::ProposeRequest;
 use saltern_consensus::mesh::{MeshListener, MeshTransport};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::force_new_cluster::replay;
@@ -21,6 +22,7 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::memory::MemoryNetwork;
 use saltern_repository::{MemoryRepository, layer};
+use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{CheckVerdict, FlushBy, Stores, Tables};
 use saltern_wire::automation::runner::RunnerCall;
@@ -208,9 +210,10 @@ impl Master {
         Ok(())
     }
 
-    /// Stops the master. Fails if it has already failed by itself.
+    /// Stops the master. Fails if it has already failed by itself, or can no longer write.
     pub(crate) async fn stop(self) -> anyhow::Result<StoppedMaster> {
         let Self { node, config, engine, repositories, .. } = self;
+        let tick = node.consensus.propose(ProposeRequest::control(Command::Tick)).await;
         let failure = tokio::time::timeout(Duration::ZERO, node.failed()).await.ok();
 
         let tables = Arc::clone(node.consensus.group().machine().tables());
@@ -220,6 +223,7 @@ impl Master {
         if let Some(failure) = failure {
             bail!("the master has stopped: {failure}");
         }
+        tick.context("the master commits no tick")?.applied.context("a tick is refused")?;
 
         let now = Duration::from_micros(clock.wall_unix_micros());
         let disk =

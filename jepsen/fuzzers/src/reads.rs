@@ -36,6 +36,11 @@ pub(crate) async fn read_routes(
     names: &Names,
     touched: &Touched,
 ) -> anyhow::Result<Answer> {
+    // Other reads may fail because a step has deleted their subject.
+    if let Answer::Refused(reason) = client.call("GET", "/v1/cluster/status", &json!({})).await? {
+        bail!("the master no longer reports its status: {reason}");
+    }
+
     let mut jobs = touched.jobs.clone();
     let newest = json!({"query": {"limit": NEWEST_JOBS}});
     if let Answer::Accepted(list) = client.call("GET", "/v1/jobs", &newest).await? {

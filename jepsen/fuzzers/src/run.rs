@@ -13,7 +13,7 @@ use crate::seeds;
 use crate::stock::{self, StockMinion};
 use anyhow::{Context, anyhow, bail};
 use parking_lot::Mutex;
-use saltern_wire::testing::planted;
+use saltern_wire::testing::planted::{self, Planted};
 use serde_json::json;
 use std::sync::Once;
 use std::time::Duration;
@@ -65,7 +65,7 @@ pub fn run(case: &Case) -> anyhow::Result<Vec<Answer>> {
     let prepared = &mut *guard;
     PANICS.lock().clear();
 
-    let bug = planted::ALL.into_iter().map(|(bug, _)| bug).find(|bug| planted::is(*bug));
+    let bug = chosen_bug();
     let work = move || -> anyhow::Result<Vec<Answer>> {
         let _chosen = planted::choose(bug);
         if prepared.is_none() {
@@ -86,6 +86,11 @@ pub fn run(case: &Case) -> anyhow::Result<Vec<Answer>> {
         Some(panic) => Err(anyhow!("{panic}")),
         None => result,
     }
+}
+
+/// Returns the planted bug that is enabled for the calling thread, if any.
+fn chosen_bug() -> Option<Planted> {
+    planted::ALL.into_iter().map(|(bug, _)| bug).find(|bug| planted::is(*bug))
 }
 
 /// Returns `case` without the steps that are not needed for a finding.
@@ -135,7 +140,9 @@ fn run_steps(disk: &Disk, steps: &[Step], progress: &mut Progress) -> anyhow::Re
     let end = steps.iter().position(is_restart).unwrap_or(steps.len());
 
     // Dropping the runtime ends all tasks, as the end of a process does.
+    let bug = chosen_bug();
     let runtime = Builder::new_current_thread()
+        .on_thread_start(move || std::mem::forget(planted::choose(bug)))
         .enable_all()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(b"saltern"))

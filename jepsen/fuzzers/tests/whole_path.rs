@@ -155,19 +155,28 @@ fn a_generated_case_survives_its_text_form() {
 }
 
 /// Tries the cases that contain the key, because running all the others would take minutes.
-#[test]
-fn each_fuzzer_finds_a_planted_key_that_only_its_dictionary_has() {
+fn assert_each_fuzzer_finds(bug: Planted) {
     let key = PLANTED_KEY.concat();
     for entrance in Entrance::ALL {
-        let generator = Generator::new(entrance, vec![key.clone()]).unwrap();
+        let generator = Generator::new(entrance, vec![key.clone()]).expect("valid seeds");
         let cases = (0..=u8::MAX).map(|number| generator.case(&script(number)[..24]));
         let mut cases = cases.filter(|case| case.to_string().contains(&key));
 
-        let bug = planted::choose(Some(Planted::RowWithKeyUnreadable));
+        let chosen = planted::choose(Some(bug));
         let failing = cases.find(|case| run(case).is_err()).expect("a case has a finding");
-        drop(bug);
+        drop(chosen);
         run(&failing).expect("the case has no finding without the bug");
     }
+}
+
+#[test]
+fn each_fuzzer_finds_a_key_of_its_dictionary_that_makes_a_row_unreadable() {
+    assert_each_fuzzer_finds(Planted::RowWithKeyUnreadable);
+}
+
+#[test]
+fn each_fuzzer_finds_a_key_of_its_dictionary_that_makes_a_value_unreadable() {
+    assert_each_fuzzer_finds(Planted::ValueWithKeyUnreadable);
 }
 
 fn script(number: u8) -> [u8; SCRIPT_BYTES] {

@@ -9,6 +9,7 @@
 //! Every function that does has `decode_opaque` in its name, for which a tidy test searches.
 
 use crate::codec::{CodecError, Encoded, decode, encode, encode_as};
+use crate::testing::planted::{self, Planted};
 use crate::{Map, Value};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -61,7 +62,8 @@ impl<T: Encoded> Opaque<T> {
     /// Fails if the bytes are malformed or exceed a limit of the decoder. That never means that a
     /// disk is damaged.
     pub fn decode_opaque(&self) -> Result<T, CodecError> {
-        decode(&self.bytes)
+        // The fuzzers have to find this bug, which tests can switch on.
+        decode(planted::cut_if_special_key(Planted::ValueWithKeyUnreadable, &self.bytes))
     }
 }
 

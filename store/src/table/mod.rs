@@ -97,9 +97,8 @@ pub(crate) fn get<T: Encoded>(
 ///
 /// Fails with `Newer` if a newer build wrote the value, and with `BadRow` if it is malformed.
 pub(crate) fn decode<T: Encoded>(table: Table, key: &[u8], row: &[u8]) -> Result<T, StoreError> {
-    // A bug that tests can switch on loses the end of a row that contains one particular key.
-    let is_cut = planted::is(Planted::RowWithKeyUnreadable) && has_planted_key(row);
-    let row = if is_cut { &row[..row.len() - 1] } else { row };
+    // The fuzzers have to find this bug, which tests can switch on.
+    let row = planted::cut_if_special_key(Planted::RowWithKeyUnreadable, row);
 
     saltern_wire::decode(row).map_err(|error| {
         if matches!(error, CodecError::Newer { .. }) && row.get(1) == Some(&T::KIND) {
@@ -113,15 +112,6 @@ pub(crate) fn decode<T: Encoded>(table: Table, key: &[u8], row: &[u8]) -> Result
         }
         bad_row(table, key, "it has the header of another kind of record, or none")
     })
-}
-
-/// Returns whether a map in `row` begins with the key that triggers a planted bug.
-fn has_planted_key(row: &[u8]) -> bool {
-    const KEY: &str = "$saltern::planted::Key";
-
-    // In MessagePack, a short map and a short text each begin with one byte.
-    row.windows(2 + KEY.len())
-        .any(|bytes| matches!(bytes, [0x81..=0x8f, 0xa0..=0xbf, key @ ..] if key == KEY.as_bytes()))
 }
 
 /// Decodes a value like [`decode`], for the callees of [`check`], which adds the key to the error.

@@ -22,7 +22,8 @@ use std::fmt;
 use std::path::Path;
 
 /// The planted bugs that no campaign looks for. They test a runbook and the fuzzers.
-const BUGS_FOR_OTHER_TESTS: [Planted; 2] = [Planted::PoisonousEvent, Planted::RowWithKeyUnreadable];
+const BUGS_FOR_OTHER_TESTS: [Planted; 3] =
+    [Planted::PoisonousEvent, Planted::RowWithKeyUnreadable, Planted::ValueWithKeyUnreadable];
 
 /// The maximum number of violations that a run's summary line spells out. The rest are only
 /// counted.

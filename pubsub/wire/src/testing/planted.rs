@@ -115,6 +115,24 @@ pub enum Planted {
     /// A row is stored, but does not decode if a map in it begins with one particular key. The
     /// fuzzers have to find this bug, and the simulation does not.
     RowWithKeyUnreadable,
+    /// The same for an opaque value, whose row still decodes.
+    ValueWithKeyUnreadable,
+}
+
+/// Returns `bytes` without their end if `bug` is enabled and a map in them begins with one
+/// particular key. `bytes` are MessagePack, in which a short map or text begins with one byte.
+#[must_use]
+pub fn cut_if_special_key(bug: Planted, bytes: &[u8]) -> &[u8] {
+    const KEY: &str = "$saltern::planted::Key";
+
+    let is_key = |window: &[u8]| {
+        matches!(window, [0x81..=0x8f, 0xa0..=0xbf, ..]) && window[2..] == *KEY.as_bytes()
+    };
+    if is(bug) && bytes.windows(2 + KEY.len()).any(is_key) {
+        &bytes[..bytes.len() - 1]
+    } else {
+        bytes
+    }
 }
 
 /// Returns `false`, because no bug can be enabled without the feature `planted`.
@@ -139,7 +157,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
-    pub const ALL: [(Planted, &str); 37] = [
+    pub const ALL: [(Planted, &str); 38] = [
         (Planted::PoisonousEvent, "poisonous-event"),
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -177,6 +195,7 @@ mod chosen {
         (Planted::DestroyedMachineKeepsKey, "destroyed-machine-keeps-key"),
         (Planted::DuplicateNotReported, "duplicate-not-reported"),
         (Planted::RowWithKeyUnreadable, "row-with-key-unreadable"),
+        (Planted::ValueWithKeyUnreadable, "value-with-key-unreadable"),
     ];
 
     /// The environment variable that enables a planted bug for a whole process.
