@@ -9,6 +9,7 @@ use crate::error::StoreError;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::access::ReadScope;
+use saltern_wire::decoder::counted_bytes;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Budget, Matcher, NodeGroups, OverBudget, Target, TargetError};
 use saltern_wire::{Map, MinionId};
@@ -185,7 +186,7 @@ impl Tables {
 /// Returns the approximate size of `entry` in a response, in bytes.
 fn response_bytes(entry: &MineEntry) -> usize {
     let readers = entry.readers.as_ref().map_or(0, |readers| readers.expression.len());
-    entry.value.to_string().len()
+    counted_bytes(&entry.value)
         + entry.minion.as_str().len()
         + entry.function.len()
         + readers

@@ -38,6 +38,7 @@ use saltern_wire::automation::returner;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::binary::{BinaryError, BinaryId};
 use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::decoder::memory_of;
 use saltern_wire::excerpt::Excerpt;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
@@ -80,6 +81,10 @@ const CONFIRM_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 const PILLAR_TARGETS_MAX: usize = 4;
 /// The maximum number of pillar targets of one caller that may wait to be resolved.
 const PILLAR_TARGETS_WAITING_MAX: usize = 256;
+
+/// The maximum memory that the decoded arguments of a job may take, in bytes. A list of jobs decodes
+/// dozens at once, and deeply nested lists take hundreds of times their length.
+const JOB_MEMORY_BYTES_MAX: usize = 16 * JOB_BYTES_MAX;
 
 /// Salt's error message for a target that matches no minion.
 pub const NO_MATCH: &str =
@@ -420,6 +425,13 @@ impl Jobs {
     /// Gives `job` a new jid and its excerpt of the catalog, and signs it. Fails with `Invalid` if
     /// the job is too large.
     fn sign(&self, job: &mut Job, attempt: u8) -> Result<Signed<Job>, ApiError> {
+        let metadata = job.scheduled.iter().flat_map(|run| run.metadata.values());
+        let values = job.arguments.iter().chain(job.keywords.values()).chain(metadata);
+        if values.map(memory_of).sum::<usize>() > JOB_MEMORY_BYTES_MAX {
+            let message = "the job's arguments have too many values; pass fewer lists and mappings";
+            return Err(ApiError::new(ApiErrorCode::Invalid, message));
+        }
+
         (job.jid, job.opened) = self.generate_jid(attempt);
         let signed = job.sign(&self.identity);
         if signed.len() > JOB_BYTES_MAX {

@@ -309,3 +309,18 @@ async fn mine_values_reported_at_one_master_are_readable_at_another() {
     assert_eq!(reader.call(get("none-*")).await.1, Ok(CallResponse::Mine(Vec::new())));
     assert!(matches!(reader.call(get("")).await.1, Err(CallError::Invalid(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_short_job_that_would_take_much_memory_is_refused() {
+    let cluster = scheduled_runs::cluster_of(1).await;
+    let _minion = cluster.join(0, "web").await;
+    let submit = async |number: u8, item: Value| {
+        let job = SubmitJobRequest { arguments: vec![item; 20_000], ..submission("web", None) };
+        cluster.masters[0].jobs.submit(job, "root", RequestId::from_bytes([number; 16])).await
+    };
+
+    submit(1, "a".into()).await.expect("ordinary arguments");
+    let refusal = submit(2, serde_json::json!([[]])).await.expect_err("dense arguments");
+
+    assert!(refusal.to_string().contains("too many values"), "{refusal}");
+}
