@@ -874,6 +874,31 @@ pub enum Reply {
     },
     /// An API token was revoked. This was its record.
     Revoked(Box<RevokedToken>),
+    /// Minions were frozen or unfrozen.
+    Freezes(Box<FreezeReceipt>),
+}
+
+/// The state in which a [`FreezeCommand`] has left its minions. It is stored for retries, so it
+/// holds ordinals instead of the much larger ids.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct FreezeReceipt {
+    /// The time at which the command was applied.
+    pub(crate) time: LogicalTime,
+    /// The freezes that cover any of the minions, oldest first.
+    pub(crate) freezes: Vec<CoveringFreeze>,
+    /// The minions that no freeze covers.
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub(crate) unfrozen: RoaringBitmap,
+    /// The open jobs, of any function, that one of the `unfrozen` minions has not accepted.
+    pub(crate) waiting_jobs: Vec<JobId>,
+}
+
+/// A freeze, with those minions of a [`FreezeCommand`] that it covers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CoveringFreeze {
+    pub(crate) freeze: Freeze,
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub(crate) minions: RoaringBitmap,
 }
 
 /// The fields of a [`TokenRecord`] in a form that can be stored, which has no flattened field.

@@ -11,7 +11,9 @@
 
 use super::{ApplyError, Transaction, names};
 use crate::clock::ClusterClock;
-use crate::command::{CommandError, Effect, FreezeAction, FreezeCommand, Reply};
+use crate::command::{
+    CommandError, CoveringFreeze, Effect, FreezeAction, FreezeCommand, FreezeReceipt, Reply,
+};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::Table;
@@ -66,7 +68,7 @@ pub(super) fn apply(
                 timeline::put(&mut tx.overlay, TimerKind::Freeze, until, &freeze.id.to_be_bytes());
             }
 
-            let row = FreezeRow { freeze, minions };
+            let row = FreezeRow { freeze, minions: minions.clone() };
             announce(tx, FreezeChange::Started, row.clone(), Some(&row.freeze.by));
             freeze::put(&mut tx.overlay, &mut tx.index.freezes, row);
         }
@@ -83,7 +85,25 @@ pub(super) fn apply(
 
     // A minion that has been offered its turn in a rollout must lose it before it can start.
     super::automation::rollout::advance_all(tx)?;
-    Ok(Reply::Done)
+    Ok(Reply::Freezes(Box::new(receipt(tx, &minions))))
+}
+
+/// Returns the freezes and the waiting jobs that `minions` have now.
+fn receipt(tx: &Transaction<'_>, minions: &RoaringBitmap) -> FreezeReceipt {
+    let rows = tx.index.freezes.values().filter(|row| !row.minions.is_disjoint(minions));
+    let freezes: Vec<CoveringFreeze> = rows
+        .map(|row| CoveringFreeze { freeze: row.freeze.clone(), minions: &row.minions & minions })
+        .collect();
+    let unfrozen = freezes.iter().fold(minions.clone(), |rest, covering| rest - &covering.minions);
+
+    let open = tx.index.open.iter();
+    let waiting_jobs = open
+        .filter(|(_, job)| {
+            !job.waiting.is_disjoint(&unfrozen) || !job.queued.is_disjoint(&unfrozen)
+        })
+        .map(|(jid, _)| *jid)
+        .collect();
+    FreezeReceipt { time: tx.time, freezes, unfrozen, waiting_jobs }
 }
 
 /// Deletes the freeze whose timer has fired. `subject` is its encoded id.

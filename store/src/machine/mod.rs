@@ -365,6 +365,7 @@ fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applie
             | Reply::Runner(_)
             | Reply::Claimed(_)
             | Reply::Revoked(_)
+            | Reply::Freezes(_)
             | Reply::Token { .. },
         )
         | Err(_) => StoredResponse::Whole(applied.clone()),

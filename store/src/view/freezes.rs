@@ -1,12 +1,13 @@
 //! Reads the freezes, which stop state runs on minions.
 
 use super::bad_rows::precautionary_freeze;
+use crate::command::FreezeReceipt;
 use crate::error::StoreError;
 use crate::table::freeze::FreezeRow;
 use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::catalog::{self, Flag};
-use saltern_wire::freeze::{Freeze, FreezeView};
+use saltern_wire::freeze::{Freeze, FreezeView, UnfreezeResult};
 use saltern_wire::plan::PLAN;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal, cast};
 
@@ -55,24 +56,44 @@ impl Tables {
         self.live().index.sorted_names(ordinals)
     }
 
-    /// Returns the open jobs that run states, and that one of `minions` has not accepted yet.
+    /// Returns the answer to the command that has left `receipt`, without the minions that were
+    /// deleted since. A precautionary freeze that holds now covers all of its minions.
     ///
     /// Fails if the tables cannot be read.
-    pub fn waiting_state_jobs(&self, minions: &RoaringBitmap) -> Result<Vec<JobId>, StoreError> {
-        let waiting: Vec<JobId> = {
-            let live = self.live();
-            let open = live.index.open.iter();
-            open.filter(|(_, job)| !(&job.waiting | &job.queued).is_disjoint(minions))
-                .map(|(jid, _)| *jid)
-                .collect()
+    pub fn describe_receipt(&self, receipt: &FreezeReceipt) -> Result<UnfreezeResult, StoreError> {
+        let FreezeReceipt { time, freezes, unfrozen, waiting_jobs } = receipt;
+        let view = |freeze: &Freeze, minions: &RoaringBitmap| FreezeView {
+            freeze: freeze.clone(),
+            age_ms: cast::millis(time.since(freeze.since)),
+            minions: self.sorted_names(minions),
         };
+        let mut remaining: Vec<FreezeView> =
+            freezes.iter().map(|covering| view(&covering.freeze, &covering.minions)).collect();
 
+        let precaution = precautionary_freeze(&self.live().index);
+        if let Some(freeze) = precaution {
+            let all =
+                freezes.iter().fold(unfrozen.clone(), |all, covering| all | &covering.minions);
+            remaining.push(view(&freeze, &all));
+            return Ok(UnfreezeResult {
+                unfrozen: Vec::new(),
+                remaining,
+                waiting_jobs: Vec::new(),
+            });
+        }
+
+        let waiting_jobs = self.state_jobs_among(waiting_jobs)?;
+        Ok(UnfreezeResult { unfrozen: self.sorted_names(unfrozen), remaining, waiting_jobs })
+    }
+
+    /// Returns those of `jobs` that run states.
+    fn state_jobs_among(&self, jobs: &[JobId]) -> Result<Vec<JobId>, StoreError> {
         let mut state_jobs = Vec::new();
-        for jid in waiting {
-            let job = self.decoded_job(&jid)?;
+        for jid in jobs {
+            let job = self.decoded_job(jid)?;
             let function = job.map(|job| job.function).unwrap_or_default();
             if function != PLAN && catalog::has(&function, Flag::ReturnsStates) {
-                state_jobs.push(jid);
+                state_jobs.push(*jid);
             }
         }
         Ok(state_jobs)

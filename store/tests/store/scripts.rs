@@ -89,7 +89,7 @@ impl ScriptRunner {
     fn format_reply(&self, reply: &Reply) -> String {
         match reply {
             Reply::Claimed(verdicts) => format!("claimed {verdicts:?}"),
-            Reply::Done => "done".into(),
+            Reply::Done | Reply::Freezes(_) => "done".into(),
             Reply::Keys(keys) => {
                 format!("keys [{}]", keys.iter().map(format_key).collect::<Vec<_>>().join(", "))
             }

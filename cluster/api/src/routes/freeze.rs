@@ -6,9 +6,8 @@ use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
-use roaring::RoaringBitmap;
 use saltern_delivery::submit::no_match;
-use saltern_store::command::{Command, FreezeAction, FreezeCommand};
+use saltern_store::command::{Command, CommandError, FreezeAction, FreezeCommand, Reply};
 use saltern_wire::RequestId;
 use saltern_wire::access::Denied;
 use saltern_wire::api::ApiErrorCode;
@@ -85,8 +84,8 @@ pub async fn freeze(
     let request_id = request_id.bind(&api, &operator, "minion.freeze", &request)?;
     let FreezeRequest { target, reason, duration_ms } = request;
     let action = FreezeAction::Freeze { reason, duration_ms };
-    let minions = propose(&api, &operator, &target, action, request_id).await?;
-    Ok(api.answer(api.consensus.tables().freezes(Some(&minions))))
+    let result = decide(&api, &operator, &target, action, request_id).await?;
+    Ok(api.answer(result.remaining))
 }
 
 /// Handles `POST /v1/freezes/lift`: lifts freezes from the targeted minions.
@@ -101,34 +100,39 @@ pub async fn unfreeze(
 ) -> ApiResult<UnfreezeResult> {
     let request_id = request_id.bind(&api, &operator, "minion.unfreeze", &request)?;
     let action = FreezeAction::Unfreeze { force: request.force };
-    let minions = propose(&api, &operator, &request.target, action, request_id).await?;
+    let result = decide(&api, &operator, &request.target, action, request_id).await?;
+    Ok(api.answer(result))
+}
 
-    let tables = api.consensus.tables();
-    let unfrozen = &minions - tables.frozen();
-    Ok(api.answer(UnfreezeResult {
-        waiting_jobs: tables.waiting_state_jobs(&unfrozen)?,
-        unfrozen: tables.sorted_names(&unfrozen),
-        remaining: tables.freezes(Some(&minions)),
-    }))
+/// Carries out `action`, and returns the state in which it has left the minions of `target`. A
+/// retry gets the result of its first attempt, even if the target no longer matches.
+async fn decide(
+    api: &Api,
+    operator: &Operator,
+    target: &Target,
+    action: FreezeAction,
+    request_id: RequestId,
+) -> Result<UnfreezeResult, HttpError> {
+    let stored = api.consensus.tables().stored_reply(request_id)?;
+    let reply = match stored {
+        Some((_, applied)) => applied?,
+        None => propose(api, operator, target, action, request_id).await?,
+    };
+
+    let Reply::Freezes(receipt) = reply else { return Err(CommandError::RequestIdReused.into()) };
+    Ok(api.consensus.tables().describe_receipt(&receipt)?)
 }
 
 /// Resolves `target` and commits `action` for the matching minions.
-/// Returns their ordinals.
 async fn propose(
     api: &Api,
     operator: &Operator,
     target: &Target,
     action: FreezeAction,
     request_id: RequestId,
-) -> Result<RoaringBitmap, HttpError> {
+) -> Result<Reply, HttpError> {
     let actor = operator.actor();
     let (minions, unmatched) = api.jobs.resolve(Some(&actor), target).await?;
-
-    // A retry gets the result of its first attempt, even if the target no longer matches.
-    if let Some((_, applied)) = api.consensus.tables().stored_reply(request_id)? {
-        applied?;
-        return Ok(minions);
-    }
 
     // A misspelt id must not leave the operator believing that the host is protected.
     if !unmatched.is_empty() {
@@ -144,7 +148,6 @@ async fn propose(
     }
 
     let target = truncate_audit_text(&target.expression);
-    let command = Command::Freeze(FreezeCommand { minions: minions.clone(), target, action });
-    api.propose(operator, command, request_id).await?.applied?;
-    Ok(minions)
+    let command = Command::Freeze(FreezeCommand { minions, target, action });
+    Ok(api.propose(operator, command, request_id).await?.applied?)
 }

@@ -174,6 +174,7 @@ impl BatchKind for Deliveries {
             | Reply::Runner(_)
             | Reply::Claimed(_)
             | Reply::Revoked(_)
+            | Reply::Freezes(_)
             | Reply::Token { .. } => {
                 return None;
             }

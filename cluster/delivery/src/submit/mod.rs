@@ -474,6 +474,7 @@ impl Jobs {
                 | Reply::Runner(_)
                 | Reply::Claimed(_)
                 | Reply::Revoked(_)
+                | Reply::Freezes(_)
                 | Reply::Token { .. },
             )
             | Err(_) => None,
@@ -530,6 +531,7 @@ impl Jobs {
                 | Reply::Runner(_)
                 | Reply::Claimed(_)
                 | Reply::Revoked(_)
+                | Reply::Freezes(_)
                 | Reply::Token { .. },
             ) => {
                 let message = format!(

@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::{FAULTS, FaultControl};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, eventually};
 use saltern_wire::Value;
+use saltern_wire::enrolment::{EnrolmentSecret, secret_id_of};
 use saltern_wire::target::Target;
 use serde_json::json;
 
@@ -156,11 +157,50 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
         assert_eq!(retried["value"]["changed"], json!([]), "{retried}");
     }
 
+    // A retried freeze or lift gets its first answer, whatever has happened to the freeze since.
+    let answer = |master, id: &str, route: &str, body: &Value| {
+        let response = write(&test_cluster, master, id, route, body)?;
+        ensure!(response.status == 200, "{route}: {response:?}");
+        anyhow::Ok(response.json()["value"].take())
+    };
+    let target = Target::glob("minion-1");
+    let (freeze, lift) = (json!({"target": target, "reason": "repair"}), json!({"target": target}));
+    let frozen = answer(0, "e", "POST /v1/freezes", &freeze)?;
+    let lifted = answer(0, "1", "POST /v1/freezes/lift", &lift)?;
+    assert_eq!(frozen[0]["minions"], json!(["minion-1"]), "{frozen}");
+    assert_eq!(lifted["unfrozen"], json!(["minion-1"]), "{lifted}");
+
+    assert_eq!(answer(1, "e", "POST /v1/freezes", &freeze)?, frozen);
+    shell.run("saltern freeze minion-1 --reason again")?;
+    assert_eq!(answer(2, "1", "POST /v1/freezes/lift", &lift)?, lifted);
+    shell.run("saltern freezes --consistent | grep again")?;
+
     // A freeze is not reported as refused because its minion has been deleted since.
-    let freeze = json!({"target": Target::glob("minion-1"), "reason": "repair"});
-    assert_eq!(write(&test_cluster, 0, "e", "POST /v1/freezes", &freeze)?.status, 200);
     shell.run("saltern key delete minion-1 --yes")?;
-    assert_eq!(write(&test_cluster, 1, "e", "POST /v1/freezes", &freeze)?.status, 200);
+    assert_eq!(answer(1, "e", "POST /v1/freezes", &freeze)?[0]["id"], frozen[0]["id"]);
+
+    // Deletions that found nothing spare what is created later. A new request still finds it.
+    let key = EnrolmentSecret::from_random([7; 32]).public_key();
+    let of_enrolment = format!("DELETE /v1/enrolments/{}", secret_id_of(&key));
+    let early =
+        [("2", "DELETE /v1/webhooks/ci"), ("3", "DELETE /v1/commands/ping"), ("4", &*of_enrolment)];
+    let delete_early = |master| {
+        for (id, route) in early {
+            let response = write(&test_cluster, master, id, route, &json!(null))?;
+            ensure!(response.status == 404, "{route}: {response:?}");
+        }
+        anyhow::Ok(())
+    };
+    delete_early(0)?;
+    shell.run(
+        "echo the-secret-of-a-webhook | saltern webhook create ci --kind bearer --secret-stdin \
+         && saltern command save ping '*' test.ping",
+    )?;
+    answer(0, "5", "POST /v1/enrolments", &json!({"keys": [key], "minions": "web-*"}))?;
+    (0..3).try_for_each(delete_early)?;
+    for (id, (_, route)) in ["6", "7", "8"].into_iter().zip(early) {
+        answer(1, id, route, &json!(null))?;
+    }
 
     // Deletions that succeeded spare the successor of what they deleted.
     let create = "mkdir -p $LAB/tree && touch $LAB/tree/motd && saltern files push $LAB/tree \
