@@ -14,7 +14,8 @@ use saltern_wire::access::{Actor, ApiToken, Grant, Role};
 use saltern_wire::automation::AutomationId;
 use saltern_wire::automation::runner::{KeyChange, RunnerAction, RunnerCall, RunnerWork};
 use saltern_wire::event::{Cause, Origin};
-use saltern_wire::job::Job;
+use saltern_wire::job::{Job, Outcome, ReturnPart};
+use saltern_wire::plan::STARTUP_USER;
 use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal};
 use serde_json::json;
 
@@ -305,4 +306,95 @@ fn a_quota_stops_neither_repairs_nor_revocations() {
     };
     assert_eq!(reject(vec![(minion_id("web"), fingerprint("web"))]), Allowance::Unlimited);
     assert_eq!(reject(Vec::new()), Allowance::Quota);
+}
+
+/// Returns the outcome of a highstate of 500 states, of which every tenth has changed a file.
+fn highstate() -> Outcome {
+    let state = |number: usize| {
+        // Returns are compressed, so regular texts would cost next to nothing.
+        let noise = |seed: usize| blake3::hash(&(number * 100 + seed).to_be_bytes()).to_hex();
+        let name = format!("/etc/service-{number}/conf.d/{:.16}.conf", noise(0).as_str());
+        let diff =
+            Vec::from_iter((1..=10).map(|line| format!("+key = {}", noise(line)))).join("\n");
+        let changes = if number.is_multiple_of(10) { json!({"diff": diff}) } else { json!({}) };
+        let entry = json!({
+            "name": name,
+            "changes": changes,
+            "result": true,
+            "comment": format!("File {name} is in the correct state"),
+            "__sls__": format!("services.group{}", number / 20),
+            "__run_num__": number,
+            "start_time": format!("12:00:{:02}.{:06}", number / 10, number * 1999),
+            "duration": f64::from(noise(0).as_bytes()[20]) / 7.0,
+            "__id__": format!("settings-{number}"),
+        });
+        (format!("file_|-settings-{number}_|-{name}_|-managed"), entry)
+    };
+    Outcome { value: (0..500).map(state).collect(), ..outcome("", true) }
+}
+
+#[test]
+fn a_day_of_large_highstates_takes_a_small_part_of_a_minions_default_quota_and_share() {
+    let mut replica = enrolled(&TestStorage::memory());
+    replica.run(create_token(1, "ci", Grant::admin(), 48 * 3_600_000)).unwrap();
+    let body = highstate().to_body().unwrap();
+
+    for slot in 0..48 {
+        replica.advance_seconds(1800);
+        let opened = open_job_as(&mut replica, bearer(1, "ci"), slot, "state.apply", &[1]);
+        let Ok(Reply::Opened { jid, .. }) = opened else { panic!("{opened:?}") };
+        replica.run(record_return(1, ReturnPart::split_body(jid, &body))).unwrap();
+    }
+
+    let opener = Box::new(Account::Token(ApiToken::from_random([1; 40]).id));
+    for account in [WEB, Account::Share { minion: Ordinal(1), opener }] {
+        let used = replica.tables.used_bytes(&account);
+        assert!(used > 48 * 20_000, "{account:?} has paid only {used} bytes");
+
+        // Ten times as much would still fit.
+        let check = replica.tables.check_quota(&account, Allowance::Quota, 9 * used, || u64::MAX);
+        assert_eq!(check, Ok(()));
+    }
+}
+
+#[test]
+fn a_day_of_jobs_on_a_large_fleet_takes_a_small_part_of_a_tokens_default_quota() {
+    const MEASURED_MINIONS: u32 = 200;
+    const FLEET_MINIONS: u64 = 15_000;
+    const JOBS_PER_DAY: u64 = 48 + 100;
+
+    let mut replica = enrolled(&TestStorage::memory());
+    let names: Vec<String> = (3..=MEASURED_MINIONS).map(|number| format!("app{number}")).collect();
+    replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
+    let account = Account::Token(ApiToken::from_random([1; 40]).id);
+
+    let targets = Vec::from_iter(1..=MEASURED_MINIONS);
+    let opened = open_job_as(&mut replica, bearer(1, "ci"), 1, "state.apply", &targets);
+    let Ok(Reply::Opened { jid, .. }) = opened else { panic!("{opened:?}") };
+    for ordinal in targets {
+        replica.run(record_return(ordinal, return_parts(jid, &outcome("done", true)))).unwrap();
+    }
+
+    // The fixed price of the job is spread over its targets, which overestimates a large fleet.
+    let per_target = replica.tables.used_bytes(&account).div_ceil(MEASURED_MINIONS.into());
+    let per_day = per_target * FLEET_MINIONS * JOBS_PER_DAY;
+    assert!(per_target > 100, "{per_target}");
+    assert!(per_day < replica.tables.settings().token_quota_bytes / 4, "{per_day}");
+}
+
+#[test]
+fn peer_and_startup_jobs_are_charged_to_the_minion_that_asks_and_end_with_its_margin() {
+    let replica = enrolled(&TestStorage::memory());
+    let peer = Job { peer: Some(minion_id("web")), ..job(replica.now, 1, &[2], 60_000) };
+    let startup = Job { user: STARTUP_USER.into(), ..job(replica.now, 2, &[1], 60_000) };
+
+    for job in [peer, startup] {
+        let command = Command::Job(JobCommand::Open { job: sign(&job) });
+        let stamp = LogicalTime::ZERO;
+        let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+
+        assert_eq!(replica.tables.account_of(&proposal), Some(WEB));
+        assert_eq!(replica.tables.allowance_of(&proposal), Allowance::Margin);
+    }
 }

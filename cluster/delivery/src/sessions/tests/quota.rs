@@ -9,7 +9,8 @@ use saltern_wire::access::{Actor, Role, TokenId};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::minion_event::{MinionEvent, NumberedEvent};
-use saltern_wire::{LogicalTime, Ordinal, Value};
+use saltern_wire::run_report::UNNUMBERED;
+use saltern_wire::{LogicalTime, Map, Ordinal, Value};
 use serde_json::json;
 
 /// The ordinal of `web`, the minion that these tests bring over its quota.
@@ -232,6 +233,35 @@ async fn the_minions_own_jobs_end_with_the_margin_at_every_master() {
     let response = web.call(report(1, "test.ping")).await.1;
 
     assert_eq!(response, Err(CallError::Busy { retry_after_ms: 10_000 }));
+
+    // The report of a stock minion has no number, and cannot wait.
+    let Call::ScheduledRun { report, .. } = report(2, "test.ping") else { panic!("not a report") };
+    let response = web.call(Call::ScheduledRun { number: UNNUMBERED, report }).await.1;
+    let Err(CallError::Invalid(reason)) = response else { panic!("{response:?}") };
+    assert!(reason.contains("minion web has used up its quota"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_offenders_grains_are_throttled() {
+    let (cluster, mut web) = over_quota().await;
+    let (mut db, _) = cluster.join(0, "db").await;
+    let grains = |number: usize| {
+        Call::Facts(Map::from_iter([("filler".to_owned(), text(200_000 + number))]))
+    };
+
+    // The sixth report uses up the burst of 1 MiB.
+    for number in 0..6 {
+        assert_eq!(web.call(grains(number)).await.1, Ok(CallResponse::Done));
+    }
+    let response = web.call(grains(6)).await.1;
+    let Err(CallError::Busy { retry_after_ms }) = response else { panic!("{response:?}") };
+
+    tokio::time::sleep(Duration::from_millis(retry_after_ms)).await;
+    assert_eq!(web.call(grains(6)).await.1, Ok(CallResponse::Done));
+
+    for number in 0..7 {
+        assert_eq!(db.call(grains(number)).await.1, Ok(CallResponse::Done));
+    }
 }
 
 #[tokio::test(start_paused = true)]
