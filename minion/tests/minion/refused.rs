@@ -129,3 +129,30 @@ async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
     assert_eq!(cluster.state().accepted.len(), 0, "no invalid job may be accepted");
     minion.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_reason_for_an_ignored_job_is_withdrawn_once_the_minion_takes_the_job() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
+    wait_until_ready(&minion).await;
+    let job = cluster.job("test.ping", vec![]);
+    let wait_for_report = async |expected: Vec<_>| {
+        for _ in 0..600 {
+            if cluster.state().ignored == expected {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        panic!("the minion has not reported {expected:?}");
+    };
+
+    master.offer(&job, &Identity::from_seed([99; 32]));
+    wait_for_report(vec![(job.jid, IgnoreCause::Unverified)]).await;
+
+    master.offer(&job, &master.identity);
+    cluster.outcome(job.jid).await;
+    wait_for_report(Vec::new()).await;
+    minion.stop().await;
+}

@@ -102,6 +102,12 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
     lab.check_minion_runs_jobs()?;
     lab.shell.run("saltern deploy minion-1 app -t 120")?;
 
+    // The backup has no run of the minion's own schedule.
+    let add_own = "saltern run minion-1 -t 120 schedule.add";
+    let has_own_run = "saltern job list --scheduled --function test.echo -o json | grep test.echo";
+    lab.shell.run(&format!("{add_own} own function=test.echo job_args=[hello] seconds=2"))?;
+    lab.shell.retry(has_own_run)?;
+
     lab.test_cluster.kill_master(0)?;
     let data = lab.test_cluster.cluster.fleet.masters[0].data();
     std::fs::rename(&data, data.with_file_name("former"))?;
@@ -118,7 +124,13 @@ async fn minions_run_jobs_after_a_restore_has_undone_a_confirmed_jump() -> anyho
     lab.shell.retry(&format!("grep -x {} $LAB/app", lab.version))?;
     lab.shell.run("saltern automation pause enforce")?;
     lab.shell.retry("saltern deploy minion-1 app -t 120")?;
-    lab.check_minion_runs_jobs()
+    lab.check_minion_runs_jobs()?;
+
+    // The minion's own schedules get jobs again, and their state runs take effect.
+    lab.shell.retry(has_own_run)?;
+    lab.push_next_version()?;
+    lab.shell.run(&format!("{add_own} states function=state.apply job_args=[app] seconds=2"))?;
+    lab.shell.retry(&format!("grep -x {} $LAB/app", lab.version)).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
