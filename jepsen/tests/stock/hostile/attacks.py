@@ -184,6 +184,10 @@ class Attacks(unittest.TestCase):
         for message in recorded:
             self.assertNotEqual(send(message), BAD_LOAD)
 
+        # A master remembers 1,024 requests of each minion, and others cannot displace them.
+        for _ in range(1100):
+            self.assertIs(hostile.call("_register_resources", resources={}), True)
+
         stale = [victim.envelope(**event, ts=int(time.time()) + offset) for offset in [-7200, 7200]]
         self.check_refused("gateway_replay", recorded + stale)
         self.assertEqual(len(eventually(lambda: events("once"))), 1)
