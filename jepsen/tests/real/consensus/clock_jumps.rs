@@ -5,6 +5,7 @@ use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::nemesis::clock::{self, NO_SKEW};
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT, describe_output, eventually};
+use saltern_lab::schema;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::api::clock::ClockStatus;
 use std::process::Command;
@@ -73,7 +74,10 @@ async fn a_cluster_that_was_off_for_a_month_works_before_and_after_the_confirmat
     let variables = variables.collect::<Vec<_>>().join(" ");
     lab.shell.run(&format!("{variables} {recent} | grep {young_job}"))?;
 
-    lab.shell.run("saltern cluster confirm-clock --yes")?;
+    let confirmed = lab.shell.run("saltern cluster confirm-clock --yes -o json")?;
+    let schemas = tempfile::tempdir()?;
+    lab.shell.run(&format!("saltern schemas {}", schemas.path().display()))?;
+    schema::validate(&schemas.path().join("cluster-confirm-clock.json"), &[confirmed.parse()?])?;
 
     // Only what is older than the downtime has expired.
     lab.wait_for_jump(false).await?;

@@ -306,11 +306,12 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         run_in("table")?;
     }
 
-    // Every published schema must have been used. Those that need a cloud minion are validated in
-    // jepsen/tests/real/machines/orphans.rs.
+    // Every published schema must have been used. Those that need a cloud minion or a jump of the
+    // clocks are validated by orphans.rs and clock_jumps.rs in jepsen/tests/real.
     for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_covered = name.starts_with("machine-")
+            || name == "cluster-confirm-clock.json"
             || commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
         anyhow::ensure!(is_covered, "no command's output was validated against {name}");
     }
