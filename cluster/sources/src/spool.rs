@@ -70,6 +70,13 @@ impl<'a> SpaceAllowance<'a> {
         tree: TreeKind,
         actor: Option<&Actor>,
     ) -> Result<Self, ApiError> {
+        // During a garbage collection, a repository has its objects twice. A push waits for the end
+        // instead of being refused, whereas a configured source simply tries again.
+        let _no_collection = match actor {
+            Some(_) => Some(sources.files.block_collection(tree).await),
+            None => None,
+        };
+
         let capacity = sources.config.repository_bytes_max;
         let collections = sources.files.collections(tree);
         let size = sources.with_repository(tree, |repository| repository.size_bytes()).await?;
