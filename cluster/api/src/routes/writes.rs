@@ -22,18 +22,16 @@ use axum::http::Method;
 enum Requirement {
     /// A majority has confirmed that the tables are current. This takes one round of heartbeats,
     /// which concurrent requests share, and on a follower a round trip to the leader.
+    ///
+    /// A leader's lease is not enough, even if the command follows from the request alone. The
+    /// caller's login is checked only against these tables.
     Confirmed,
-    /// The same, except that a leader may rely on its lease. This is for frequent writes whose
-    /// command follows from the request alone, so that the state machine decides on current data.
-    Leased,
     /// Nothing, so the route works without a quorum.
     Nothing,
 }
 
 /// The routes whose requirement does not follow from their method.
-const EXCEPTIONS: [(Method, &str, Requirement); 13] = [
-    (Method::POST, "/v1/events", Requirement::Leased),
-    (Method::PUT, "/v1/config/{name}", Requirement::Leased),
+const EXCEPTIONS: [(Method, &str, Requirement); 11] = [
     // The identity provider redirects the browser here, and the handler creates a login.
     (Method::GET, "/ui/login/oidc/callback", Requirement::Confirmed),
     // These act on one master or on connections. They are how operators get out of trouble.
@@ -61,8 +59,7 @@ pub(super) async fn catch_up(api: &Api, request: &mut Request) -> Result<(), Htt
     let Some(path) = request.extensions().get::<MatchedPath>() else { return Ok(()) };
     match requirement(request.method(), path.as_str()) {
         Requirement::Nothing => return Ok(()),
-        Requirement::Leased if api.consensus.is_fresh_leader() => return Ok(()),
-        Requirement::Leased | Requirement::Confirmed => {}
+        Requirement::Confirmed => {}
     }
 
     let arrived = api.io.clock.monotonic();

@@ -38,15 +38,6 @@ impl Consensus {
         result
     }
 
-    /// Returns whether this master is the leader, has applied the writes of its predecessors, and
-    /// was acknowledged by a majority within its lease.
-    ///
-    /// Its tables then have every acknowledged write, unless it has been deposed within the lease.
-    pub fn is_fresh_leader(&self) -> bool {
-        let leading = self.0.group.leading();
-        leading.is_settled && self.leads_with_quorum(leading)
-    }
-
     /// Fails if this master's disk is exhausted. It then accepts no log entries, and would never
     /// apply another one. The caller may succeed on another master.
     pub(super) fn require_room_for_entries(&self) -> Result<(), ProposeError> {

@@ -260,6 +260,24 @@ async fn an_ended_login_cannot_call_a_wheel_function_at_a_lagging_master() -> an
     Ok(())
 }
 
+/// A paused leader cannot tell that its lease is over. A leader that trusts its lease would check
+/// the invalid token against its own tables, and respond with 401.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_does_not_trust_its_lease_to_authenticate_a_write() -> anyhow::Result<()> {
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 0).await?;
+    let leader = test_cluster.leader(0).await?;
+    test_cluster.kill_master((leader + 1) % 3)?;
+    test_cluster.kill_master((leader + 2) % 3)?;
+
+    // The short deadline makes both requests arrive within the lease.
+    let headers = ["authorization: Bearer wrong", "saltern-deadline-ms: 200"];
+    for route in ["POST /v1/events", "PUT /v1/config/job_ttl_ms"] {
+        let response = request(&test_cluster, leader, route, &headers, "")?;
+        assert_eq!(response.status, 503, "{route}: {response:?}");
+    }
+    Ok(())
+}
+
 /// Every request has an invalid token and no body. So only a catch-up that comes before everything
 /// else can answer it with `no_quorum`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -282,7 +300,7 @@ async fn every_route_that_writes_catches_up_first() -> anyhow::Result<()> {
         request(&test_cluster, 0, &route, &["authorization: Bearer wrong"], "")
     };
     eventually(async || {
-        ensure!(send("POST /v1/events")?.status == 503, "the lease has not run out");
+        ensure!(send("POST /v1/events")?.status == 503, "the master still has a quorum");
         Ok(())
     })
     .await?;
