@@ -309,6 +309,7 @@ fn fuzz_mesh_message() {
         stamp: LogicalTime::ZERO,
         command: Command::Key(submit),
         actor: None,
+        api_response: None,
     };
 
     let attachment = AttachedMinion {

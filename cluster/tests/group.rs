@@ -279,6 +279,7 @@ async fn commit_entry(group: &Group) {
         stamp: LogicalTime::from_unix_micros(1),
         command: Command::Tick,
         actor: None,
+        api_response: None,
     };
 
     let is_bulk = false;
@@ -299,7 +300,14 @@ async fn a_command_that_does_not_decode_never_enters_the_log() {
     let value = (0..200).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
     let command = Command::Settings(SettingsCommand::Set { name: "jinja_env".into(), value });
     let stamp = LogicalTime::from_unix_micros(1);
-    let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+    let proposal = Proposal {
+        request: None,
+        by: MasterId(1),
+        stamp,
+        command,
+        actor: None,
+        api_response: None,
+    };
 
     let written = groups[0].write(proposal, false).await;
 

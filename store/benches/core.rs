@@ -111,6 +111,7 @@ fn decode(bencher: Bencher<'_, '_>) {
         stamp: LogicalTime::ZERO,
         command: record_returns(jid),
         actor: None,
+        api_response: None,
     };
 
     let bytes = saltern_wire::encode(&proposal);

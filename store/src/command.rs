@@ -54,6 +54,11 @@ pub struct Proposal {
     /// The operator on whose behalf the command runs, or `None` if it is the master's own command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<Actor>,
+    /// The part of the API's response that the proposing master has worked out from its tables. If
+    /// the command succeeds, this is stored under `request` for retries. The state machine only
+    /// copies it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_response: Option<Opaque>,
 }
 
 impl Encoded for Proposal {
@@ -72,7 +77,7 @@ impl Proposal {
         let entry = EntryId::of(index, bytes);
         let sender = actor.map(|actor| actor.name);
         let command = Command::Repair(RepairCommand::Skipped { entry, sender });
-        Self { request, by, stamp, command, actor: None }
+        Self { request, by, stamp, command, actor: None, api_response: None }
     }
 }
 

@@ -153,6 +153,7 @@ impl Losses {
                 stamp: force_new_cluster.stamp,
                 command,
                 actor: None,
+                api_response: None,
             },
             force_new_cluster,
         ]
@@ -245,6 +246,7 @@ mod tests {
             stamp: LogicalTime::ZERO,
             command: Command::Tick,
             actor: None,
+            api_response: None,
         };
 
         let entries = losses.entries(force_new_cluster);

@@ -121,6 +121,7 @@ impl NewCluster {
             stamp: now,
             command: Command::Master(force_new_cluster),
             actor: None,
+            api_response: None,
         };
 
         // As the only master, this one holds the CA's whole key as its share. `sharing` is that

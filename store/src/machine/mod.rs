@@ -83,6 +83,7 @@ use parts::Parts;
 use roaring::RoaringBitmap;
 use saltern_wire::automation::AutomationId;
 use saltern_wire::build_table::LogOnly;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::refusal::RepairRefusal;
 use saltern_wire::testing::rewording;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
@@ -248,7 +249,7 @@ fn apply_proposal(
     event::record(tx)?;
     audit::record_proposal(tx, proposal, &applied)?;
     if let Some(request) = proposal.request {
-        store_response(tx, request, &applied);
+        store_response(tx, request, &applied, proposal.api_response.as_ref());
     }
     quota::charge(tx)?;
 
@@ -353,7 +354,12 @@ fn stored_response(tx: &Transaction<'_>, row: RequestRow) -> Result<Applied, Sto
 
 /// Stores the response to `request`, so that a retry gets the same response, and schedules its
 /// expiry. For an opened job only the jid is stored, because its minions are in the job's row.
-fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applied) {
+fn store_response(
+    tx: &mut Transaction<'_>,
+    request: RequestId,
+    applied: &Applied,
+    api_response: Option<&Opaque>,
+) {
     let response = match applied {
         Ok(Reply::Opened { jid, .. }) => StoredResponse::Opened(*jid),
         Ok(
@@ -371,10 +377,12 @@ fn store_response(tx: &mut Transaction<'_>, request: RequestId, applied: &Applie
         | Err(_) => StoredResponse::Whole(applied.clone()),
     };
 
-    table::request::put(
-        &mut tx.overlay,
-        request,
-        &RequestRow { answer: response, revision: tx.log_index, digest: request.digest() },
-    );
+    let row = RequestRow {
+        answer: response,
+        revision: tx.log_index,
+        digest: request.digest(),
+        api_response: api_response.filter(|_| applied.is_ok()).cloned(),
+    };
+    table::request::put(&mut tx.overlay, request, &row);
     timeline::put(&mut tx.overlay, TimerKind::Request, tx.time, request.as_bytes());
 }

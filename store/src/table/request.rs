@@ -6,6 +6,7 @@ use crate::error::StoreError;
 use crate::kv::Table;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::{JobId, RequestId};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,9 @@ pub(crate) struct RequestRow {
     /// different request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) digest: Option<u64>,
+    /// The [`crate::command::Proposal::api_response`] of the first attempt, if that succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) api_response: Option<Opaque>,
 }
 
 impl Encoded for RequestRow {
@@ -48,6 +52,7 @@ pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<Request
         && row.digest != request.digest()
     {
         row.answer = StoredResponse::Whole(Err(CommandError::RequestIdReused));
+        row.api_response = None;
     }
     Ok(stored)
 }

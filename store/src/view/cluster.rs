@@ -11,6 +11,7 @@ use saltern_wire::cloud::bootstrap::Bootstrap;
 use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::settings::Settings;
 use saltern_wire::target::NodeGroups;
 use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal, RequestId};
@@ -256,6 +257,16 @@ impl Tables {
                 }
             };
             Ok(Some((LogIndex(row.revision), applied)))
+        })
+    }
+
+    /// Returns the [`crate::command::Proposal::api_response`] with which `request` was first
+    /// applied. Returns `None` if it had none, or if [`Self::stored_reply`] has no success for it.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn stored_api_response(&self, request: RequestId) -> Result<Option<Opaque>, StoreError> {
+        self.read_checked(|live| {
+            Ok(request::get(&live.kv, request)?.and_then(|row| row.api_response))
         })
     }
 

@@ -560,6 +560,7 @@ mod audit {
                 stamp: replica.now,
                 command: set_setting("job_ttl_ms", json!(7)),
                 actor: Some(root()),
+                api_response: None,
             };
 
             let item =

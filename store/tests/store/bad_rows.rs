@@ -520,6 +520,7 @@ fn a_skipped_entry_is_audited_and_its_retry_is_refused() {
         stamp: replica.now,
         command: send_event("poison"),
         actor: Some(bearer(1, "ci")),
+        api_response: None,
     };
     let bytes = saltern_wire::encode(&poisonous);
     let entry = EntryId::of(replica.next_index, &bytes);

@@ -273,7 +273,8 @@ fn proposals_of_earlier_versions_are_read() {
     for (name, command) in sample_commands().into_iter().chain(others) {
         let request = Some(RequestId::from_bytes([0xaa; 16]));
         let stamp = LogicalTime::from_unix_micros(START_MICROS);
-        let proposal = Proposal { request, by: MasterId(3), stamp, command, actor: None };
+        let proposal =
+            Proposal { request, by: MasterId(3), stamp, command, actor: None, api_response: None };
         let path = test_data_path("fixtures").join(format!("proposal-1-{name}.bin"));
         record_if_missing(&path, || saltern_wire::encode(&proposal));
 

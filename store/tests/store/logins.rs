@@ -320,7 +320,14 @@ fn a_quota_limits_sign_ins_unless_they_change_permissions_or_are_those_of_an_adm
     replica.run(log_in("ann", &["ops"], 2)).unwrap();
     let allowance = |command| {
         let stamp = replica.now;
-        let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+        let proposal = Proposal {
+            request: None,
+            by: MasterId(1),
+            stamp,
+            command,
+            actor: None,
+            api_response: None,
+        };
         replica.tables.allowance_of(&proposal)
     };
 

@@ -52,7 +52,14 @@ fn apply_and_check(build: impl Fn(JobId) -> Vec<Command>, check: impl Fn(&Tables
         let jid = replica.open_job(0, &[BAD.0, GOOD.0]);
         for command in build(jid) {
             let stamp = replica.now;
-            let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+            let proposal = Proposal {
+                request: None,
+                by: MasterId(1),
+                stamp,
+                command,
+                actor: None,
+                api_response: None,
+            };
             let decoded = saltern_wire::decode(&saltern_wire::encode(&proposal)).unwrap();
             let entry = replica.entry(Payload::Proposal(Arc::new(decoded)));
             replica.tables.apply(&[entry]).unwrap().remove(0).applied.unwrap();

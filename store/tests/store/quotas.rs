@@ -279,7 +279,8 @@ fn a_quota_stops_neither_repairs_nor_revocations() {
         let id = ApiToken::from_random([1; 40]).id;
         let actor = Some(Actor { name: "ci".into(), role, token: Some(id) });
         let stamp = LogicalTime::ZERO;
-        let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor };
+        let proposal =
+            Proposal { request: None, by: MasterId(1), stamp, command, actor, api_response: None };
         replica.tables.allowance_of(&proposal)
     };
     let id = ApiToken::from_random([2; 40]).id;
@@ -392,7 +393,14 @@ fn peer_and_startup_jobs_are_charged_to_the_minion_that_asks_and_end_with_its_ma
     for job in [peer, startup] {
         let command = Command::Job(JobCommand::Open { job: sign(&job) });
         let stamp = LogicalTime::ZERO;
-        let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+        let proposal = Proposal {
+            request: None,
+            by: MasterId(1),
+            stamp,
+            command,
+            actor: None,
+            api_response: None,
+        };
 
         assert_eq!(replica.tables.account_of(&proposal), Some(WEB));
         assert_eq!(replica.tables.allowance_of(&proposal), Allowance::Margin);

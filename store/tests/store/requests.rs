@@ -1,8 +1,11 @@
 //! Tests of request ids, which are bound to a caller and to the content of a request.
 
 use crate::world::{TestReplica, TestStorage, bootstrap, set_setting};
-use saltern_store::command::{Applied, Command, CommandError, Reply};
-use saltern_wire::RequestId;
+use saltern_store::Payload;
+use saltern_store::command::{Applied, Command, CommandError, Proposal, Reply};
+use saltern_wire::opaque::Opaque;
+use saltern_wire::{MasterId, RequestId};
+use std::sync::Arc;
 
 /// Applies a command that sets the setting `job_ttl_ms` to `ttl_ms`.
 ///
@@ -47,4 +50,32 @@ fn a_proposed_refusal_is_the_answer_to_every_retry() {
     assert_eq!(first, Err(CommandError::NoTargets));
     assert_eq!(set_ttl(&mut replica, "ci", "first", 1234), first);
     assert_ne!(replica.tables.settings().job_ttl_ms, 1234);
+}
+
+#[test]
+fn only_the_api_response_of_a_successful_first_attempt_is_stored() {
+    let storage = TestStorage::memory();
+    let mut replica = TestReplica::new(&storage);
+    replica.run(bootstrap()).unwrap();
+    let id = |caller, content: &[u8]| RequestId::from_bytes([7; 16]).bind(caller, content);
+    let mut attempt = |request, command, response: &str| {
+        let proposal = Proposal {
+            request: Some(request),
+            by: MasterId(1),
+            stamp: replica.now,
+            command,
+            actor: None,
+            api_response: Some(Opaque::of(&response)),
+        };
+        let entry = replica.entry(Payload::Proposal(Arc::new(proposal)));
+        replica.tables.apply(&[entry]).unwrap();
+        replica.tables.stored_api_response(request).unwrap()
+    };
+    let set = || set_setting("job_ttl_ms", 1000.into());
+    let refuse = Command::refuse("config.set", "job_ttl_ms".into(), CommandError::NoTargets);
+
+    assert_eq!(attempt(id("ci", b"a"), set(), "first"), Some(Opaque::of(&"first")));
+    assert_eq!(attempt(id("ci", b"a"), set(), "retry"), Some(Opaque::of(&"first")));
+    assert_eq!(attempt(id("ci", b"b"), set(), "reused"), None);
+    assert_eq!(attempt(id("root", b"a"), refuse, "refused"), None);
 }

@@ -102,7 +102,14 @@ impl TestReplica {
         request: Option<RequestId>,
         command: Command,
     ) -> CommittedEntry {
-        let proposal = Proposal { request, by: MasterId(1), stamp: self.now, command, actor };
+        let proposal = Proposal {
+            request,
+            by: MasterId(1),
+            stamp: self.now,
+            command,
+            actor,
+            api_response: None,
+        };
         self.entry(Payload::Proposal(Arc::new(proposal)))
     }
 
@@ -127,6 +134,7 @@ impl TestReplica {
             stamp: self.now,
             command,
             actor: Some(actor),
+            api_response: None,
         };
 
         let item = self.entry(Payload::Proposal(Arc::new(proposal)));

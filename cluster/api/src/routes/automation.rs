@@ -6,7 +6,7 @@
 //! reaction files and the URLs of a definition may hold passwords.
 
 use super::extract::{ClientRequestId, Fresh};
-use super::{Api, ApiResult, patterns};
+use super::{Api, ApiResult, patterns, retries};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
 use axum::Extension;
 use axum::extract::State;
@@ -106,6 +106,10 @@ pub async fn push(
     JsonBody(request): JsonBody<PushAutomationsRequest>,
 ) -> ApiResult<AutomationChanges> {
     let request_id = request_id.bind(&api, &operator, "automation.push", &request)?;
+    if let Some(first) = retries::earlier_response(&api, request_id)? {
+        return Ok(api.answer(first));
+    }
+
     let definitions = parse(&request.config)?;
     definitions.iter().try_for_each(|definition| patterns::check_grant(&definition.grant))?;
     api.automations.check_schedules(&definitions)?;
@@ -132,12 +136,14 @@ pub async fn push(
     let (_, (version, current)) =
         tables.at_one_revision(|| (tables.definitions_version(), pushed_definitions(tables)));
     let (changes, unchanged) = compare(&current, &definitions);
-
-    if !request.dry_run {
-        let push = AutomationCommand::Push { definitions, based_on: request.based_on };
-        api.propose(&operator, Command::Automation(push), request_id).await?.applied?;
+    let response = AutomationChanges { version, changes, unchanged, problems };
+    if request.dry_run {
+        return Ok(api.answer(response));
     }
-    Ok(api.answer(AutomationChanges { version, changes, unchanged, problems }))
+
+    let push = AutomationCommand::Push { definitions, based_on: request.based_on };
+    let command = Command::Automation(push);
+    Ok(api.answer(retries::commit(&api, &operator, command, request_id, response).await?))
 }
 
 /// Handles `POST /v1/automations/{id}/pause`: pauses an automation, and returns it.

@@ -5,13 +5,13 @@
 //! routes also work on a master whose own gateway is off.
 
 use super::extract::{ClientRequestId, Fresh};
-use super::{Api, ApiResult, cluster, pillar};
+use super::{Api, ApiResult, cluster, pillar, retries};
 use crate::http::{HttpError, JsonBody, Operator};
 use axum::Extension;
 use axum::extract::State;
 use saltern_gateway::keys::{KeyError, MasterKey, set_key_command, stock_key};
 use saltern_store::Tables;
-use saltern_store::command::Command;
+use saltern_store::command::{AuditCommand, Command, CommandError, Reply};
 use saltern_store::gateway::{GatewayCommand, GatewayKey};
 use saltern_wire::RequestId;
 use saltern_wire::api::gateway::{
@@ -20,6 +20,7 @@ use saltern_wire::api::gateway::{
 };
 use saltern_wire::api::{ApiErrorCode, MemberStatus};
 use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::opaque::Opaque;
 use saltern_wire::stock::{MinionKind, StockKey};
 use saltern_wire::time::LogicalTime;
 use std::sync::Arc;
@@ -60,17 +61,24 @@ pub async fn init(
     JsonBody(request): JsonBody<InitGateway>,
 ) -> ApiResult<GatewayKeyChange> {
     let request_id = request_id.bind(&api, &operator, "gateway.init", &request)?;
-
-    let changed = request.replace || api.consensus.tables().gateway_key()?.is_none();
-    if changed {
-        let generated = compute(&api, MasterKey::generate).await?;
-        let key =
-            generated.map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
-        store_key(&api, &operator, &key, request.replace, request_id).await?;
+    if let Some(first) = retries::earlier_response(&api, request_id)? {
+        return Ok(api.answer(first));
     }
 
-    // After a retry, the cluster has the key of the first attempt, not the one generated here.
-    Ok(api.answer(GatewayKeyChange { master_finger: stored_key(&api)?.master_finger, changed }))
+    if !request.replace
+        && let Some(current) = api.consensus.tables().gateway_key()?
+    {
+        return keep_key(&api, &operator, current.public.salt_fingerprint(), request_id).await;
+    }
+
+    let generated = compute(&api, MasterKey::generate).await?;
+    let key =
+        generated.map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
+    let master_finger = StockKey(key.public_pem()).salt_fingerprint();
+    let change = GatewayKeyChange { master_finger, changed: true };
+
+    let command = store_key_command(&api, &key, request.replace)?;
+    Ok(api.answer(retries::commit(&api, &operator, command, request_id, change).await?))
 }
 
 /// Handles `POST /v1/gateway/rotate`: renews the symmetric keys of all stock minions.
@@ -111,6 +119,9 @@ pub async fn import_key(
 
     // Bind the id to the public key, because a digest of the passphrase must not enter the log.
     let request_id = request_id.bind(&api, &operator, "gateway.key", &(&master_finger, replace))?;
+    if !dry_run && let Some(first) = retries::earlier_response(&api, request_id)? {
+        return Ok(api.answer(first));
+    }
 
     let current = api.consensus.tables().gateway_key()?.map(|key| key.public.salt_fingerprint());
     let changed = current.as_ref() != Some(&master_finger);
@@ -122,11 +133,18 @@ pub async fn import_key(
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
     }
 
-    // Replacing a key with itself repairs a stored copy that the cluster can no longer decrypt.
-    if (changed || replace) && !dry_run {
-        store_key(&api, &operator, &key, replace, request_id).await?;
+    let change = GatewayKeyChange { master_finger, changed };
+    if dry_run {
+        return Ok(api.answer(change));
     }
-    Ok(api.answer(GatewayKeyChange { master_finger, changed }))
+
+    // Replacing a key with itself repairs a stored copy that the cluster can no longer decrypt.
+    if !changed && !replace {
+        return keep_key(&api, &operator, change.master_finger, request_id).await;
+    }
+
+    let command = store_key_command(&api, &key, replace)?;
+    Ok(api.answer(retries::commit(&api, &operator, command, request_id, change).await?))
 }
 
 /// Handles `POST /v1/gateway/minion-keys`: stores keys of a Salt master's minions, and returns the
@@ -151,32 +169,44 @@ pub async fn import_minion_keys(
     };
     let parsed: Vec<_> = compute(&api, move || keys.into_iter().map(parse).collect()).await?;
 
-    // Propose only the keys that are news, so that a repeated import writes nothing.
+    // Propose only the keys that are news.
     let tables = api.consensus.tables();
     let mut outcomes = Vec::new();
     let mut new_keys = Vec::new();
-    for key in parsed {
-        let outcome = match &key {
+    for key in &parsed {
+        let outcome = match key {
             Ok((minion, public, state)) => compare(tables.key(minion), public, *state),
             Err(error) => Some(KeyImportOutcome::Failed(error.to_string())),
         };
         if let (None, Ok(key)) = (&outcome, key) {
-            new_keys.push((outcomes.len(), key));
+            new_keys.push(key.clone());
         }
         outcomes.push(outcome.unwrap_or(KeyImportOutcome::Imported));
     }
-    if dry_run || new_keys.is_empty() {
+    if dry_run {
         return Ok(api.answer(outcomes));
     }
 
-    let command = GatewayCommand::ImportKeys(new_keys.iter().map(|(_, key)| key.clone()).collect());
-    api.propose(&operator, Command::Gateway(command), request_id).await?.applied?;
+    // There is an entry even without new keys, so that a retry cannot bring back a deleted one.
+    let command = Command::Gateway(GatewayCommand::ImportKeys(new_keys));
+    let response = Some(Opaque::of(&outcomes));
+    let committed = api.propose_with_response(&operator, command, request_id, response).await?;
+    let Reply::Keys(imported) = committed.applied? else {
+        return Err(CommandError::RequestIdReused.into());
+    };
+    let mut outcomes: Vec<KeyImportOutcome> = retries::stored_response(&api, request_id)?;
 
     // The state machine skips a key without saying why.
-    for (index, (minion, public, state)) in new_keys {
-        let outcome = compare(tables.key(&minion), &public, state);
-        if outcome != Some(KeyImportOutcome::Unchanged) {
-            outcomes[index] = outcome.unwrap_or_else(|| explain_skip(state));
+    for (outcome, key) in outcomes.iter_mut().zip(parsed) {
+        let Ok((minion, public, state)) = key else { continue };
+        if *outcome != KeyImportOutcome::Imported {
+            continue;
+        }
+
+        let record = imported.iter().rfind(|record| record.minion == minion).cloned();
+        let compared = compare(record.or_else(|| tables.key(&minion)), &public, state);
+        if compared != Some(KeyImportOutcome::Unchanged) {
+            *outcome = compared.unwrap_or_else(|| explain_skip(state));
         }
     }
     Ok(api.answer(outcomes))
@@ -239,21 +269,30 @@ async fn compute<T: Send + 'static>(
     Ok(api.read_unpinned(move |_, _| Ok(work())).await?.0.value)
 }
 
-/// Encrypts `key`, and commits it as the gateway's key.
-async fn store_key(
-    api: &Api,
-    operator: &Operator,
-    key: &MasterKey,
-    replace: bool,
-    request_id: RequestId,
-) -> Result<(), HttpError> {
+/// Encrypts `key`, and returns the command that makes it the gateway's key.
+fn store_key_command(api: &Api, key: &MasterKey, replace: bool) -> Result<Command, HttpError> {
     pillar::require_settled_encryption_key(api)?;
 
     let tables = api.consensus.tables();
-    let command = set_key_command(tables, &api.credentials.ring, &*api.io.entropy, key, replace)
-        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
-    api.propose(operator, Command::Gateway(command), request_id).await?.applied?;
-    Ok(())
+    set_key_command(tables, &api.credentials.ring, &*api.io.entropy, key, replace)
+        .map(Command::Gateway)
+        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))
+}
+
+/// Records that a request leaves the gateway's key `master_finger` in place, and responds to it.
+async fn keep_key(
+    api: &Api,
+    operator: &Operator,
+    master_finger: String,
+    request_id: RequestId,
+) -> ApiResult<GatewayKeyChange> {
+    let command = Command::Audit(AuditCommand::Note {
+        action: "gateway.keep".into(),
+        target: master_finger.clone(),
+        outcome: None,
+    });
+    let change = GatewayKeyChange { master_finger, changed: false };
+    Ok(api.answer(retries::commit(api, operator, command, request_id, change).await?))
 }
 
 /// Returns the gateway's key. Fails with `NotFound` if it has none.

@@ -411,6 +411,7 @@ mod tests {
                 stamp: saltern_wire::LogicalTime::ZERO,
                 command: Command::Webhook(command),
                 actor: None,
+                api_response: None,
             };
             let entry = saltern_wire::encode(&proposal);
             assert!(entry.len() <= LOG_ENTRY_BYTES_MAX);

@@ -7,7 +7,7 @@
 //! A selection of particular keys succeeds only if it has changed one.
 
 use super::filter::GlobFilter;
-use super::{Api, ApiResult, step_request_id};
+use super::{Api, ApiResult, retries, step_request_id};
 use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
@@ -15,10 +15,12 @@ use axum::extract::State;
 use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::MinionId;
-use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::automation::runner::KeyChange;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
+use saltern_wire::opaque::Opaque;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -81,6 +83,16 @@ impl Decision {
             Self::Accept | Self::Reject => "pending key",
         }
     }
+}
+
+/// The facts about a selection that the response needs besides the changed keys. They are stored
+/// with the first step of a decision, because a retry would select other keys.
+#[derive(Default, Serialize, Deserialize)]
+struct SelectionReport {
+    /// The minions that were skipped because they have several keys.
+    contested: Vec<MinionId>,
+    /// The reason why no key was selected.
+    error: Option<ApiError>,
 }
 
 /// Handles `GET /v1/keys`: returns the keys of all minions that the operator may read.
@@ -156,11 +168,6 @@ async fn decide(
 
     let tables = api.consensus.tables();
     let stored_reply = |step| tables.stored_reply(step_request_id(request_id, step));
-    let commit = |keys: Vec<(MinionId, Fingerprint)>, step| {
-        let command = decision.command(keys, operator.name.clone(), !is_exact(&request.select));
-        let proposed = api.propose(&operator, command, step_request_id(request_id, step));
-        async move { changed_keys(proposed.await?.applied?) }
-    };
 
     // On a retry, first collect the results of the steps that the earlier attempt committed.
     // Resolving the selection again would give different keys by now.
@@ -173,17 +180,27 @@ async fn decide(
 
     let was_long = stored_reply(STEP_LONG_BEGUN)?.is_some();
     let is_finished = if was_long { stored_reply(STEP_LONG_FINISHED)?.is_some() } else { step > 0 };
-    let mut contested = Vec::new();
-    let mut selection_error = None;
 
     if !is_finished {
         // Resolve the selection to exact keys. Contested minions have several keys and are skipped.
         let mut selected = Vec::new();
+        let mut report = SelectionReport::default();
         match resolve_selection(&all_keys(tables)?, decision, request) {
-            Ok(resolved) => ResolvedSelection { keys: selected, contested } = resolved,
+            Ok(resolved) => {
+                selected = resolved.keys;
+                report.contested = resolved.contested;
+            }
             Err(error) if error.0.code == ApiErrorCode::Invalid => return Err(error),
-            Err(error) => selection_error = Some(error),
+            Err(HttpError(error)) => report.error = Some(error),
         }
+
+        let commit = |keys: Vec<(MinionId, Fingerprint)>, step: u32| {
+            let command = decision.command(keys, operator.name.clone(), !is_exact(&request.select));
+            let step_id = step_request_id(request_id, step);
+            let response = (step == 0).then(|| Opaque::of(&report));
+            let proposed = api.propose_with_response(&operator, command, step_id, response);
+            async move { changed_keys(proposed.await?.applied?) }
+        };
 
         // There is an entry even if no key is selected, so that a retry changes nothing either. An
         // earlier attempt may still be on its way into the log, and the first entry decides.
@@ -210,13 +227,13 @@ async fn decide(
         }
     }
 
+    let SelectionReport { contested, error } = retries::stored_response(api, request_id)?;
     if changed.is_empty() {
-        if let Some(error) = selection_error {
-            return Err(error);
+        if let Some(error) = error {
+            return Err(HttpError(error));
         }
 
-        // This is a retry, or another request was quicker. Select again only to learn the reason.
-        select(&all_keys(tables)?, decision, request)?;
+        // Another request was quicker.
         if !matches!(request.select, KeySelection::All) {
             return Err(nothing_changed_error());
         }
@@ -253,7 +270,7 @@ fn drop_changed_minions(selected: &mut Vec<(MinionId, Fingerprint)>, changed: &[
     selected.retain(|(minion, _)| !changed.contains(minion));
 }
 
-/// Builds the error for a request that changed no key, although its selection matches one by now.
+/// Builds the error for a request that changed no key, although it had selected one.
 fn nothing_changed_error() -> HttpError {
     HttpError::new(
         ApiErrorCode::NotFound,

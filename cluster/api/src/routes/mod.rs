@@ -70,6 +70,7 @@ mod patterns;
 pub mod pillar;
 mod preview;
 mod remote_write;
+mod retries;
 pub mod rollout;
 pub mod runner;
 pub mod saved_command;
@@ -126,6 +127,7 @@ use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Io;
 use saltern_wire::lock::Mutex;
 use saltern_wire::master::MasterList;
+use saltern_wire::opaque::Opaque;
 use saltern_wire::{RequestId, fault_point};
 use std::sync::Arc;
 use std::time::Duration;
@@ -342,8 +344,20 @@ impl Api {
         command: Command,
         request_id: RequestId,
     ) -> Result<Committed, HttpError> {
+        self.propose_with_response(operator, command, request_id, None).await
+    }
+
+    /// Like [`Self::propose`], but also stores `response` for [`retries`].
+    async fn propose_with_response(
+        &self,
+        operator: &Operator,
+        command: Command,
+        request_id: RequestId,
+        response: Option<Opaque>,
+    ) -> Result<Committed, HttpError> {
         let proposal = ProposeRequest::control(command)
             .with_id(request_id)
+            .with_api_response(response)
             .on_behalf_of(operator.actor())
             .within(self.time_left());
         let committed = self.consensus.propose(proposal).await?;

@@ -96,8 +96,14 @@ impl Consensus {
         let had_jump = self.tables().clock().jump().is_some();
 
         let command = Command::Clock(ClockCommand::Compare { clocks });
-        let proposal =
-            Proposal { request: None, by: self.0.id, stamp: self.now(), command, actor: None };
+        let proposal = Proposal {
+            request: None,
+            by: self.0.id,
+            stamp: self.now(),
+            command,
+            actor: None,
+            api_response: None,
+        };
         self.0.group.write(proposal, false).await?;
         self.0.stamper.lock().handle_compared();
 

@@ -272,7 +272,7 @@ impl Consensus {
     /// again. After [`ProposeError::Unknown`] the command may have been committed; propose it again
     /// with the same request id to find out.
     pub async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
-        let ProposeRequest { command, lane, id, actor, timeout } = request;
+        let ProposeRequest { command, lane, id, actor, timeout, api_response } = request;
 
         // Reject a command that the actor may not issue, and record the denial in the audit log.
         if let Some(actor) = &actor
@@ -300,8 +300,14 @@ impl Consensus {
         };
 
         // The leader fills in the timestamp when it writes the entry.
-        let proposal =
-            Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
+        let proposal = Proposal {
+            request,
+            by: self.0.id,
+            stamp: LogicalTime::ZERO,
+            command,
+            actor,
+            api_response,
+        };
 
         self.require_room_for_entries()?;
 

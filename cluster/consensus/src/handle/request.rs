@@ -3,6 +3,7 @@
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
+use saltern_wire::opaque::Opaque;
 use std::time::Duration;
 
 /// The queue in which a proposal waits at the leader. Bulk writes never hold up control writes.
@@ -34,13 +35,22 @@ pub struct ProposeRequest {
     pub actor: Option<Actor>,
     /// The time after which to give up. See [`within`](Self::within).
     pub timeout: Option<Duration>,
+    /// The value to store for retries. See [`with_api_response`](Self::with_api_response).
+    pub api_response: Option<Opaque>,
 }
 
 impl ProposeRequest {
     /// Creates a request for a small, urgent command, which never waits behind bulk data such as
     /// job returns.
     pub fn control(command: Command) -> Self {
-        Self { command, lane: Lane::Control, id: None, actor: None, timeout: None }
+        Self {
+            command,
+            lane: Lane::Control,
+            id: None,
+            actor: None,
+            timeout: None,
+            api_response: None,
+        }
     }
 
     /// Creates a request for high-volume data such as job returns, which has a lower priority than
@@ -49,7 +59,7 @@ impl ProposeRequest {
     /// The command must be harmless to apply twice, because its retries carry no request id unless
     /// the caller sets one.
     pub fn bulk(command: Command) -> Self {
-        Self { command, lane: Lane::Bulk, id: None, actor: None, timeout: None }
+        Self { command, lane: Lane::Bulk, id: None, actor: None, timeout: None, api_response: None }
     }
 
     /// Sets the request id. A second proposal with the same id changes nothing and returns the
@@ -58,6 +68,13 @@ impl ProposeRequest {
     /// Without an id, a control request gets a new one, which covers only the retries of that call.
     pub fn with_id(mut self, id: impl Into<Option<RequestId>>) -> Self {
         self.id = id.into();
+        self
+    }
+
+    /// Stores `response` under the request id if the command succeeds, in the same log entry.
+    /// [`saltern_store::Tables::stored_api_response`] returns that of the first attempt.
+    pub fn with_api_response(mut self, response: Option<Opaque>) -> Self {
+        self.api_response = response;
         self
     }
 

@@ -260,7 +260,14 @@ mod tests {
             let data = Opaque::from_bytes(vec![0; bytes]);
             let command = Command::Event(EventCommand::Send { tag: "a".into(), data });
             let stamp = LogicalTime::ZERO;
-            let proposal = Proposal { request: None, by: MasterId(1), stamp, command, actor: None };
+            let proposal = Proposal {
+                request: None,
+                by: MasterId(1),
+                stamp,
+                command,
+                actor: None,
+                api_response: None,
+            };
             EncodedProposal::new(&proposal)
         };
 

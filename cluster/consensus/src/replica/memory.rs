@@ -212,7 +212,14 @@ impl MemoryReplica {
     ) -> Committed {
         let mut cluster = self.cluster.lock();
         let index = u64::try_from(cluster.log.len()).expect("a short log") + 1;
-        let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
+        let proposal = Proposal {
+            request,
+            by: self.id,
+            stamp: self.now(),
+            command,
+            actor,
+            api_response: None,
+        };
         let item = CommittedEntry {
             index,
             position: index.to_be_bytes().to_vec(),
@@ -403,7 +410,14 @@ impl MemoryReplica {
         match fail {
             Some(error) => Err(error),
             None => {
-                let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
+                let proposal = Proposal {
+                    request,
+                    by: self.id,
+                    stamp: self.now(),
+                    command,
+                    actor,
+                    api_response: None,
+                };
                 EncodedProposal::new(&proposal)?;
                 Ok(self.apply_as(proposal.actor, proposal.command, request))
             }

@@ -136,6 +136,7 @@ pub fn init(
         stamp: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
         command: Command::Master(bootstrap),
         actor: None,
+        api_response: None,
     };
 
     // As the only master, this one holds the CA's whole key as its share.

@@ -233,6 +233,75 @@ async fn a_retried_deletion_gets_its_first_answer_at_any_master() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_reports_the_changes_of_its_first_attempt() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let private_key = shell.run("openssl genrsa 2048 2>/dev/null | tee $LAB/key.pem")?;
+    let public_key = shell.run("openssl rsa -in $LAB/key.pem -pubout 2>/dev/null")?;
+    let answer = |id: &str, route: &str, body: &Value| {
+        let response = write(&test_cluster, 0, id, route, body)?;
+        ensure!(response.status == 200, "{route}: {response:?}");
+        anyhow::Ok(response.json()["value"].take())
+    };
+
+    let config = json!({"reactor": [{"deploy": ["salt://absent.sls"]}]});
+    let keys = json!({"keys": [{"minion": "web", "state": "accepted", "public_key": public_key}]});
+    let writes = [
+        ("1", "POST /v1/automations", json!({"config": config, "force": true})),
+        ("2", "POST /v1/gateway/init", json!({"replace": false})),
+        ("3", "POST /v1/gateway/init", json!({"replace": false})),
+        ("4", "POST /v1/gateway/key", json!({"private_key": private_key, "replace": true})),
+        ("5", "POST /v1/gateway/minion-keys", keys.clone()),
+        ("6", "POST /v1/gateway/minion-keys", keys),
+    ];
+    let answer_all = || -> anyhow::Result<Vec<Value>> {
+        writes.iter().map(|(id, route, body)| answer(id, route, body)).collect()
+    };
+
+    let first = answer_all()?;
+    assert_eq!(first[0]["changes"][0]["id"], "deploy", "{first:?}");
+    assert_eq!([1, 2, 3].map(|index| first[index]["changed"] == true), [true, false, true]);
+    assert_eq!(first[4..], [json!(["imported"]), json!(["unchanged"])]);
+    assert_eq!(answer_all()?, first);
+
+    // The answers also survive later changes, and the retries undo none of them.
+    shell.run("saltern key delete web --yes && saltern gateway init --replace --yes")?;
+    assert_eq!(answer_all()?, first);
+    assert_eq!(request(&test_cluster, 0, "GET /v1/keys", &[], "")?.json()["value"], json!([]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_acceptance_names_the_contested_minions() -> anyhow::Result<()> {
+    let options = RealClusterOptions { masters: 1, minions: 2, ..Default::default() };
+    let mut test_cluster = RealCluster::start_masters_only(options).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    // A stock key takes the id of the first minion, whose own key is then denied.
+    let public_key = shell.run("(openssl genrsa 2048 | openssl rsa -pubout) 2>/dev/null")?;
+    let key = json!({"minion": "minion-1", "state": "pending", "public_key": public_key});
+    write(&test_cluster, 0, "1", "POST /v1/gateway/minion-keys", &json!({"keys": [key]}))?;
+    for number in 0..2 {
+        let cluster = &mut test_cluster.cluster;
+        cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
+        cluster.fleet.start_minion(number)?;
+    }
+    eventually(async || {
+        let keys = request(&test_cluster, 0, "GET /v1/keys", &[], "")?.json();
+        ensure!(keys["value"].as_array().map(Vec::len) == Some(3), "{keys}");
+        Ok(())
+    })
+    .await?;
+
+    let accept = || write(&test_cluster, 0, "2", "POST /v1/keys/accept", &json!({"select": "all"}));
+    let first = accept()?.json();
+
+    assert_eq!(first["value"]["contested"], json!(["minion-1"]), "{first}");
+    assert_eq!(accept()?.json()["value"], first["value"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ended_login_cannot_call_a_wheel_function_at_a_lagging_master() -> anyhow::Result<()> {
     let master_extra = SLOW_ELECTIONS.into();
     let options = RealClusterOptions { masters: 3, minions: 0, master_extra, ..Default::default() };

@@ -93,6 +93,7 @@ async fn forward_as(
         stamp: LogicalTime::ZERO,
         command,
         actor,
+        api_response: None,
     });
 
     let request = Request::Propose { proposal, bulk: false, deadline_ms: 10_000 };

@@ -218,8 +218,14 @@ fn load_credentials(test_cluster: &RealCluster, number: usize) -> Result<Credent
 
 /// Wraps `command` in a proposal that claims to come from master 1.
 fn propose(command: Command) -> Request {
-    let proposal =
-        Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None };
+    let proposal = Proposal {
+        request: None,
+        by: MasterId(1),
+        stamp: LogicalTime::ZERO,
+        command,
+        actor: None,
+        api_response: None,
+    };
     Request::Propose { proposal: Opaque::new(&proposal), bulk: false, deadline_ms: 10_000 }
 }
 

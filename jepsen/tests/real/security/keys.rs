@@ -279,8 +279,7 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
     let second = client_with_same_id()
         .post::<_, KeyChanges>("/v1/keys/accept", &decision_for("minion-1"))
         .await;
-    let refused = second.expect_err("a retry is refused too").to_string();
-    assert!(refused.contains("no key was changed"), "{refused}");
+    assert_eq!(second.expect_err("a retry is refused too").to_string(), refused);
 
     wait_for_key(&mut test_cluster, 0, "minion-1", Some(KeyState::Pending)).await?;
     assert_eq!(

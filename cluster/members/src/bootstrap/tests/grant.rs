@@ -172,6 +172,7 @@ impl Replica for FirstMaster {
             stamp: LogicalTime::ZERO,
             command,
             actor: None,
+            api_response: None,
         };
 
         // Let the test's competing command reach the log first.
