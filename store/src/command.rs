@@ -745,6 +745,9 @@ pub enum AccessCommand {
         session: [u8; 16],
         /// The time at which the session would have expired. The sign-out is stored until then.
         until: LogicalTime,
+        /// The API token of the session, which pays for the sign-out. The bootstrap token has none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        token: Option<TokenId>,
     },
     /// Replaces the access rules, and computes the grant of every user again. A user whom no rule
     /// matches is revoked, and work that is no longer allowed ends as after a revocation.

@@ -86,8 +86,8 @@ pub enum Allowance {
 }
 
 impl Allowance {
-    /// Returns the allowance for `proposal`, unless that is a sign-in. The calls of minions are
-    /// checked before they are combined into a proposal, so they count as unlimited here.
+    /// Returns the allowance for `proposal`, unless that is a sign-in or a sign-out. The calls of
+    /// minions are checked before they are combined into a proposal, so they are unlimited here.
     pub(crate) fn of(proposal: &Proposal) -> Self {
         let role = proposal.actor.as_ref().map(|actor| actor.role);
 
@@ -104,9 +104,7 @@ impl Allowance {
 
             // An admin must be able to fix anything, and every token may still revoke.
             _ if role.is_none_or(|role| role == Role::Admin) => Self::Unlimited,
-            Command::Access(AccessCommand::LogOut { .. } | AccessCommand::SignOut { .. }) => {
-                Self::Unlimited
-            }
+            Command::Access(AccessCommand::LogOut { .. }) => Self::Unlimited,
             Command::Automation(AutomationCommand::Run(RunnerAction {
                 work: RunnerWork::Keys { change: KeyChange::Reject | KeyChange::Delete, keys },
                 ..

@@ -79,7 +79,7 @@ pub(super) fn apply(
         AccessCommand::SetRules { rules } => login::set_rules(tx, rules, &by),
         AccessCommand::LogIn { owner, login: key } => login::log_in(tx, owner, key.as_ref()),
         AccessCommand::LogOut { id } => login::log_out(tx, *id),
-        AccessCommand::SignOut { session, until } => {
+        AccessCommand::SignOut { session, until, .. } => {
             if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
                 return Err(AccessRefusal::SessionTooLong { until: *until }.into());
             }

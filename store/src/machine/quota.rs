@@ -78,6 +78,10 @@ pub(crate) fn account_of(index: &Index, proposal: &Proposal) -> Option<Account> 
         Command::Access(AccessCommand::LogIn { owner, .. }) => {
             Some(Account::Token(owner.token_id()))
         }
+        Command::Access(AccessCommand::LogOut { id }) => {
+            index.logins.get(*id).map(|login| Account::Token(login.owner))
+        }
+        Command::Access(AccessCommand::SignOut { token, .. }) => token.map(Account::Token),
         Command::Automation(AutomationCommand::Step(step)) => account_of_starter(index, &step.id),
         Command::Tick
         | Command::Key(_)

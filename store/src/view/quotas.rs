@@ -31,8 +31,16 @@ impl Tables {
 
     /// Returns the extent to which a quota restricts `proposal`.
     pub fn allowance_of(&self, proposal: &Proposal) -> Allowance {
-        let Command::Access(AccessCommand::LogIn { owner, login: Some(_) }) = &proposal.command
-        else {
+        let owner = if let Command::Access(AccessCommand::LogIn { owner, login: Some(_) }) =
+            &proposal.command
+        {
+            owner
+        } else if let Command::Access(AccessCommand::SignOut { token: Some(id), .. }) =
+            &proposal.command
+        {
+            // Starting a session with an API token writes nothing, so only its end can be limited.
+            &LoginOwner::Token(*id)
+        } else {
             return Allowance::of(proposal);
         };
 

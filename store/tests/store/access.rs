@@ -320,7 +320,8 @@ fn a_sign_out_is_stored_until_the_session_would_have_expired() {
     let until = |seconds| seconds_from_now(&replica, seconds);
     let end = until(3600);
     let beyond = until(48 * 3600);
-    let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
+    let sign_out =
+        |session, until| Command::Access(AccessCommand::SignOut { session, until, token: None });
     replica.run(sign_out([7; 16], end)).unwrap();
     assert!(
         refusal_kind(&replica.run(sign_out([8; 16], beyond))) == Some(RefusalKind::Invalid),

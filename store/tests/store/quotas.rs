@@ -204,6 +204,35 @@ fn the_sender_of_an_event_pays_for_the_targets_of_a_reaction_for_an_hour() {
 }
 
 #[test]
+fn a_token_pays_for_its_sign_outs_which_end_with_its_margin_unless_it_is_an_admin() {
+    let mut replica = enrolled(&TestStorage::memory());
+    for (number, name, grant, allowance) in [
+        (1, "weak", Grant::viewer(), Allowance::Margin),
+        (2, "strong", Grant::admin(), Allowance::Unlimited),
+    ] {
+        replica.run(create_token(number, name, grant, 3_600_000)).unwrap();
+        let id = ApiToken::from_random([number; 40]).id;
+        let until = replica.now;
+        let sign_out = AccessCommand::SignOut { session: [number; 16], until, token: Some(id) };
+        let command = Command::Access(sign_out);
+
+        replica.run(command.clone()).unwrap();
+
+        let stamp = LogicalTime::ZERO;
+        let proposal = Proposal {
+            request: None,
+            by: MasterId(1),
+            stamp,
+            command,
+            actor: None,
+            api_response: None,
+        };
+        assert!(replica.tables.used_bytes(&Account::Token(id)) > 0);
+        assert_eq!(replica.tables.allowance_of(&proposal), allowance);
+    }
+}
+
+#[test]
 fn a_webhook_pays_for_its_events() {
     let mut replica = enrolled(&TestStorage::memory());
     let version = replica.apply(create_webhook("ci", 0, false)).index;

@@ -277,7 +277,7 @@ pub async fn sign_out(
     // Deleting a login makes its cookie useless. An API token has to outlive the session.
     let result = match operator.login {
         Some(_) => log_out(&api, &operator).await.map_err(|HttpError(error)| error.message),
-        None => record_sign_out(&api, &session).await,
+        None => record_sign_out(&api, &session, &operator).await,
     };
 
     let mut response = match result {
@@ -296,11 +296,11 @@ pub async fn sign_out(
     response
 }
 
-/// Records in the replicated state that `session` has ended. Fails with the cause if no commit is
-/// confirmed, or if the state machine rejects the command.
-async fn record_sign_out(api: &Api, session: &Session) -> Result<(), String> {
+/// Records in the replicated state that the `session` of `operator` has ended. Fails with the cause
+/// if no commit is confirmed, if the token is far over its quota, or if the command is rejected.
+async fn record_sign_out(api: &Api, session: &Session, operator: &Operator) -> Result<(), String> {
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
-    let proposal = ProposeRequest::control(session.sign_out_command())
+    let proposal = ProposeRequest::control(session.sign_out_command(operator.token))
         .with_id(request_id)
         .within(SIGN_OUT_TIMEOUT);
 

@@ -35,7 +35,7 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::LogicalTime;
-use saltern_wire::access::Role;
+use saltern_wire::access::{Role, TokenId};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::cast;
 use serde::{Deserialize, Serialize};
@@ -110,9 +110,10 @@ impl Session {
         id
     }
 
-    /// Returns the command that ends this session for every copy of its cookie.
-    pub fn sign_out_command(&self) -> Command {
-        Command::Access(AccessCommand::SignOut { session: self.id(), until: self.until })
+    /// Returns the command that ends this session for every copy of its cookie. `token` is the id
+    /// of the session's API token, which pays for it.
+    pub fn sign_out_command(&self, token: Option<TokenId>) -> Command {
+        Command::Access(AccessCommand::SignOut { session: self.id(), until: self.until, token })
     }
 
     /// Returns whether the session has neither expired nor been signed out. Returns `false` if
