@@ -34,6 +34,10 @@ const MARGIN_BYTES_MIN: u64 = 2 << 20;
 /// The part of a minion's quota that the jobs of one other account may use, as a divisor.
 const SHARE_DIVISOR: u64 = 2;
 
+/// The multiple of the masters' spare disk space that the returns for one opener's jobs may take.
+/// It is high because an honest fleet may run nearly all its jobs with one token.
+const ALL_SHARES_FACTOR: u64 = 4;
+
 /// The minion, token or webhook that is charged for stored bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Account {
@@ -50,6 +54,11 @@ pub enum Account {
         /// The token, webhook or other minion that has paid for opening the jobs.
         opener: Box<Account>,
     },
+    /// The sum of an opener's shares on all minions. Only the masters' disk space limits it.
+    AllShares {
+        /// The token or webhook that has paid for opening the jobs.
+        opener: Box<Account>,
+    },
 }
 
 impl Account {
@@ -59,15 +68,33 @@ impl Account {
             Self::Minion(_) => "minion",
             Self::Token(_) => "token",
             Self::Webhook(_) => "webhook",
-            Self::Share { opener, .. } => opener.noun(),
+            Self::Share { opener, .. } | Self::AllShares { opener } => opener.noun(),
         }
     }
 
-    /// Returns the part of a quota of `quota_bytes` that this account may use.
-    pub(crate) fn part_of(&self, quota_bytes: u64) -> u64 {
+    /// Returns the account that sums up the shares of this token or webhook, or `None` for any
+    /// other account.
+    pub(crate) fn all_shares(&self) -> Option<Self> {
         match self {
-            Self::Minion(_) | Self::Token(_) | Self::Webhook(_) => quota_bytes,
-            Self::Share { .. } => quota_bytes / SHARE_DIVISOR,
+            Self::Token(_) | Self::Webhook(_) => {
+                Some(Self::AllShares { opener: Box::new(self.clone()) })
+            }
+            Self::Minion(_) | Self::Share { .. } | Self::AllShares { .. } => None,
+        }
+    }
+
+    /// Returns this account's quota in bytes. The arguments are those of [`quota_in_effect`], but
+    /// for a sum of shares, `compared_bytes` is the usage of all accounts together.
+    pub(crate) fn quota(&self, setting_bytes: u64, spare_bytes: u64, compared_bytes: u64) -> u64 {
+        let quota = quota_in_effect(setting_bytes, spare_bytes, compared_bytes);
+        match self {
+            Self::Minion(_) | Self::Token(_) | Self::Webhook(_) => quota,
+            Self::Share { .. } => quota / SHARE_DIVISOR,
+            Self::AllShares { .. } => {
+                // An opener is not to blame for disks that others have filled.
+                let blameless_bytes = (compared_bytes / 2).max(LOWERED_QUOTA_BYTES_MIN);
+                spare_bytes.saturating_mul(ALL_SHARES_FACTOR).max(blameless_bytes)
+            }
         }
     }
 }
@@ -157,7 +184,7 @@ pub struct OverQuota {
     /// The account.
     pub account: Account,
     /// The id of the minion, or the name of the token or webhook. A share has both, as in
-    /// `ci on minion web-1`.
+    /// `ci on minion web-1`, and the sum of shares is `ci on all minions`.
     pub name: String,
     /// The bytes that count against the quota.
     pub used_bytes: u64,
@@ -170,16 +197,13 @@ pub struct OverQuota {
 impl OverQuota {
     /// Returns the action that makes the cluster accept the account's writes again.
     pub fn remedy(&self) -> String {
-        if self.is_lowered {
-            return "wait until its data expires, or give the masters more disk space".into();
-        }
-
-        let setting = match self.account {
-            Account::Minion(_) | Account::Share { .. } => "minion_quota_bytes",
-            Account::Token(_) => "token_quota_bytes",
-            Account::Webhook(_) => "webhook_quota_bytes",
+        let action = match (&self.account, self.is_lowered) {
+            (_, true) | (Account::AllShares { .. }, _) => "give the masters more disk space",
+            (Account::Minion(_) | Account::Share { .. }, false) => "raise minion_quota_bytes",
+            (Account::Token(_), false) => "raise token_quota_bytes",
+            (Account::Webhook(_), false) => "raise webhook_quota_bytes",
         };
-        format!("wait until its data expires, or raise {setting}")
+        format!("wait until its data expires, or {action}")
     }
 }
 
@@ -200,7 +224,7 @@ impl fmt::Display for OverQuota {
 /// Returns the quota in bytes that applies under the setting `setting_bytes`, if the masters have
 /// `spare_bytes` above their reserves, and the second-largest account of the same kind uses
 /// `runner_up_bytes`.
-pub(crate) fn quota_in_effect(setting_bytes: u64, spare_bytes: u64, runner_up_bytes: u64) -> u64 {
+fn quota_in_effect(setting_bytes: u64, spare_bytes: u64, runner_up_bytes: u64) -> u64 {
     let blameless_bytes = runner_up_bytes.saturating_mul(RUNNER_UP_FACTOR);
     let lowered = (spare_bytes / SPARE_DIVISOR).max(blameless_bytes);
     lowered.max(LOWERED_QUOTA_BYTES_MIN).min(setting_bytes)

@@ -232,7 +232,7 @@ pub(super) fn charge(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
 }
 
 /// Counts the return that the running meter has measured in the share of the opener of the job
-/// `jid`, too. A small return is never dropped, so it does not count.
+/// `jid`, and in the sum of its shares. A small return is never dropped, so it does not count.
 ///
 /// Fails only on a storage error.
 pub(super) fn charge_share(
@@ -246,6 +246,11 @@ pub(super) fn charge_share(
     }
 
     let Some(share) = share_of(&tx.overlay, tx.index, jid, minion)? else { return Ok(()) };
+    if let Account::Share { opener, .. } = &share
+        && let Some(all_shares) = opener.all_shares()
+    {
+        add(tx, &all_shares, Lifetime::Job, bytes)?;
+    }
     add(tx, &share, Lifetime::Job, bytes)
 }
 

@@ -258,6 +258,10 @@ fn push_owner(key: &mut Key, account: &Account) {
             push(b's', &minion.0.to_be_bytes());
             push_owner(key, opener);
         }
+        Account::AllShares { opener } => {
+            push(b'a', &[]);
+            push_owner(key, opener);
+        }
     }
 }
 
@@ -270,13 +274,14 @@ fn parse(key: &[u8], row: &[u8]) -> Result<(Lifetime, Account, Charge), StoreErr
 fn parse_subject(subject: &[u8]) -> Option<(Lifetime, LogicalTime, Account)> {
     let (code, rest) = subject.split_first()?;
     let (period, owner) = rest.split_first_chunk::<8>()?;
-    let account = match owner.strip_prefix(b"s") {
-        Some(share) => {
+    let account = match owner.split_first()? {
+        (b's', share) => {
             let (minion, opener) = share.split_first_chunk::<4>()?;
             let minion = Ordinal(u32::from_be_bytes(*minion));
             Account::Share { minion, opener: Box::new(parse_owner(opener)?) }
         }
-        None => parse_owner(owner)?,
+        (b'a', opener) => Account::AllShares { opener: Box::new(parse_owner(opener)?) },
+        _ => parse_owner(owner)?,
     };
 
     let lifetime = *Lifetime::ALL.get(usize::from(*code))?;

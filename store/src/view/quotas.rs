@@ -4,7 +4,7 @@ use crate::command::{AccessCommand, Command, LoginOwner, Proposal};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::machine;
-use crate::quota::{Account, Allowance, OverQuota, quota_in_effect};
+use crate::quota::{Account, Allowance, OverQuota};
 use crate::table::overlay::Read;
 use crate::table::{job, returns, webhook};
 use crate::tables::Tables;
@@ -12,6 +12,7 @@ use saltern_wire::access::Role;
 use saltern_wire::event::Origin;
 use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::{JobId, Ordinal};
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 
 /// The two largest usages among the accounts of each kind, in bytes and in descending order. An
@@ -21,6 +22,8 @@ struct RunnersUp {
     minions: [u64; 2],
     tokens: [u64; 2],
     webhooks: [u64; 2],
+    /// The usage of all minions, tokens and webhooks together.
+    total: u64,
 }
 
 impl Tables {
@@ -92,9 +95,30 @@ impl Tables {
     /// writes are not applied yet. `spare_bytes` gives the masters' disk space above their
     /// reserves, and is called only for a large account.
     ///
-    /// Fails if the account has reached its limit. The size of the write itself plays no part, so
-    /// an account that is refused is also among those that [`Self::over_quota`] reports.
+    /// Fails if the account has reached its limit. An ordinary write of a token or webhook also
+    /// fails if the sum of its shares has. The size of the write itself plays no part, so an
+    /// account that is refused is also among those that [`Self::over_quota`] reports.
     pub fn check_quota(
+        &self,
+        account: &Account,
+        allowance: Allowance,
+        in_flight_bytes: u64,
+        spare_bytes: impl FnOnce() -> u64,
+    ) -> Result<(), OverQuota> {
+        let spare_bytes = LazyCell::new(spare_bytes);
+        self.check_account(account, allowance, in_flight_bytes, || *spare_bytes)?;
+
+        // An opener must still be able to sign in, and to stop the jobs that fill the disks.
+        if allowance == Allowance::Quota
+            && let Some(all_shares) = account.all_shares()
+        {
+            self.check_account(&all_shares, allowance, 0, || *spare_bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Does the work of [`Self::check_quota`] for a single account.
+    fn check_account(
         &self,
         account: &Account,
         allowance: Allowance,
@@ -106,9 +130,8 @@ impl Tables {
         let setting = setting_of(&live.index, account);
         drop(live);
 
-        let quota_with = |spare_bytes, runner_up_bytes| {
-            account.part_of(quota_in_effect(setting, spare_bytes, runner_up_bytes))
-        };
+        let quota_with =
+            |spare_bytes, runner_up_bytes| account.quota(setting, spare_bytes, runner_up_bytes);
 
         // Nearly every write passes one of these checks, which need not look at other accounts.
         if used_bytes < allowance.limit(quota_with(0, 0)) {
@@ -122,7 +145,7 @@ impl Tables {
         // The other accounts matter only if a lack of space lowers the quota.
         let index = &self.live().index;
         let mut quota = quota_with(spare_bytes, 0);
-        if quota < account.part_of(setting) {
+        if quota < quota_with(u64::MAX, 0) {
             quota = quota_with(spare_bytes, RunnersUp::of(index).bytes_for(account));
         }
         if used_bytes < allowance.limit(quota) {
@@ -167,8 +190,7 @@ impl Tables {
             let runners_up = RunnersUp::of(index);
             let quota_of = |account: &Account| {
                 let setting = setting_of(index, account);
-                let quota = quota_in_effect(setting, spare_bytes, runners_up.bytes_for(account));
-                account.part_of(quota)
+                account.quota(setting, spare_bytes, runners_up.bytes_for(account))
             };
             let is_over =
                 |account: &Account| index.accounts.used_bytes(account) >= quota_of(account);
@@ -190,6 +212,18 @@ impl Tables {
             Ok(over)
         })
     }
+
+    /// Returns up to `count` accounts that store the most, largest first. Each has a description,
+    /// such as `minion web-1`, and its usage in bytes. Single shares are left out.
+    pub fn largest_accounts(&self, count: usize) -> Vec<(String, u64)> {
+        let index = &self.live().index;
+        let is_listed = |(account, _): &(&Account, u64)| !matches!(account, Account::Share { .. });
+        let mut accounts: Vec<_> = index.accounts.iter().filter(is_listed).collect();
+        accounts.sort_by_key(|(_, used_bytes)| Reverse(*used_bytes));
+
+        let label = |account: &Account| format!("{} {}", account.noun(), name_of(index, account));
+        accounts.into_iter().take(count).map(|(account, bytes)| (label(account), bytes)).collect()
+    }
 }
 
 impl RunnersUp {
@@ -200,20 +234,23 @@ impl RunnersUp {
                 Account::Minion(_) => &mut found.minions,
                 Account::Token(_) => &mut found.tokens,
                 Account::Webhook(_) => &mut found.webhooks,
-                Account::Share { .. } => continue,
+                Account::Share { .. } | Account::AllShares { .. } => continue,
             };
             *second = used_bytes.clamp(*second, *first);
             *first = used_bytes.max(*first);
+            found.total += used_bytes;
         }
         found
     }
 
-    /// Returns the second-largest usage among the accounts of the same kind as `account`.
+    /// Returns the usage with which that of `account` is compared: the second-largest of its kind,
+    /// or the total for a sum of shares.
     fn bytes_for(&self, account: &Account) -> u64 {
         match account {
             Account::Minion(_) | Account::Share { .. } => self.minions[1],
             Account::Token(_) => self.tokens[1],
             Account::Webhook(_) => self.webhooks[1],
+            Account::AllShares { .. } => self.total,
         }
     }
 }
@@ -224,6 +261,7 @@ fn setting_of(index: &Index, account: &Account) -> u64 {
         Account::Minion(_) | Account::Share { .. } => index.settings.minion_quota_bytes,
         Account::Token(_) => index.settings.token_quota_bytes,
         Account::Webhook(_) => index.settings.webhook_quota_bytes,
+        Account::AllShares { .. } => u64::MAX,
     }
 }
 
@@ -236,12 +274,13 @@ fn exists(read: &impl Read, index: &Index, account: &Account) -> Result<bool, St
         Account::Share { minion, opener } => {
             index.accepted.contains(minion.0) && exists(read, index, opener)?
         }
+        Account::AllShares { opener } => exists(read, index, opener)?,
     })
 }
 
 fn describe(index: &Index, account: &Account, used_bytes: u64, quota_bytes: u64) -> OverQuota {
     let name = name_of(index, account);
-    let is_lowered = quota_bytes < account.part_of(setting_of(index, account));
+    let is_lowered = quota_bytes < account.quota(setting_of(index, account), u64::MAX, 0);
     OverQuota { account: account.clone(), name, used_bytes, quota_bytes, is_lowered }
 }
 
@@ -258,5 +297,6 @@ fn name_of(index: &Index, account: &Account) -> String {
             let minion = name_of(index, &Account::Minion(*minion));
             format!("{} on minion {minion}", name_of(index, opener))
         }
+        Account::AllShares { opener } => format!("{} on all minions", name_of(index, opener)),
     }
 }

@@ -302,6 +302,43 @@ fn small_disks_lower_the_quota_of_one_large_minion_but_not_of_two_in_an_idle_fle
 }
 
 #[test]
+fn a_token_whose_jobs_on_many_minions_fill_small_disks_is_refused_and_named_alone() {
+    let storage = TestStorage::memory();
+    let mut replica = enrolled(&storage);
+    replica.enrol(&["app3", "app4", "app5"]);
+    replica.run(create_token(1, "ci", Grant::admin(), 3_600_000)).unwrap();
+    let targets = [1, 2, 3, 4, 5];
+    for slot in 1..=20 {
+        let opened = open_job_as(&mut replica, bearer(1, "ci"), slot, "test.echo", &targets);
+        let Ok(Reply::Opened { jid, .. }) = opened else { panic!("{opened:?}") };
+        let parts = return_parts(jid, &outcome(&payload(), true));
+        for ordinal in targets {
+            replica.run(record_return(ordinal, parts.clone())).unwrap();
+        }
+    }
+
+    replica.tables.flush().unwrap();
+    drop(replica);
+    let tables = storage.open_tables();
+    let [ci, other] = [1, 2].map(|number| Account::Token(ApiToken::from_random([number; 40]).id));
+    let check = |account: &Account, allowance, spare_mib: u64| {
+        tables.check_quota(account, allowance, 0, || spare_mib << 20)
+    };
+
+    assert_eq!(check(&ci, Allowance::Quota, 5), Ok(()), "the returns take less than 20 MiB");
+    let over = check(&ci, Allowance::Quota, 4).unwrap_err();
+    assert_eq!((&*over.name, over.is_lowered), ("ci on all minions", true));
+    assert_eq!(tables.over_quota(4 << 20).unwrap(), [over]);
+    assert_eq!(check(&ci, Allowance::Margin, 0), Ok(()), "it can still kill its jobs");
+    assert_eq!(check(&other, Allowance::Quota, 0), Ok(()));
+    assert_eq!(check(&WEB, Allowance::Quota, 0), Ok(()));
+
+    let largest = tables.largest_accounts(2);
+    assert_eq!(largest[0].0, "token ci on all minions");
+    assert!(largest[1].0.starts_with("minion "), "{largest:?}");
+}
+
+#[test]
 fn a_quota_stops_neither_repairs_nor_revocations() {
     let replica = enrolled(&TestStorage::memory());
     let allowance = |role, command| {

@@ -13,12 +13,18 @@ use saltern_wire::master::MasterList;
 /// The maximum number of accounts that get a warning and a series in the metrics.
 const NAMED_ACCOUNTS_MAX: usize = 10;
 
+/// The number of accounts that the warning about full disks names.
+const LARGEST_ACCOUNTS: usize = 5;
+
 /// Returns the largest accounts that are over their quotas. A client whose `scope` is limited to
 /// some minions learns only about those.
 pub(super) fn over_quota(api: &Api, scope: &ReadScope) -> Vec<OverQuota> {
     let is_visible = |over: &OverQuota| match over.account {
         Account::Minion(_) => MinionId::new(over.name.as_str()).is_ok_and(|id| scope.contains(&id)),
-        Account::Token(_) | Account::Webhook(_) | Account::Share { .. } => scope.is_unrestricted(),
+        Account::Token(_)
+        | Account::Webhook(_)
+        | Account::Share { .. }
+        | Account::AllShares { .. } => scope.is_unrestricted(),
     };
 
     // The status and the metrics must stay available even if a row cannot be read.
@@ -46,7 +52,30 @@ pub(super) fn warnings(
             is_error: true,
         });
 
-    about_disks.chain(over_quota(api, scope).iter().map(quota_warning)).collect()
+    let over = over_quota(api, scope);
+    about_disks.chain(over.iter().map(quota_warning)).chain(usage_warning(api, scope)).collect()
+}
+
+/// Returns a warning that names the largest accounts while the disks keep returns from being
+/// stored. Several accounts can cause that together, without any of them exceeding its quota.
+fn usage_warning(api: &Api, scope: &ReadScope) -> Option<ClusterWarning> {
+    if !scope.is_unrestricted() || api.consensus.disk_that_blocks_returns().is_none() {
+        return None;
+    }
+
+    let largest: Vec<String> = (api.consensus.tables().largest_accounts(LARGEST_ACCOUNTS).iter())
+        .filter(|(_, used_bytes)| used_bytes >> 20 > 0)
+        .map(|(account, used_bytes)| format!("{account} ({} MiB)", used_bytes >> 20))
+        .collect();
+    (!largest.is_empty()).then(|| ClusterWarning {
+        check: "quota".into(),
+        subject: "cluster".into(),
+        text: format!("the disks are full, and these store the most: {}", largest.join(", ")),
+        remedy: "if one of them is hostile, revoke it; see runbook/disk-full.md in the \
+                 documentation"
+            .into(),
+        is_error: false,
+    })
 }
 
 /// Adds the disk that keeps the masters from recording the minion's progress to `history`, if there
@@ -89,6 +118,9 @@ fn quota_warning(over: &OverQuota) -> ClusterWarning {
             "the output of its jobs on that minion is dropped",
             "if one of the two is hostile, revoke it".to_owned(),
         ),
+        Account::AllShares { .. } => {
+            ("its new jobs and other writes are refused", "if it is hostile, revoke it".to_owned())
+        }
     };
 
     ClusterWarning {
