@@ -30,8 +30,9 @@ pub fn caused_restart() -> bool {
     std::env::var_os(outage::DISK_FULL_VARIABLE).is_some()
 }
 
-/// Waits until the disk again has all the free space that the master keeps in reserve
-/// (`disk_reserve_mib`), because opening the stores writes to the disk.
+/// Waits until half of the master's reserve (`disk_reserve_mib`) is free, because opening the
+/// stores writes to the disk. The whole reserve may never become free: the cluster's own data grows
+/// until it reaches the reserve, and expires only while the masters run.
 ///
 /// Also returns if the free space cannot be measured, and leaves any error to the normal startup.
 pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
@@ -42,13 +43,17 @@ pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
         reserve_bytes: config.disk_reserve_mib.map(|mib| mib.saturating_mul(1024 * 1024)),
         quota: None,
     };
+    wait_for_half_of_reserve(&monitor_config).await;
+}
 
+/// Does the work of [`wait_for_free_space`] for the disk that `monitor_config` describes.
+async fn wait_for_half_of_reserve(monitor_config: &SpaceMonitorConfig) {
     let mut has_warned = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some(disk_space) = space::measure_disk(&monitor_config)
+        let Some(disk_space) = space::measure_disk(monitor_config)
             .ok()
-            .filter(|disk_space| disk_space.level() != SpaceLevel::Normal)
+            .filter(|disk_space| disk_space.level() > SpaceLevel::Low)
         else {
             return;
         };
@@ -64,5 +69,29 @@ pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
         // Keep systemd's watchdog from killing the waiting process. Outside systemd this does
         // nothing.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Watchdog]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::MasterId;
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicU64;
+
+    #[tokio::test]
+    async fn a_master_whose_own_data_has_reached_the_reserve_starts_again() {
+        let free_sixteenths = Arc::new(AtomicU64::new(12));
+        let config = SpaceMonitorConfig {
+            master: MasterId(1),
+            name: "m1".into(),
+            dir: std::env::temp_dir(),
+            reserve_bytes: Some(1600),
+            quota: Some(space::Quota(free_sixteenths)),
+        };
+
+        let wait = wait_for_half_of_reserve(&config);
+
+        assert!(tokio::time::timeout(Duration::from_secs(15), wait).await.is_ok());
     }
 }
