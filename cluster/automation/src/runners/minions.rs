@@ -25,7 +25,7 @@ const RETCODE_MISSING: u8 = 3;
 #[derive(Default)]
 struct ByMinion {
     values: Map,
-    /// The number of bytes that the values count for.
+    /// The sum of [`counted_bytes`] over the values.
     bytes: usize,
 }
 
