@@ -17,9 +17,10 @@ use saltern_wire::automation::rollout::{
 };
 use saltern_wire::automation::workflow::WorkflowKind;
 use saltern_wire::freeze::{NAMED_MAX, name_some};
+use saltern_wire::job::OutcomeKind;
 use saltern_wire::{JobId, Ordinal, Value, cast};
 
-/// The maximum number of returns that one view reads to explain failures.
+/// The maximum number of returns that one view reads to explain failures, or for a notice.
 const DETAILS_MAX: usize = 50;
 
 /// The maximum length of the line about one failure, in characters.
@@ -115,21 +116,35 @@ impl Tables {
         rollout::check_start(&live.index, live.index.time, actor, spec)
     }
 
-    /// Returns a notice if the first minion that has applied the plan had no health checks.
+    /// Returns a notice if the first minion that has applied the plan, and whose output is stored,
+    /// had no health checks. If only dropped outputs are found, the notice says that instead.
     fn unchecked_notice(&self, rollout: &Rollout) -> Result<Option<String>, StoreError> {
-        let mut applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
-        let first = applying.find_map(|job| Some((job.jid, job.passed.min()?)));
-        let Some((jid, minion)) = first else { return Ok(None) };
+        let applying = rollout.jobs.iter().filter(|job| job.purpose == JobPurpose::Apply);
+        let passed = applying.flat_map(|job| job.passed.iter().map(|minion| (job.jid, minion)));
 
-        let returned = self.return_of(&jid, Ordinal(minion))?;
-        let unchecked =
-            returned.filter(|record| record.outcome.value[HEALTH_TAG][UNCHECKED_KEY] == true);
-        Ok(unchecked.map(|record| {
+        let mut first_dropped = None;
+        for (jid, minion) in passed.take(DETAILS_MAX) {
+            let Some(record) = self.return_of(&jid, Ordinal(minion))? else { break };
+            if record.outcome.kind == OutcomeKind::OutputDropped {
+                first_dropped.get_or_insert(record.minion);
+                continue;
+            }
+
+            let is_unchecked = record.outcome.value[HEALTH_TAG][UNCHECKED_KEY] == true;
+            return Ok(is_unchecked.then(|| {
+                format!(
+                    "{} has no health checks, so the rollout only verifies that its states succeed \
+                     and that it keeps answering; add a `check` section to a .test.yaml file next \
+                     to an SLS file",
+                    record.minion
+                )
+            }));
+        }
+
+        Ok(first_dropped.map(|minion| {
             format!(
-                "{} has no health checks, so the rollout only verifies that its states succeed and \
-                 that it keeps answering; add a `check` section to a .test.yaml file next to an \
-                 SLS file",
-                record.minion
+                "the output of {minion} was dropped, so it is unknown whether it has health \
+                 checks; make sure that a .test.yaml file next to an SLS file has a `check` section"
             )
         }))
     }

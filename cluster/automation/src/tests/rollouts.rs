@@ -744,6 +744,19 @@ async fn a_plan_without_its_output_is_an_error_and_not_a_minion_without_changes(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dropped_output_does_not_hide_that_health_checks_are_missing() {
+    let fleet = Fleet::new().await;
+    let run = fleet.start(json!({ "waves": ["100%"], "budget": "3" })).await;
+
+    run.accept(1);
+    record_without_output(&fleet.world, run.job().jid, 1, true);
+    assert_has(&run.view().notices.concat(), "the output of web-1 was dropped, so it is unknown");
+
+    run.answer(2, true);
+    assert_has(&run.view().notices.concat(), "web-2 has no health checks");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_return_without_its_output_counts_as_its_function_has_ended() {
     let fleet = Fleet::new().await;
     let run = fleet.start(json!({ "waves": ["100%"] })).await;
