@@ -13,13 +13,17 @@
 //!
 //! A dry run neither causes nor fixes a failure. A run that the minion did not attempt changes
 //! nothing.
+//!
+//! Runs count in the order in which the minion has accepted their jobs. Their returns may be stored
+//! in another order, if one has several parts or its call is repeated.
 
 use super::Transaction;
 use crate::error::StoreError;
 use crate::returns::{RunSummary, StateSet, Summarized};
-use crate::table::health::{self, Failure, HealthRow, PlanFinding};
+use crate::table::health::{self, Failure, HealthRow, PlanFinding, RecentRun};
 use crate::table::{job, meta};
 use saltern_wire::api::host::StateRun;
+use saltern_wire::job::Progress;
 use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Ordinal};
 
@@ -27,8 +31,12 @@ use saltern_wire::{JobId, Ordinal};
 /// more selections of states, and a list of hosts reads them all.
 const SELECTIONS_MAX: usize = 8;
 
+/// The maximum number of different runs per minion that are remembered for the sake of a late
+/// return. Every return of a state run rewrites them all.
+const RECENT_RUNS_MAX: usize = 8;
+
 /// Updates the health of the minion `ordinal` with the `summary` of its return for the job `jid`.
-/// Does nothing if the job runs no states.
+/// Does nothing if the job runs no states. Call it before the minion's progress in the job changes.
 ///
 /// Fails only on a storage error.
 pub(super) fn record_return(
@@ -58,39 +66,107 @@ pub(super) fn record_return(
         return Ok(());
     }
 
-    let mut row = health::get(&tx.overlay, ordinal)?;
-    row.forget_expired(tx.time);
-    remove_outdated_drift(&mut row, states);
+    let progress = job::progress(&tx.overlay, jid, ordinal)?;
+    let accepted = progress.filter(|row| row.progress == Progress::Accepted).map(|row| row.since);
+    let run = RecentRun { jid, accepted, recorded: tx.time, call, success, states: states.clone() };
 
-    match call.mode {
+    let mut row = health::get(&tx.overlay, ordinal)?;
+    let mut recent = health::recent_runs(&tx.overlay, ordinal)?;
+    row.forget_expired(tx.time);
+
+    if run.call.mode == RunMode::Apply {
+        let listed = state_run_of(&run);
+        meta::add_to_number(&mut tx.overlay, meta::FAILED_STATES, u64::from(listed.failed))?;
+        health::put_run(&mut tx.overlay, ordinal, &mut row, listed);
+    }
+    apply_in_order(&mut row, &mut recent, run);
+
+    health::put(&mut tx.overlay, ordinal, &row);
+    health::put_recent_runs(&mut tx.overlay, ordinal, recent);
+    Ok(())
+}
+
+/// Inserts `run` into the `recent` runs, and applies it to `row`. The runs that have overtaken it
+/// are then applied again, so that they override it.
+fn apply_in_order(row: &mut HealthRow, recent: &mut Vec<RecentRun>, run: RecentRun) {
+    let previous = recent.iter().rposition(|stored| !was_overtaken(&run, stored));
+    let position = previous.map_or(0, |previous| previous + 1);
+
+    // The run could undo a newer one that is no longer remembered.
+    if position == 0 && recent.len() >= RECENT_RUNS_MAX {
+        return;
+    }
+
+    recent.insert(position, run);
+    for run in &recent[position..] {
+        apply_run(row, run);
+    }
+
+    // Of two equal runs, the later one has all the effects of both. A steady host thus needs few.
+    let is_repeated = |index: usize| {
+        let run = &recent[index];
+        recent[index + 1..].iter().any(|later| {
+            later.call == run.call && later.success == run.success && later.states == run.states
+        })
+    };
+    if let Some(repeated) = (0..recent.len()).find(|index| is_repeated(*index)) {
+        recent.remove(repeated);
+    } else if recent.len() > RECENT_RUNS_MAX {
+        recent.remove(0);
+    }
+}
+
+/// Returns whether the `new` run took place before the `stored` one.
+///
+/// The job id alone cannot tell, because a job may wait for days for its minion or for a slot in a
+/// batch.
+fn was_overtaken(new: &RecentRun, stored: &RecentRun) -> bool {
+    // A run that was stored under a wrong clock must not stay the newest one.
+    if stored.recorded > new.recorded {
+        return false;
+    }
+    if new.accepted.is_none() && stored.accepted.is_none() {
+        return new.jid < stored.jid;
+    }
+
+    // The return of a short run stands in for its acceptance.
+    let start = |run: &RecentRun| run.accepted.unwrap_or(run.recorded).min(run.recorded);
+    (start(new), new.jid) < (start(stored), stored.jid)
+}
+
+/// Updates `row` with `run` as the newest run. Doing so again replaces the run's own findings.
+fn apply_run(row: &mut HealthRow, run: &RecentRun) {
+    let selection = run.call.selection;
+    remove_outdated_drift(row, &run.states);
+
+    match run.call.mode {
         RunMode::Plan { has_leftovers } => {
-            let drifted = states.drifted.clone();
-            let selection = call.selection;
-            add_plan(
-                &mut row,
-                PlanFinding { jid, checked: tx.time, drifted, selection, has_leftovers },
-            );
+            let drifted = run.states.drifted.clone();
+            let checked = run.recorded;
+            add_plan(row, PlanFinding { jid: run.jid, checked, drifted, selection, has_leftovers });
         }
         RunMode::Apply => {
-            let run = StateRun {
-                jid,
-                time: tx.time,
-                function: call.function.clone(),
-                success: success && states.failed.is_empty(),
-                states: states.states.unwrap_or(0),
-                changed: states.changed,
-                failed: states.failed.count(),
-                error: states.error.clone(),
-            };
-            meta::add_to_number(&mut tx.overlay, meta::FAILED_STATES, u64::from(run.failed))?;
-            add_run(&mut row, call.selection, &run, states);
-            health::put_run(&mut tx.overlay, ordinal, &mut row, run);
+            let listed = state_run_of(run);
+            add_run(row, selection, &listed, &run.states);
+            row.last_run = Some(listed);
         }
         RunMode::DryRun => {}
     }
+}
 
-    health::put(&mut tx.overlay, ordinal, &row);
-    Ok(())
+/// Returns `run` as the list of a host's runs shows it.
+fn state_run_of(run: &RecentRun) -> StateRun {
+    let states = &run.states;
+    StateRun {
+        jid: run.jid,
+        time: run.recorded,
+        function: run.call.function.clone(),
+        success: run.success && states.failed.is_empty(),
+        states: states.states.unwrap_or(0),
+        changed: states.changed,
+        failed: states.failed.count(),
+        error: states.error.clone(),
+    }
 }
 
 /// Returns the classification of the job `jid`, or `None` if the job runs no states.

@@ -2,7 +2,7 @@
 //! changes to its grains. They outlive the jobs from which they are derived.
 //!
 //! They share the table of facts, where a byte after the ordinal tells them apart. They have the
-//! record kinds 240 to 242, and are deleted together with their minion's key. No timer is needed,
+//! record kinds 240 to 243, and are deleted together with their minion's key. No timer is needed,
 //! because a new state run overwrites an old one and the other rows have a limited size.
 //!
 //! The summaries of all minions lie together, under the unused ordinal 0. Between the grains, each
@@ -10,12 +10,12 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
-use crate::returns::StateSet;
+use crate::returns::{RunSummary, StateSet};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::api::host::StateRun;
 use saltern_wire::codec::Encoded;
 use saltern_wire::opaque::Opaque;
-use saltern_wire::state_call::Selection;
+use saltern_wire::state_call::{Selection, StateCall};
 use saltern_wire::{JobId, LogicalTime, Ordinal, cast};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -33,6 +33,7 @@ const QUIET_SLOTS: u64 = 32;
 
 const HEALTH: u8 = b'h';
 const RUN: u8 = b'r';
+const RECENT_RUNS: u8 = b'o';
 const GRAIN_CHANGES: u8 = b'g';
 
 /// The data about one minion that a list of hosts needs.
@@ -75,6 +76,20 @@ pub struct PlanFinding {
     pub(crate) has_leftovers: bool,
 }
 
+/// A run, dry run or plan, with all that is needed to apply it to a [`HealthRow`] again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RecentRun {
+    pub(crate) jid: JobId,
+    /// The time at which the minion accepted the job, if the log has that before the return.
+    pub(crate) accepted: Option<LogicalTime>,
+    /// The time at which the return was stored.
+    pub(crate) recorded: LogicalTime,
+    pub(crate) call: StateCall,
+    /// Whether the function has finished and reported success.
+    pub(crate) success: bool,
+    pub(crate) states: RunSummary,
+}
+
 /// A change to one grain. Long values are shortened.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredGrainChange {
@@ -92,6 +107,9 @@ struct RunRow(StateRun);
 #[derive(Serialize, Deserialize)]
 struct GrainChangesRow(Vec<StoredGrainChange>);
 
+#[derive(Serialize, Deserialize)]
+struct RecentRunsRow(Vec<RecentRun>);
+
 impl Encoded for HealthRow {
     const KIND: u8 = 240;
 }
@@ -102,6 +120,10 @@ impl Encoded for RunRow {
 
 impl Encoded for GrainChangesRow {
     const KIND: u8 = 242;
+}
+
+impl Encoded for RecentRunsRow {
+    const KIND: u8 = 243;
 }
 
 impl HealthRow {
@@ -127,7 +149,9 @@ impl HealthRow {
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
     matches!(
         subject,
-        [0, 0, 0, 0, HEALTH, _, _, _, _] | [_, _, _, _, GRAIN_CHANGES] | [_, _, _, _, RUN, _]
+        [0, 0, 0, 0, HEALTH, _, _, _, _]
+            | [_, _, _, _, GRAIN_CHANGES | RECENT_RUNS]
+            | [_, _, _, _, RUN, _]
     )
 }
 
@@ -138,6 +162,7 @@ pub(crate) fn check(subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     match subject.get(4) {
         Some(&HEALTH) => super::decode_value::<HealthRow>(Table::Facts, row).map(drop),
         Some(&RUN) => super::decode_value::<RunRow>(Table::Facts, row).map(drop),
+        Some(&RECENT_RUNS) => super::decode_value::<RecentRunsRow>(Table::Facts, row).map(drop),
         Some(&GRAIN_CHANGES) => super::decode_value::<GrainChangesRow>(Table::Facts, row).map(drop),
         Some(_) | None => Err(super::bad_key(Table::Facts)),
     }
@@ -175,8 +200,7 @@ pub(crate) fn put_run(overlay: &mut Overlay, ordinal: Ordinal, row: &mut HealthR
         row.eventful_runs += 1;
         (row.eventful_runs - 1) % EVENTFUL_SLOTS
     };
-    overlay.put(Table::Facts, run_key(ordinal, slot), saltern_wire::encode(&RunRow(run.clone())));
-    row.last_run = Some(run);
+    overlay.put(Table::Facts, run_key(ordinal, slot), saltern_wire::encode(&RunRow(run)));
 }
 
 /// Returns the stored state runs of the minion `ordinal`, in no useful order.
@@ -188,6 +212,22 @@ pub(crate) fn runs(read: &impl Read, ordinal: Ordinal) -> Result<Vec<StateRun>, 
     rows.iter()
         .map(|(row_key, row)| Ok(super::decode::<RunRow>(Table::Facts, row_key, row)?.0))
         .collect()
+}
+
+/// Returns the newest runs, dry runs and plans of the minion `ordinal`, oldest first.
+///
+/// Fails if the row cannot be read or decoded.
+pub(crate) fn recent_runs(
+    read: &impl Read,
+    ordinal: Ordinal,
+) -> Result<Vec<RecentRun>, StoreError> {
+    let row: Option<RecentRunsRow> = super::get(read, Table::Facts, &key(ordinal, &[RECENT_RUNS]))?;
+    Ok(row.map(|row| row.0).unwrap_or_default())
+}
+
+pub(crate) fn put_recent_runs(overlay: &mut Overlay, ordinal: Ordinal, all: Vec<RecentRun>) {
+    let row = saltern_wire::encode(&RecentRunsRow(all));
+    overlay.put(Table::Facts, key(ordinal, &[RECENT_RUNS]), row);
 }
 
 /// Returns the stored changes to the grains of the minion `ordinal`, oldest first.
@@ -216,6 +256,7 @@ pub(crate) fn put_grain_changes(
 /// Fails if the rows cannot be read.
 pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) -> Result<(), StoreError> {
     overlay.delete(Table::Facts, summary_key(ordinal));
+    overlay.delete(Table::Facts, key(ordinal, &[RECENT_RUNS]));
     overlay.delete(Table::Facts, key(ordinal, &[GRAIN_CHANGES]));
 
     let span = KeyRange::prefix(key(ordinal, &[RUN]));
@@ -231,4 +272,5 @@ saltern_formats::fixtures!(
     "store-health-row" => HealthRow,
     "store-run-row" => RunRow,
     "store-grain-changes-row" => GrainChangesRow,
+    "store-recent-runs-row" => RecentRunsRow,
 );

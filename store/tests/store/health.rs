@@ -1,8 +1,8 @@
 //! Tests of the health that the state machine derives from state runs, plans and grains.
 
 use crate::world::{
-    TestReplica, TestStorage, bootstrap, delete_key, job, minion_id, outcome, record_return,
-    return_parts, set_setting, sign,
+    TestReplica, TestStorage, accept_job, bootstrap, delete_key, job, minion_id, outcome,
+    record_return, return_parts, set_setting, sign,
 };
 use saltern_store::command::{Command, JobCommand, MinionCommand};
 use saltern_store::view::{FailureTotals, HealthRecord};
@@ -60,6 +60,18 @@ fn run(replica: &mut TestReplica, line: &str, outcome: &Outcome) -> JobId {
     let jid = open(replica, line, &[WEB.0]);
     replica.record(WEB.0, return_parts(jid, outcome));
     jid
+}
+
+/// Opens a job with the command `line`, which the minion `web` accepts.
+fn start(replica: &mut TestReplica, line: &str) -> JobId {
+    let jid = open(replica, line, &[WEB.0]);
+    replica.run(accept_job(jid, WEB.0)).unwrap();
+    jid
+}
+
+fn finish(replica: &mut TestReplica, jid: JobId, results: &str) {
+    replica.advance_seconds(1);
+    replica.record(WEB.0, return_parts(jid, &states(results)));
 }
 
 fn health(replica: &TestReplica) -> HealthRecord {
@@ -177,6 +189,69 @@ fn drift_counts_once_and_until_a_later_run_finds_its_state_in_order() {
         run(&mut replica, line, &outcome);
         assert_eq!(drifted_states(&replica), expected, "after {line}");
     }
+}
+
+#[test]
+fn health_does_not_depend_on_the_order_in_which_runs_are_stored() {
+    let highstate = "state.apply";
+    let single = "state.single test.nop x";
+    let plan = "state.plan";
+
+    // Each case has three runs, the positions of the last and the failed one, and the drift.
+    let cases = [
+        ([(highstate, "a=failed"), (highstate, "a=changed"), (highstate, "a=ok")], 2, None, 0),
+        ([(highstate, "a=ok"), (highstate, "a=ok"), (highstate, "a=failed")], 2, Some(2), 0),
+        ([(highstate, "a=ok"), (highstate, "a=failed"), (single, "x=ok")], 2, Some(1), 0),
+        ([(highstate, "a=failed"), ("state.apply a", "a=changed"), (plan, "b=drift")], 1, None, 1),
+        ([(plan, "a=drift"), (highstate, "a=changed"), (single, "x=failed")], 2, Some(2), 0),
+        ([(plan, "a=drift"), (plan, "a=drift b=drift"), ("state.apply b", "b=ok")], 2, None, 1),
+    ];
+    for (runs, last, failed, drifted) in cases {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let mut replica = enrolled(&TestStorage::memory());
+            let jids = runs.map(|(line, _)| start(&mut replica, line));
+
+            for index in order {
+                finish(&mut replica, jids[index], runs[index].1);
+            }
+
+            let last_job = health(&replica).last_run.unwrap().jid;
+            assert_eq!(
+                (last_job, failed_job(&replica), drifted_states(&replica)),
+                (jids[last], failed.map(|index: usize| jids[index]), drifted),
+                "{runs:?} in the order {order:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_job_that_has_waited_is_newer_than_the_runs_in_between() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let waiting = open(&mut replica, "state.apply", &[WEB.0]);
+    let between = start(&mut replica, "state.apply");
+    replica.advance_seconds(1);
+    replica.run(accept_job(waiting, WEB.0)).unwrap();
+
+    finish(&mut replica, waiting, "a=failed");
+    finish(&mut replica, between, "a=ok");
+
+    assert_eq!(failed_job(&replica), Some(waiting));
+}
+
+#[test]
+fn a_run_that_is_older_than_all_remembered_ones_is_only_listed() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let late = open(&mut replica, "state.apply", &[WEB.0]);
+    run(&mut replica, "state.apply", &states("a=changed"));
+    for number in 0..8 {
+        run(&mut replica, &format!("state.apply other{number}"), &states("b=ok"));
+    }
+
+    finish(&mut replica, late, "a=failed");
+
+    assert_eq!(failed_job(&replica), None);
+    assert!(replica.tables.state_runs(WEB).unwrap().iter().any(|run| run.jid == late));
 }
 
 #[test]

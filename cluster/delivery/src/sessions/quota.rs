@@ -170,7 +170,7 @@ pub(super) async fn record_returns(
 }
 
 /// Records each of `parts` in full, or only its outcome if it has an entry in `refusals`. The parts
-/// keep their order, because the last state run decides a host's health.
+/// keep their order, because the summary of a state run depends on the runs before it.
 async fn record_in_groups(
     shared: &SessionsState,
     caller: &Caller<'_>,
