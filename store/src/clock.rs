@@ -159,6 +159,16 @@ impl ClusterClock {
         LogicalTime::from_unix_micros(before_jump.max(during_jump))
     }
 
+    /// Returns whether a master read the time `stamp` before it knew of the latest confirmation.
+    ///
+    /// A master's time differs slightly from that of the log. Every jump is larger than the
+    /// tolerance for this.
+    pub(crate) fn is_before_confirmation(&self, stamp: LogicalTime) -> bool {
+        self.confirmed.is_some_and(|jump| {
+            stamp.plus(JUMP_TOLERANCE) < jump.until.plus(Duration::from_millis(jump.ahead_ms))
+        })
+    }
+
     /// Returns whether two consecutive log entries with these times have downtime between them.
     pub(crate) fn is_downtime(before: LogicalTime, now: LogicalTime) -> bool {
         before != LogicalTime::ZERO && now.since(before) > GAP_MAX

@@ -148,7 +148,8 @@ pub(super) fn open(
 /// Decodes `job` and runs all checks that do not depend on its targets.
 ///
 /// Fails if the job is too large or malformed, belongs to another cluster, comes from a removed
-/// master, reuses a jid, or refers to a revision of files that is no longer usable.
+/// master, reuses a jid, was signed before the confirmation of a jump of the clocks, or refers to a
+/// revision of files that is no longer usable.
 pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyError> {
     if job.len() > JOB_BYTES_MAX {
         return Err(JobRefusal::TooLarge { bytes: job.len() }.into());
@@ -182,6 +183,11 @@ pub(super) fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Jo
         || job::get(&tx.overlay, decoded_job.jid)?.is_some()
     {
         return Err(JobRefusal::Exists { jid: decoded_job.jid }.into());
+    }
+
+    // The signed expiry lacks the jump, and minions know no other. The master signs the job again.
+    if tx.index.clock.is_before_confirmation(decoded_job.opened) {
+        return Err(JobRefusal::SignedBeforeConfirmation { jid: decoded_job.jid }.into());
     }
 
     if let Some(revisions) = &decoded_job.revisions {

@@ -14,6 +14,7 @@ use saltern_wire::automation::{self, AutomationId, Step};
 use saltern_wire::batch::{BatchPolicy, SlotVerdict};
 use saltern_wire::event::Cause;
 use saltern_wire::job::{Job, Progress};
+use saltern_wire::refusal::{JobRefusal, RefusalKind};
 use saltern_wire::{JobId, Ordinal, Value, cast};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -239,6 +240,25 @@ fn a_job_that_is_opened_during_a_jump_expires_on_time() {
 
     let (progress, _) = replica.tables.progress_of(&jid, Ordinal(1)).unwrap().unwrap();
     assert_eq!(progress, Progress::Expired);
+}
+
+#[test]
+fn a_job_that_was_signed_before_a_confirmation_has_to_be_signed_again() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    compare(&mut replica, YEAR);
+
+    // The signing master's time may be slightly ahead of the leader's.
+    let early = job(replica.now.plus(Duration::from_secs(1)), 1, &[1], 60_000);
+    confirm(&mut replica, YEAR).unwrap();
+
+    // A master signs a job again after a conflict.
+    let refusal = replica.run(Command::Job(JobCommand::Open { job: sign(&early) })).unwrap_err();
+    assert_eq!(refusal, JobRefusal::SignedBeforeConfirmation { jid: early.jid }.into());
+    assert_eq!(refusal.kind(), RefusalKind::Conflict);
+
+    let jid = replica.open_job(2, &[1]);
+    assert_eq!(offered_after(&mut replica, 59, jid), [1]);
 }
 
 #[test]

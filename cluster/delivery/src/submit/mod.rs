@@ -265,7 +265,7 @@ impl Jobs {
         let caller = Caller::of(self.replica.tables(), actor.as_ref());
         let (mut job, batch_policy) = self.build(submitter, caller, submit, call, request).await?;
 
-        // Sign and propose the job, and try a later jid if this one is taken.
+        // Sign and propose the job, and try a later jid if this one is taken or outdated.
         for attempt in 0..JID_ATTEMPTS {
             let signed = self.sign(&mut job, attempt)?;
             let proposal = JobProposal { job: signed, batch_policy, actor: actor.clone() };
@@ -490,7 +490,7 @@ impl Jobs {
     }
 
     /// Proposes a signed job to the log, and converts the outcome to an API result. Returns `None`
-    /// if the jid is already taken.
+    /// if the jid is already taken, or is from before the confirmation of a jump of the clocks.
     async fn open(
         &self,
         JobProposal { job, batch_policy, actor }: JobProposal,
@@ -518,7 +518,7 @@ impl Jobs {
                 return Err(ApiError::new(ApiErrorCode::NoMatch, NO_MATCH));
             }
 
-            // Another job has this jid. The caller tries again with a new one.
+            // The caller signs the job again, with a new jid and a new opening time.
             Err(refused) if refused.kind() == RefusalKind::Conflict => return Ok(None),
             Err(refused) => refused.into(),
             // The stored reply for this request id belongs to a different kind of command.

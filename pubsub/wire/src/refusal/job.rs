@@ -98,6 +98,10 @@ pub enum JobRefusal {
     InvalidFunctionName { bytes: usize },
     #[error("a job with id {jid} already exists; submit the job again to get a new id")]
     Exists { jid: JobId },
+    #[error(
+        "job {jid} was signed before a jump of the masters' clocks was confirmed; submit it again"
+    )]
+    SignedBeforeConfirmation { jid: JobId },
     #[error("saved command {name} not found; see `saltern command list`")]
     SavedCommandNotFound { name: String },
     #[error("a saved command is already called {name}; choose another name, or replace it")]
@@ -135,6 +139,7 @@ impl JobRefusal {
             | Self::Stopped { .. }
             | Self::Finished { .. }
             | Self::Exists { .. }
+            | Self::SignedBeforeConfirmation { .. }
             | Self::SavedCommandExists { .. }
             | Self::TooManySavedCommands
             | Self::ScheduledRunOutdated => RefusalKind::Conflict,
