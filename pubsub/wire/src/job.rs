@@ -500,7 +500,8 @@ pub enum Progress {
     Skipped,
     /// The job was killed before the minion accepted it.
     Killed,
-    /// A newer deployment replaced this job before the minion accepted it.
+    /// A newer deployment, or a newer run of the same schedule, replaced this job before the minion
+    /// accepted it.
     Superseded,
 }
 

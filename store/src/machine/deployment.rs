@@ -32,20 +32,10 @@ pub(super) fn supersede(tx: &mut Transaction<'_>, newest: JobId) -> Result<(), S
         return Ok(());
     };
 
-    // For each older deployment, find the shared minions that have not accepted it.
     let older =
         tx.index.open.iter().filter(|(jid, open)| **jid != newest && open.scope == new.scope);
-    let older: Vec<_> =
-        older.map(|(jid, open)| (*jid, (&open.queued | &open.waiting) & &new.expected)).collect();
-    for (jid, ordinals) in &older {
-        for number in ordinals {
-            job::settle(tx, *jid, Ordinal(number), Progress::Superseded)?;
-        }
-    }
-
-    for (jid, _) in older.iter().filter(|(_, ordinals)| !ordinals.is_empty()) {
-        job::close_if_done(tx, *jid)?;
-    }
+    let older: Vec<JobId> = older.map(|(jid, _)| *jid).collect();
+    job::supersede(tx, &older, newest)?;
 
     offer_next_deployments(tx);
     Ok(())

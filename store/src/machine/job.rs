@@ -139,9 +139,10 @@ pub(super) fn open(
     tx.closed_jobs.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
 
-    // Offer the first slots of a batch, or let a deployment replace older ones.
+    // Offer the first slots of a batch, and let the job replace older ones.
     batch::advance(tx, jid)?;
     deployment::supersede(tx, jid)?;
+    super::automation::supersede_suspended_runs(tx, jid)?;
     Ok(Reply::Opened { jid, minions })
 }
 
@@ -281,6 +282,32 @@ pub(super) fn mark_unreachable(
         close_if_done(tx, jid)?;
     }
     Ok(())
+}
+
+/// Lets the open job `newest` replace the `older` jobs, for each of its minions that has not
+/// accepted them yet.
+///
+/// Fails only on a storage error.
+pub(super) fn supersede(
+    tx: &mut Transaction<'_>,
+    older: &[JobId],
+    newest: JobId,
+) -> Result<(), StoreError> {
+    let mut changed = Vec::new();
+    for jid in older {
+        let Some(new) = tx.index.open.get(&newest) else { break };
+        let Some(old) = tx.index.open.get(jid) else { continue };
+        let ordinals = (&old.queued | &old.waiting) & &new.expected;
+        for number in &ordinals {
+            settle(tx, *jid, Ordinal(number), Progress::Superseded)?;
+        }
+        if !ordinals.is_empty() {
+            changed.push(*jid);
+        }
+    }
+
+    // Closing a deployment offers the next one, so all of them have to be settled first.
+    changed.into_iter().try_for_each(|jid| close_if_done(tx, jid))
 }
 
 /// Stops waiting for a minion's return, and records `progress` (such as expired or killed) as its

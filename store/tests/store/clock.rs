@@ -328,6 +328,35 @@ fn batches_of_one_schedule_take_turns_after_the_clocks_are_corrected() {
 }
 
 #[test]
+fn a_run_of_a_schedule_replaces_its_suspended_runs_on_the_same_minions() {
+    let storage = TestStorage::memory();
+    let mut replica = replica(&storage);
+    let schedule = json!({ "function": "test.ping", "tgt": "*", "seconds": 60, "maxrunning": 2 });
+    push(&mut replica, &json!({ "schedule": { "patch": schedule, "other": schedule } }));
+    let open_run = |replica: &mut TestReplica, name: &str, minions: &[u32]| {
+        replica.advance_seconds(1);
+        let cause = Some(Cause::of(AutomationId(name.into())));
+        let run = Job { cause, ..job(replica.now, 1, minions, cast::millis(WEEK)) };
+        replica.run(Command::Job(JobCommand::Open { job: sign(&run) })).unwrap();
+        run.jid
+    };
+    let old = open_run(&mut replica, "patch", &[1, 2]);
+    let unrelated = open_run(&mut replica, "other", &[1, 2]);
+
+    compare(&mut replica, YEAR);
+    let young = open_run(&mut replica, "patch", &[1]);
+    let youngest = open_run(&mut replica, "patch", &[1]);
+    compare(&mut replica, Duration::ZERO);
+
+    let (progress, _) = replica.tables.progress_of(&old, Ordinal(1)).unwrap().unwrap();
+    assert_eq!(progress, Progress::Superseded);
+    assert_eq!(offered_after(&mut replica, 1, old), [2]);
+    assert_eq!(offered_after(&mut replica, 1, unrelated), [1, 2]);
+    assert_eq!(offered_after(&mut replica, 1, young), [1]);
+    assert_eq!(offered_after(&mut replica, 1, youngest), [1]);
+}
+
+#[test]
 fn a_confirmation_does_not_end_the_wait_between_the_minions_of_a_batch() {
     let storage = TestStorage::memory();
     let mut replica = replica(&storage);

@@ -360,11 +360,7 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             )]
         }
         Progress::Superseded => {
-            vec![step(
-                Some(since),
-                HistoryStepKind::Ended,
-                "a newer deployment superseded this one",
-            )]
+            vec![step(Some(since), HistoryStepKind::Ended, "a newer job superseded this one")]
         }
 
         // The batch was started with `failhard`.

@@ -232,7 +232,7 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
         },
         Progress::Unreachable => "key not accepted".into(),
         Progress::Held => "waiting for a slot".into(),
-        Progress::Superseded => "superseded by a newer deployment".into(),
+        Progress::Superseded => "superseded by a newer job".into(),
         Progress::Skipped => "skipped: failhard".into(),
         Progress::Killed => "killed before the minion accepted the job".into(),
         Progress::Cancelled => "cancelled: the cluster was restored or recovered while the job \

@@ -302,7 +302,7 @@ impl PlanScenario {
         self.check_output("saltern deploy 'minion-[45]' -t 1", 3, &["+four"])?;
         self.push("five")?;
         self.run(&format!(
-            "saltern job why {} | grep 'superseded by a newer deployment'",
+            "saltern job why {} | grep 'superseded by a newer job'",
             last_word(&first)
         ))?;
         self.test_cluster.cluster.fleet.start_minion(4)?;

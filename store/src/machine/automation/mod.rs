@@ -56,7 +56,9 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 pub(super) use orchestration::postpone_waits as postpone_orchestrations;
-pub(super) use schedule::{reset_all as reset_schedules, waits_for_earlier_batches};
+pub(super) use schedule::{
+    reset_all as reset_schedules, supersede_suspended_runs, waits_for_earlier_batches,
+};
 
 /// Applies a command on automations, on behalf of `actor`.
 ///

@@ -7,7 +7,7 @@ use super::{history, step};
 use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::machine::{ApplyError, Transaction};
+use crate::machine::{ApplyError, Transaction, job};
 use crate::table::automation::AutomationRow;
 use saltern_wire::JobId;
 use saltern_wire::automation::reaction::ReactionRecord;
@@ -93,6 +93,28 @@ pub(in crate::machine) fn reset_all(tx: &mut Transaction<'_>) {
     for row in schedules.cloned().collect::<Vec<_>>() {
         begin_again(tx, row);
     }
+}
+
+/// Lets the newly opened job `newest`, if it is a run of a schedule, replace the runs that a jump
+/// of the clocks has suspended. They do not count against `maxrunning`, so a minion would get too
+/// many after a correction. A batch is not replaced: see [`waits_for_earlier_batches`].
+///
+/// Fails only on a storage error.
+pub(in crate::machine) fn supersede_suspended_runs(
+    tx: &mut Transaction<'_>,
+    newest: JobId,
+) -> Result<(), StoreError> {
+    let index = &*tx.index;
+    let Some(id) = index.open.get(&newest).and_then(|new| new.rule.as_ref()) else { return Ok(()) };
+    if index.clock.jump().is_none() || !index.automations.rows.get(id).is_some_and(is_schedule) {
+        return Ok(());
+    }
+
+    let suspended = index.open.iter().filter(|(_, run)| {
+        run.rule.as_ref() == Some(id) && run.batch.is_none() && index.is_suspended(run)
+    });
+    let suspended: Vec<JobId> = suspended.map(|(jid, _)| *jid).collect();
+    job::supersede(tx, &suspended, newest)
 }
 
 /// Returns whether the job `jid` is a run of a schedule that already has `maxrunning` earlier
