@@ -147,7 +147,7 @@ impl ClusterClock {
     }
 
     /// Returns the latest timestamp whose [`Self::real_time`] is not after `real`.
-    pub(crate) fn latest_stamp(&self, real: LogicalTime) -> LogicalTime {
+    pub fn latest_stamp(&self, real: LogicalTime) -> LogicalTime {
         let Some(jump) = self.confirmed else { return real };
         let ahead = Duration::from_millis(jump.ahead_ms);
         if real < jump.since || real >= jump.until.plus(ahead) {

@@ -2,10 +2,12 @@
 //!
 //! The trait exists so that the store can be tested without Raft.
 
+use crate::cutoffs::Cutoffs;
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::space::{SpaceLevel, SpaceMonitorConfig, measure_disk};
+use saltern_store::clock::ClusterClock;
 use saltern_wire::io::Clock;
-use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
+use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, cast};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -44,6 +46,11 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     fn now_ms(&self) -> u64 {
         self.agreed_now_ms().unwrap_or_else(|| self.clock().wall_unix_micros() / 1000)
     }
+
+    /// Returns the times before which rows have expired at the time `now_ms`.
+    fn cutoffs(&self, now_ms: u64) -> Cutoffs {
+        Cutoffs::new(now_ms, &ClusterClock::default())
+    }
 }
 
 /// The view of a real master.
@@ -72,6 +79,18 @@ impl Cluster for Member {
         let own = || LogicalTime::from_unix_micros(self.clock().wall_unix_micros());
         let clock = self.consensus.median_clock().unwrap_or_else(own);
         self.consensus.plausible_time(clock).unix_micros() / 1000
+    }
+
+    fn cutoffs(&self, now_ms: u64) -> Cutoffs {
+        let tables = self.consensus.tables();
+        let applied = tables.time();
+        let clock = tables.clock();
+
+        // A follower can get the leader's time before it has applied the confirmation of a jump.
+        let applied_ms = applied.unix_micros() / 1000;
+        let lag_ms_max = cast::millis(clock.plausible_downtime(applied));
+        let is_behind = now_ms.saturating_sub(applied_ms) > lag_ms_max;
+        Cutoffs::new(if is_behind { applied_ms } else { now_ms }, &clock)
     }
 
     fn is_obsolete(&self, ordinal: Ordinal, minion: &MinionId) -> bool {

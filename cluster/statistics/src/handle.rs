@@ -4,6 +4,7 @@
 //! reopens the database, or replaces it with an empty one if it is damaged.
 
 use crate::cluster::{Cluster, Member, Standalone};
+use crate::cutoffs::Cutoffs;
 use crate::database::{Added, Arrival, Database, HostRecord, NewRow, decode_number, decode_row};
 use crate::error::StatisticsError;
 use crate::feed::{FeedEntry, FeedPage, FeedPosition, FeedScope};
@@ -204,7 +205,7 @@ impl Statistics {
         resolution: Resolution,
     ) -> Result<Vec<StoredRow>, StatisticsError> {
         let now_ms = self.now_ms();
-        let from_ms = from_ms.max(resolution.oldest_ms(now_ms));
+        let from_ms = from_ms.max(self.cluster().cutoffs(now_ms).oldest_ms(resolution));
         let to_ms = to_ms.min(now_ms.saturating_add(HOUR_MS));
 
         self.with_database(|database| {
@@ -319,10 +320,17 @@ impl Statistics {
         Ok(())
     }
 
+    /// Returns the times before which rows have expired by now.
+    pub(crate) fn cutoffs(&self) -> Cutoffs {
+        self.cluster().cutoffs(self.now_ms())
+    }
+
     /// Offers a row to the database, counts the result, and wakes the readers of the feed.
     pub(crate) fn add(&self, new: &NewRow<'_>, now_ms: u64) -> Result<Added, StatisticsError> {
-        let (added, head) =
-            self.with_database(|database| Ok((database.add(new, now_ms)?, database.feed_head())))?;
+        let cutoffs = self.cluster().cutoffs(now_ms);
+        let (added, head) = self.with_database(|database| {
+            Ok((database.add(new, now_ms, cutoffs)?, database.feed_head()))
+        })?;
 
         match (added, new.arrival) {
             (Added::Stored, Arrival::Minion(_)) => self.status_mut().rows_from_minions += 1,

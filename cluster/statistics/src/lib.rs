@@ -19,6 +19,7 @@
 //!   deleted before the disk reaches its reserve.
 
 mod cluster;
+mod cutoffs;
 mod database;
 mod error;
 pub mod export;

@@ -125,7 +125,7 @@ fn master_time(sampled_ms: u64, minion_now_ms: u64, master_now_ms: u64) -> Resul
         master_now_ms.saturating_sub(age_ms)
     };
 
-    if time_ms < Resolution::Fine.oldest_ms(master_now_ms) {
+    if master_now_ms.saturating_sub(time_ms) > cast::millis(Resolution::Fine.retention()) {
         return Err(Refusal::TooOld);
     }
     Ok(time_ms)

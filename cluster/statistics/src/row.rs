@@ -79,22 +79,12 @@ pub(crate) struct RowHeader {
 }
 
 impl Resolution {
-    /// Returns the finest resolution that still has the rows of `from_ms` at the time `now_ms`.
-    pub fn covering(from_ms: u64, now_ms: u64) -> Self {
-        if from_ms >= Self::Fine.oldest_ms(now_ms) { Self::Fine } else { Self::Coarse }
-    }
-
     /// Returns how long rows are kept at this resolution, if the disk has room for them.
     pub fn retention(self) -> Duration {
         Duration::from_millis(match self {
             Self::Fine => 2 * DAY_MS,
             Self::Coarse => 35 * DAY_MS,
         })
-    }
-
-    /// Returns the time of the oldest row that has not expired at the time `now_ms`.
-    pub(crate) fn oldest_ms(self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(cast::millis(self.retention()))
     }
 }
 

@@ -31,7 +31,7 @@ impl Statistics {
             // Only a time that a majority agrees on expires rows. Otherwise one wrong clock would
             // delete the history.
             if let Some(now_ms) = self.cluster().agreed_now_ms() {
-                database.expire(now_ms)?;
+                database.expire(now_ms, self.cluster().cutoffs(now_ms))?;
                 self.delete_hosts(database, now_ms)?;
             }
             self.make_room(database)
@@ -40,9 +40,9 @@ impl Statistics {
 
     /// Deletes the hosts whose keys were deleted, and those whose last row has expired.
     fn delete_hosts(&self, database: &Database, now_ms: u64) -> Result<(), StoreError> {
+        let oldest_ms = self.cluster().cutoffs(now_ms).oldest_ms(Resolution::Coarse);
         let unwanted = database.hosts().into_iter().filter(|(ordinal, host)| {
-            host.time_ms < Resolution::Coarse.oldest_ms(now_ms)
-                || self.cluster().is_obsolete(*ordinal, &host.minion)
+            host.time_ms < oldest_ms || self.cluster().is_obsolete(*ordinal, &host.minion)
         });
         for (ordinal, host) in unwanted.take(HOST_DELETIONS_MAX) {
             database.delete_host(ordinal, &host.minion, now_ms)?;

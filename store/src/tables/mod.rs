@@ -136,8 +136,10 @@ struct LatestApplied {
 impl LatestApplied {
     fn set(&self, index: &Index) {
         self.level.store(index.level, Ordering::Release);
-        self.time_us.store(index.time.unix_micros(), Ordering::Release);
+
+        // A reader that sees the time after the confirmation of a jump must also see its record.
         *self.clock.lock() = Arc::clone(&index.clock);
+        self.time_us.store(index.time.unix_micros(), Ordering::Release);
         self.applied.store(index.applied, Ordering::Release);
     }
 }

@@ -8,6 +8,7 @@
 //! only a few schemas.
 
 use super::{Database, HostRecord, IndexedHost, feed, header_of, keys, schemas};
+use crate::cutoffs::Cutoffs;
 use crate::feed::FeedPosition;
 use crate::row::{Resolution, RowHeader, StoredRow};
 use crate::status::Refusal;
@@ -70,7 +71,12 @@ pub(crate) enum Added {
 
 impl Database {
     /// Stores `new` at each resolution that keeps it, unless it is repeated or refused.
-    pub(crate) fn add(&self, new: &NewRow<'_>, now_ms: u64) -> Result<Added, StoreError> {
+    pub(crate) fn add(
+        &self,
+        new: &NewRow<'_>,
+        now_ms: u64,
+        cutoffs: Cutoffs,
+    ) -> Result<Added, StoreError> {
         let writer = self.writer.lock();
         let NewRow { ordinal, minion, row, .. } = *new;
 
@@ -78,7 +84,7 @@ impl Database {
         if row.time_ms > future_ms {
             return Ok(Added::Refused(Refusal::Future));
         }
-        if row.time_ms < Resolution::Coarse.oldest_ms(now_ms).max(writer.evicted_before_ms) {
+        if row.time_ms < cutoffs.oldest_ms(Resolution::Coarse).max(writer.evicted_before_ms) {
             return Ok(Added::Refused(Refusal::TooOld));
         }
 
@@ -101,7 +107,7 @@ impl Database {
         let sampled_ms_max = host.as_ref().map_or(0, |host| host.sampled_ms_max);
 
         // Nearly every row continues its host's history, and needs no look at its neighbours.
-        let is_fine = row.time_ms >= Resolution::Fine.oldest_ms(now_ms);
+        let is_fine = row.time_ms >= cutoffs.oldest_ms(Resolution::Fine);
         let is_next = newest.is_none_or(|newest| {
             row.sampled_ms > sampled_ms_max
                 && row.time_ms >= newest.time_ms.saturating_add(ROW_DISTANCE_MS_MIN)

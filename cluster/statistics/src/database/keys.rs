@@ -47,21 +47,17 @@ pub(super) fn parse_row(mut key: &[u8]) -> Option<(u64, Ordinal)> {
     Some((period_start, Ordinal(u32::from_be_bytes(take_array(&mut key)?))))
 }
 
-/// Returns one range of keys for each period, which together cover the slots of the host `ordinal`
+/// Returns the keys in the period that begins at `start_ms`, for the slots of the host `ordinal`
 /// from `from_ms` to `to_ms`, both inclusive.
-pub(super) fn ranges(
+pub(super) fn range(
     resolution: Resolution,
+    start_ms: u64,
     ordinal: Ordinal,
     from_ms: u64,
     to_ms: u64,
-) -> impl Iterator<Item = KeyRange> {
-    let first_slot = slot(resolution, from_ms);
-    let length = period_ms(resolution);
-    (from_ms / length..=to_ms / length).map(move |period| {
-        let start = period * length;
-        let end = join(start, ordinal, to_ms.saturating_add(1));
-        KeyRange::between(join(start, ordinal, first_slot), end)
-    })
+) -> KeyRange {
+    let first = join(start_ms, ordinal, slot(resolution, from_ms));
+    KeyRange::between(first, join(start_ms, ordinal, to_ms.saturating_add(1)))
 }
 
 /// Returns the key of the record of the host `ordinal`.

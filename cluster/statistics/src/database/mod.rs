@@ -143,7 +143,7 @@ impl Database {
     }
 
     /// Calls `visit` with each encoded row of the host `ordinal` from `from_ms` to `to_ms`, both
-    /// inclusive, oldest first. Each period in that range costs one seek.
+    /// inclusive, oldest first. Each period in that range that has rows costs one or two seeks.
     pub(crate) fn for_each_row(
         &self,
         resolution: Resolution,
@@ -156,8 +156,13 @@ impl Database {
             return Ok(());
         }
 
-        for range in keys::ranges(resolution, ordinal, from_ms, to_ms) {
+        let mut next_period = Some(keys::period_start(resolution, from_ms));
+        while let Some(start_ms) = next_period.filter(|start_ms| *start_ms <= to_ms) {
+            let range = keys::range(resolution, start_ms, ordinal, from_ms, to_ms);
+            let mut has_rows = false;
             for_each(&*self.kv, keys::table(resolution), &range, |_, row| {
+                has_rows = true;
+
                 // A coarse row may lie anywhere in its slot.
                 let header = header_of(row)?;
                 if (from_ms..=to_ms).contains(&header.time_ms) {
@@ -166,6 +171,14 @@ impl Database {
                     Ok(())
                 }
             })?;
+
+            // A confirmed jump of the clocks can leave years of empty periods between two rows.
+            next_period = match start_ms.checked_add(keys::period_ms(resolution)) {
+                Some(end_ms) if !has_rows && end_ms <= to_ms => {
+                    self.first_period_from(resolution, end_ms)?
+                }
+                end_ms => end_ms,
+            };
         }
         Ok(())
     }
@@ -180,6 +193,20 @@ impl Database {
         let mut batch = Batch::default();
         batch.put(Table::StatisticsMeta, name, value);
         self.kv.write(batch)
+    }
+
+    /// Returns the start of the first period that has rows at `resolution`, among those that begin
+    /// at or after `from_ms`.
+    fn first_period_from(
+        &self,
+        resolution: Resolution,
+        from_ms: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        let range = KeyRange { start: from_ms.to_be_bytes().to_vec(), end: None };
+        let first = self.kv.scan(keys::table(resolution), &range, Direction::Forward, 1)?;
+        let Some((key, _)) = first.first() else { return Ok(None) };
+        let (start_ms, _) = keys::parse_row(key).ok_or_else(|| damaged("the key of a row"))?;
+        Ok(Some(start_ms))
     }
 }
 

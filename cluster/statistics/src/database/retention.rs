@@ -1,9 +1,10 @@
 //! Deletes rows: those that have expired, the oldest ones if room is short, and those of a host.
 
-use super::{Database, damaged, keys};
+use super::{Database, keys};
+use crate::cutoffs::Cutoffs;
 use crate::row::{HOUR_MS, Resolution};
 use saltern_store::StoreError;
-use saltern_store::kv::{Batch, Direction, KeyRange, Table};
+use saltern_store::kv::{Batch, KeyRange, Table};
 use saltern_wire::{MinionId, Ordinal, cast};
 
 const RESOLUTIONS: [Resolution; 2] = [Resolution::Fine, Resolution::Coarse];
@@ -24,9 +25,9 @@ impl Database {
         Ok(fine.into_iter().chain(coarse).min())
     }
 
-    /// Deletes the rows, feed entries and schemas that have expired at the time `now_ms`. Does
-    /// nothing if it has done so in the same hour.
-    pub(crate) fn expire(&self, now_ms: u64) -> Result<(), StoreError> {
+    /// Deletes the rows, feed entries and schemas that have expired by `cutoffs`. Does nothing if
+    /// it has done so in the hour of `now_ms`.
+    pub(crate) fn expire(&self, now_ms: u64, cutoffs: Cutoffs) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         let hour = now_ms / HOUR_MS;
         if writer.expired_in_hour.replace(hour) == Some(hour) {
@@ -35,11 +36,11 @@ impl Database {
 
         let mut deleted = Deleted::new();
         for resolution in RESOLUTIONS {
-            self.delete_periods(resolution, resolution.oldest_ms(now_ms), &mut deleted)?;
+            self.delete_periods(resolution, cutoffs.oldest_ms(resolution), &mut deleted)?;
         }
         let entries = self.trim_feed(cast::millis(Resolution::Fine.retention()))?;
         deleted.extend(entries.map(|range| (Table::StatisticsFeed, range)));
-        if self.expire_schemas(now_ms)? {
+        if self.expire_schemas(cutoffs.earliest_expiry_ms())? {
             deleted.push((Table::StatisticsSchemas, KeyRange::all()));
         }
 
@@ -118,11 +119,7 @@ impl Database {
 
     /// Returns the start of the oldest period that has rows at `resolution`.
     fn first_period(&self, resolution: Resolution) -> Result<Option<u64>, StoreError> {
-        let table = keys::table(resolution);
-        let first = self.kv.scan(table, &KeyRange::all(), Direction::Forward, 1)?;
-        let Some((key, _)) = first.first() else { return Ok(None) };
-        let (start_ms, _) = keys::parse_row(key).ok_or_else(|| damaged("the key of a row"))?;
-        Ok(Some(start_ms))
+        self.first_period_from(resolution, 0)
     }
 
     /// Deletes the periods at `resolution` that have ended by `time_ms`, and notes it in `deleted`.

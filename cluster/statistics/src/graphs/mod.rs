@@ -133,7 +133,7 @@ pub fn host_graphs(
     selector: Option<&Selector>,
 ) -> Result<Vec<Graph>, StatisticsError> {
     let Some(newest) = statistics.newest(ordinal)? else { return Ok(Vec::new()) };
-    let resolution = Resolution::covering(span.from_ms, statistics.now_ms());
+    let resolution = statistics.cutoffs().covering(span.from_ms);
     let grid = Grid::new(span, spacing_ms(resolution, cast::millis(newest.interval)));
 
     let wanted = |series: &Series| selector.is_none_or(|selector| selector.matches(series));
@@ -164,7 +164,7 @@ pub fn group_graphs(
         }
     }
 
-    let finest = Resolution::covering(span.from_ms, statistics.now_ms());
+    let finest = statistics.cutoffs().covering(span.from_ms);
     let period_ms = span.to_ms.saturating_sub(span.from_ms);
     let (resolution, examined) = plan_group(hosts.len(), period_ms, interval_ms, finest);
     let grid = Grid::new(span, spacing_ms(resolution, interval_ms));
