@@ -88,6 +88,9 @@ pub struct ReturnSummary {
     /// The summary of a state run, or `None` if the return says nothing about the host's states.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<Box<RunSummary>>,
+    /// The duration of that state run in milliseconds, including its wait for other runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_ms: Option<u64>,
     /// The reply of a cloud minion to a job of an operation on machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver_reply: Option<Box<DriverReply>>,
@@ -356,6 +359,7 @@ pub(crate) fn decode_opaque_summary(
         kind: outcome.head.kind,
         success: outcome.head.success,
         expanded: outcome.states.is_some().then(|| expanded_bytes(body) as u64),
+        run_ms: run.is_some().then_some(outcome.head.duration_ms),
         run: run.map(Box::new),
         driver_reply: driver_reply.map(Box::new),
     })

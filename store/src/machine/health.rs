@@ -14,8 +14,8 @@
 //! A dry run neither causes nor fixes a failure. A run that the minion did not attempt changes
 //! nothing.
 //!
-//! Runs count in the order in which the minion has accepted their jobs. Their returns may be stored
-//! in another order, if one has several parts or its call is repeated.
+//! Runs count in the order in which they took place. Their returns may be stored in another order,
+//! if one has several parts or its call is repeated.
 
 use super::Transaction;
 use crate::error::StoreError;
@@ -26,6 +26,7 @@ use saltern_wire::api::host::StateRun;
 use saltern_wire::job::Progress;
 use saltern_wire::state_call::{RunMode, Selection, StateCall};
 use saltern_wire::{JobId, Ordinal};
+use std::time::Duration;
 
 /// The maximum number of unfixed failures per minion, and also that of plans. A minion rarely has
 /// more selections of states, and a list of hosts reads them all.
@@ -68,7 +69,15 @@ pub(super) fn record_return(
 
     let progress = job::progress(&tx.overlay, jid, ordinal)?;
     let accepted = progress.filter(|row| row.progress == Progress::Accepted).map(|row| row.since);
-    let run = RecentRun { jid, accepted, recorded: tx.time, call, success, states: states.clone() };
+    let run = RecentRun {
+        jid,
+        accepted,
+        recorded: tx.time,
+        duration_ms: summary.as_ref().ok().and_then(|summary| summary.run_ms),
+        call,
+        success,
+        states: states.clone(),
+    };
 
     let mut row = health::get(&tx.overlay, ordinal)?;
     let mut recent = health::recent_runs(&tx.overlay, ordinal)?;
@@ -79,7 +88,9 @@ pub(super) fn record_return(
         meta::add_to_number(&mut tx.overlay, meta::FAILED_STATES, u64::from(listed.failed))?;
         health::put_run(&mut tx.overlay, ordinal, &mut row, listed);
     }
-    apply_in_order(&mut row, &mut recent, run);
+    let open = tx.index.open.get(&jid);
+    let may_have_waited = open.is_none_or(|open| open.batch.is_some() || open.scope.is_some());
+    apply_in_order(&mut row, &mut recent, run, may_have_waited);
 
     health::put(&mut tx.overlay, ordinal, &row);
     health::put_recent_runs(&mut tx.overlay, ordinal, recent);
@@ -87,9 +98,14 @@ pub(super) fn record_return(
 }
 
 /// Inserts `run` into the `recent` runs, and applies it to `row`. The runs that have overtaken it
-/// are then applied again, so that they override it.
-fn apply_in_order(row: &mut HealthRow, recent: &mut Vec<RecentRun>, run: RecentRun) {
-    let previous = recent.iter().rposition(|stored| !was_overtaken(&run, stored));
+/// are then applied again, so that they override it. [`was_overtaken`] explains `may_have_waited`.
+fn apply_in_order(
+    row: &mut HealthRow,
+    recent: &mut Vec<RecentRun>,
+    run: RecentRun,
+    may_have_waited: bool,
+) {
+    let previous = recent.iter().rposition(|stored| !was_overtaken(&run, stored, may_have_waited));
     let position = previous.map_or(0, |previous| previous + 1);
 
     // The run could undo a newer one that is no longer remembered.
@@ -116,22 +132,29 @@ fn apply_in_order(row: &mut HealthRow, recent: &mut Vec<RecentRun>, run: RecentR
     }
 }
 
-/// Returns whether the `new` run took place before the `stored` one.
+/// Returns whether the `new` run took place before the `stored` one. In doubt, it did not.
 ///
-/// The job id alone cannot tell, because a job may wait for days for its minion or for a slot in a
-/// batch.
-fn was_overtaken(new: &RecentRun, stored: &RecentRun) -> bool {
+/// `may_have_waited` says whether the masters may have offered the job of `new` after younger jobs, as
+/// they do in a batch or a deployment.
+fn was_overtaken(new: &RecentRun, stored: &RecentRun, may_have_waited: bool) -> bool {
     // A run that was stored under a wrong clock must not stay the newest one.
     if stored.recorded > new.recorded {
         return false;
     }
     if new.accepted.is_none() && stored.accepted.is_none() {
-        return new.jid < stored.jid;
+        return new.jid < stored.jid && !may_have_waited;
     }
 
     // The return of a short run stands in for its acceptance.
     let start = |run: &RecentRun| run.accepted.unwrap_or(run.recorded).min(run.recorded);
-    (start(new), new.jid) < (start(stored), stored.jid)
+    let end = |run: &RecentRun| match run.duration_ms {
+        Some(ms) => start(run).plus(Duration::from_millis(ms)).min(run.recorded),
+        None => run.recorded,
+    };
+
+    // On the minion, an older job passes a younger one that is still queued.
+    let has_started_first = (start(new), new.jid) < (start(stored), stored.jid);
+    has_started_first && (new.jid < stored.jid || end(new) < end(stored))
 }
 
 /// Updates `row` with `run` as the newest run. Doing so again replaces the run's own findings.

@@ -84,6 +84,8 @@ pub(crate) struct RecentRun {
     pub(crate) accepted: Option<LogicalTime>,
     /// The time at which the return was stored.
     pub(crate) recorded: LogicalTime,
+    /// The duration that the minion has reported, in milliseconds.
+    pub(crate) duration_ms: Option<u64>,
     pub(crate) call: StateCall,
     /// Whether the function has finished and reported success.
     pub(crate) success: bool,

@@ -240,6 +240,22 @@ fn a_job_that_has_waited_is_newer_than_the_runs_in_between() {
 }
 
 #[test]
+fn a_queued_run_is_newer_than_the_older_job_that_has_passed_it() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let older = open(&mut replica, "state.apply queue=True", &[WEB.0]);
+    let queued = start(&mut replica, "state.apply queue=True");
+    replica.advance_seconds(1);
+    replica.run(accept_job(older, WEB.0)).unwrap();
+
+    finish(&mut replica, older, "a=ok");
+    replica.advance_seconds(1);
+    let failure = Outcome { duration_ms: 3_000, ..states("a=failed") };
+    replica.record(WEB.0, return_parts(queued, &failure));
+
+    assert_eq!(failed_job(&replica), Some(queued));
+}
+
+#[test]
 fn a_run_that_is_older_than_all_remembered_ones_is_only_listed() {
     let mut replica = enrolled(&TestStorage::memory());
     let late = open(&mut replica, "state.apply", &[WEB.0]);
