@@ -7,6 +7,7 @@
 
 mod tidy {
     mod decoding;
+    pub mod features;
     mod formats;
     mod locks;
     pub mod manifest;
@@ -19,6 +20,7 @@ mod tidy {
 }
 
 use std::collections::{BTreeMap, BTreeSet};
+use tidy::features;
 use tidy::manifest::{Manifest, workspace_dependencies};
 use tidy::source::{File, contains_word, repository, strip_comments_and_literals, top_dirs};
 
@@ -26,6 +28,7 @@ use tidy::source::{File, contains_word, repository, strip_comments_and_literals,
 /// lower floors.
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-formats", "jepsen/formats", 0),
+    ("saltern-skip", "jepsen/skip", 0),
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-config-loader", "pubsub/config-loader", 2),
     ("saltern-salt-config", "pubsub/salt-config", 3),
@@ -188,7 +191,8 @@ fn upward_imports(files: &[File]) -> Vec<String> {
     // Check the dependencies in each manifest.
     for (name, manifest) in manifests(files) {
         let floor = FLOORS.iter().find(|(known, _, _)| *known == name).map_or(0, |found| found.2);
-        for used in manifest.all().filter(|used| used.starts_with("saltern-")) {
+        let has_code = |used: &&str| used.starts_with("saltern-") && *used != features::CRATE;
+        for used in manifest.all().filter(has_code) {
             check_use(manifest.path.clone(), &name, floor, used);
         }
     }

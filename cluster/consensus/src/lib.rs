@@ -31,6 +31,6 @@ pub mod quarantine;
 pub mod raft;
 pub mod replica;
 pub mod space;
-#[cfg(feature = "testing")]
+#[cfg(any(test, debug_assertions))]
 pub mod testing;
 pub mod upkeep;

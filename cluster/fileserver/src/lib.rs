@@ -33,7 +33,7 @@ mod peers;
 pub mod salvage;
 mod serve;
 mod survey;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(any(test, debug_assertions))]
 pub mod testing;
 mod upkeep;
 

@@ -4,7 +4,7 @@
 //! can use an in-memory implementation, which applies every command to real tables without Raft and
 //! its timers.
 
-#[cfg(feature = "testing")]
+#[cfg(any(test, debug_assertions))]
 pub mod memory;
 
 use crate::ca::CaSigningError;
