@@ -11,7 +11,9 @@ use std::process::Command;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stock_minion_runs_jobs_during_a_jump_and_after_a_restore() -> anyhow::Result<()> {
     let mut fleet = StockFleet::start(1).await?;
-    let _minion = fleet.add_minion("web", Release::V3008, json!({})).await?;
+
+    // With the recommended `recon_max`, the minion reconnects within 2 s instead of 11 s.
+    let _minion = fleet.add_minion("web", Release::V3008, json!({"recon_max": 1000})).await?;
     fleet.shell.run("saltern snapshot save $LAB/backup.archive")?;
 
     // The minion's own clock stays right, and its events still count.

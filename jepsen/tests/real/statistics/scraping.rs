@@ -41,6 +41,10 @@ async fn prometheus_discovers_and_scrapes_the_hosts_and_notices_a_dead_one() -> 
     wait_for(r#"count(up{job="node"} == 1) == 2"#)?;
     wait_for(r#"node_memory_MemTotal_bytes{job="node", instance="minion-2"} > 0"#)?;
 
+    // The master serves a dead host's last row for three more intervals. They pass during the
+    // queries below, which need only the other host.
+    test_cluster.cluster.fleet.minions[1].process.take().context("no minion")?.kill();
+
     // Each query of the shipped dashboard is valid, and finds data if the host has its series.
     let dashboard = DASHBOARD
         .replace("$job", "node")
@@ -58,7 +62,6 @@ async fn prometheus_discovers_and_scrapes_the_hosts_and_notices_a_dead_one() -> 
         }
     }
 
-    test_cluster.cluster.fleet.minions[1].process.take().context("no minion")?.kill();
     wait_for(r#"up{job="node", instance="minion-2"} == 0"#)?;
     wait_for(r#"up{job="node", instance="minion-1"} == 1"#)?;
     Ok(())
