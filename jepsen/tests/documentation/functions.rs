@@ -304,6 +304,15 @@ fn the_pages_of_states_are_up_to_date() {
     assert_pages_are_up_to_date(Kind::State, include_str!("states_index.md.in"));
 }
 
+#[test]
+fn the_masters_list_of_state_functions_is_up_to_date() {
+    let mut names: Vec<&str> = all_states().map(|state| state.name).collect();
+    names.sort_unstable();
+
+    let path = "../../cluster/pillar/src/worker/preview/state_functions.txt";
+    assert_up_to_date(path, &format!("{}\n", names.join("\n")));
+}
+
 /// Reads the text that the minion embeds, so that a page that `sys.doc` lacks fails, too.
 #[test]
 fn every_function_documents_its_arguments_and_result_and_has_a_valid_example() {

@@ -1,17 +1,16 @@
 //! Finds misspelt state functions in a branch.
 //!
-//! A master does not contain the minion's modules. It takes their names from the reference, which a
-//! test keeps equal to them.
+//! A master does not contain the minion's modules. It takes their names from `state_functions.txt`,
+//! which a test in `jepsen/tests/documentation/functions.rs` generates from them.
 
 use super::highstate::Highstate;
-use saltern_reference::Kind;
 use saltern_sls::Error;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 /// The names of the built-in state functions.
 static BUILT_IN: LazyLock<BTreeSet<&str>> =
-    LazyLock::new(|| Kind::State.sections().map(|section| section.name).collect());
+    LazyLock::new(|| include_str!("state_functions.txt").lines().collect());
 
 /// Returns an error for the first state of `branch` whose function is neither built in nor used in
 /// `current`. Only a minion with the Python bridge can have such a function.
