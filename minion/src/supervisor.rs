@@ -26,7 +26,7 @@ use crate::disk_reserve::{DataDirProblem, Reserve};
 use crate::executor::{Executor, JobSpec, KILLED_RETCODE, killed_outcome};
 use crate::job_rules::terminated_outcome;
 use crate::modules::job_processes::{self, JOB_VARIABLE};
-use crate::modules::{self, Context, FunctionError};
+use crate::modules::{self, Context, FunctionError, Reference};
 use crate::statistics::Sampler;
 use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
@@ -308,7 +308,11 @@ pub enum SuperviseError {
 ///
 /// Fails if the input is invalid, the job was started before, its lock or start marker cannot be
 /// accessed, or the data directory disappears before the outcome is written.
-pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
+pub async fn supervise(
+    dir: MinionDataDir,
+    clock: Arc<dyn Clock>,
+    reference: Reference,
+) -> Result<(), SuperviseError> {
     // Start a new Unix session, so that a closing terminal or a Ctrl-C for the agent does not reach
     // the job. This fails only for a process group leader, which means that the supervisor was
     // started by hand and may keep its terminal.
@@ -358,6 +362,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         grains,
         clock,
         output_bytes_max: cast::saturating::<usize>(spec.output_bytes_max),
+        reference,
     };
 
     let recorder = if spec.follow { Recorder::start(dir.root(), jid) } else { None };

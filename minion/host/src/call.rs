@@ -1,6 +1,6 @@
 //! The context, result and error types that all execution functions share.
 
-use crate::ArgumentError;
+use crate::{ArgumentError, Reference};
 use saltern_wire::catalog::{Parameter, usage};
 use saltern_wire::io::Clock;
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -20,6 +20,8 @@ pub struct Context {
     pub clock: Arc<dyn Clock>,
     /// The maximum number of bytes retained from each of a command's stdout and stderr.
     pub output_bytes_max: usize,
+    /// The documentation of the built-in functions.
+    pub reference: Reference,
 }
 
 /// The return value and return code of an execution function.

@@ -23,6 +23,7 @@ pub mod limit;
 pub mod paths;
 pub mod process;
 pub mod python;
+mod reference;
 pub mod source;
 pub mod state;
 
@@ -31,6 +32,7 @@ pub use function::{Body, Function};
 pub use host::{Fetched, Host, HostMut, NoTree, StopGuard, Template, Tree, TreeEntry};
 pub use limit::Limit;
 pub use process::{Access, Program, ProgramOutput};
+pub use reference::Reference;
 pub use saltern_wire::StateResult;
 pub use saltern_wire::args::{self, Args, ArgumentError, validate};
 pub use saltern_wire::function::Invocation;

@@ -21,6 +21,7 @@ pub(crate) fn host(root: &Path) -> HostMut {
         grains: Arc::default(),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
+        reference: Default::default(),
     };
     HostMut::new(context, root, Rc::new(NoTree))
 }

@@ -8,7 +8,8 @@
 //! A [`StateFunction`] checks the host through a [`Host`], and applies changes through a
 //! [`HostMut`]. All state functions are listed in [`STATES`].
 //!
-//! Both kinds are documented in `ops/docs/reference`, and `saltern_reference` embeds those pages.
+//! Both kinds are documented in `ops/docs/reference`. The program embeds those pages, and passes
+//! them to `sys.doc` as a [`Reference`].
 //!
 //! **Invariant.** An unknown function or an invalid argument produces a failed return with a
 //! message. It is never an error of the minion itself.

@@ -4,7 +4,6 @@
 //! A function that both have is described as the built-in one, because that is the one that runs.
 
 use super::{Args, Function, FunctionError, FunctionResult, Host, Invocation, all_states};
-use saltern_reference::Kind;
 use saltern_wire::catalog::{Parameter, ParameterKind};
 use saltern_wire::target::Glob;
 use saltern_wire::{Decoder, Map, Value, catalog};
@@ -25,6 +24,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::reads("sys.state_argspec", |host, args| argspec(host, args, Kind::State)),
     Function::reads("sys.state_doc", |host, args| doc(host, args, Kind::State)),
 ];
+
+/// The two kinds of function. Some names, such as `cmd.run`, exist in both.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Execution,
+    State,
+}
 
 /// Returns the parameters of all built-in functions of one `kind`, by name.
 fn built_in(kind: Kind) -> BTreeMap<&'static str, &'static [Parameter]> {
@@ -113,8 +119,14 @@ fn merge<'a>(built_in: impl Iterator<Item = (&'a str, Value)>, bridged: &Value) 
 fn doc(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
     let filters = args.rest_texts()?;
     let bridged = ask_salt(host, kind, ["sys.doc", "sys.state_doc"], &filters)?;
-    let selected = kind.sections().filter(|section| is_selected(section.name, &filters));
-    let texts = merge(selected.map(|section| (section.name, section.text.into())), &bridged);
+
+    let pages = match kind {
+        Kind::Execution => host.context.reference.execution,
+        Kind::State => host.context.reference.states,
+    };
+    let documented = pages.iter().copied().flat_map(sections);
+    let selected = documented.filter(|(name, _)| is_selected(name, &filters));
+    let texts = merge(selected.map(|(name, text)| (name, text.trim().into())), &bridged);
 
     if texts.is_empty() {
         return Err(FunctionError::Failed(format!(
@@ -124,6 +136,12 @@ fn doc(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
         )));
     }
     Ok(Value::from(texts).into())
+}
+
+/// Returns the name and the text of each function on a reference page. After the introduction, each
+/// function has a section with the heading `## module.function`.
+fn sections(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n'))
 }
 
 /// Implements `sys.argspec` and `sys.state_argspec`.

@@ -548,6 +548,7 @@ mod tests {
             grains: Arc::default(),
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1024,
+            reference: Default::default(),
         };
 
         for entry in catalog::all() {

@@ -398,6 +398,7 @@ impl AgentCore {
             grains: self.facts.current(),
             clock: self.io.clock.clone(),
             output_bytes_max: self.config.output_bytes_max,
+            reference: self.config.reference,
             job: None,
         }
     }

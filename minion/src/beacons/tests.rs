@@ -23,6 +23,7 @@ impl BeaconAgent for Collector {
             grains: Arc::new([("os_family".to_owned(), json!("Debian"))].into_iter().collect()),
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1024,
+            reference: Default::default(),
         })
     }
 

@@ -5,7 +5,7 @@ use super::{EXIT_USAGE, MinionCliError, SettingsArgs, run_once, start_logging};
 use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::grains;
-use crate::modules::{Context, Invocation};
+use crate::modules::{Context, Invocation, Reference};
 use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
@@ -70,9 +70,9 @@ pub(super) fn dir(text: &str) -> std::io::Result<PathBuf> {
 }
 
 /// Runs the function named in `args`, prints its result and returns the exit code.
-pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
+pub(super) fn run(args: CallArgs, reference: Reference) -> Result<ExitCode, MinionCliError> {
     start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
-    let config = args.settings.load_or_hand_over()?;
+    let config = Config { reference, ..args.settings.load_or_hand_over()? };
     let outcome = run_function(config, args.trees, &args.function, &args.arguments)?;
 
     let text = match args.output {
@@ -125,6 +125,7 @@ pub(super) fn run_function(
         grains,
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: config.output_bytes_max,
+        reference: config.reference,
         job: None,
     };
 

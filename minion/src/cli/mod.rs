@@ -19,6 +19,7 @@ use crate::config::source::Configured;
 use crate::dir::{DataDirLock, MinionDataDir, lock};
 use crate::disk_reserve::Reserve;
 use crate::grains;
+use crate::modules::Reference;
 use crate::supervisor::{SupervisedExecutor, supervise};
 use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -283,13 +284,14 @@ impl MinionCliError {
 }
 
 /// Parses the command line, runs the chosen subcommand and returns the program's exit code.
-pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+/// `reference` holds the pages that `sys.doc` shows.
+pub fn main(arguments: impl Iterator<Item = OsString>, reference: Reference) -> ExitCode {
     saltern_states::MINION_CHECK.get_or_init(|| crate::config::roster::check_for_machine);
 
     let arguments: Vec<OsString> = arguments.collect();
     if arguments.first().is_some_and(|program| std::path::Path::new(program).ends_with("salt-call"))
     {
-        return salt_call::main(&arguments);
+        return salt_call::main(&arguments, reference);
     }
 
     let cli = match Cli::try_parse_from(arguments) {
@@ -302,20 +304,22 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
 
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
-        Command::Run { settings } => settings.load_or_hand_over().and_then(run),
-        Command::Call(arguments) => call::run(arguments),
+        Command::Run { settings } => {
+            settings.load_or_hand_over().and_then(|config| run(Config { reference, ..config }))
+        }
+        Command::Call(arguments) => call::run(arguments, reference),
         Command::CheckConfig { settings } => check_config::run(settings),
         Command::Import(arguments) => import::run(arguments),
-        Command::Tree(arguments) => tree::run(arguments),
+        Command::Tree(arguments) => tree::run(arguments, reference),
         Command::Fingerprint { settings } => {
             settings.load().and_then(|config| print_fingerprint(&config))
         }
-        Command::Stdio => stdio::run(),
+        Command::Stdio => stdio::run(reference),
         Command::Install => stdio::unattended::install(),
         Command::Uninstall { id } => stdio::unattended::uninstall(&id),
         Command::Adopt { step } => stdio::adopt::run(step),
-        Command::RenderPillar => render_pillar::run(),
-        Command::Supervise { data_dir } => run_supervisor(data_dir),
+        Command::RenderPillar => render_pillar::run(reference),
+        Command::Supervise { data_dir } => run_supervisor(data_dir, reference),
     };
 
     result.unwrap_or_else(|failure| failure.report("saltern-minion"))
@@ -584,10 +588,10 @@ fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
 
 /// Runs one job, which is read from standard input, and stores its outcome. The agent starts one
 /// such process (a supervisor) per job. `root` is the minion's data directory.
-fn run_supervisor(root: PathBuf) -> Result<ExitCode, MinionCliError> {
+fn run_supervisor(root: PathBuf, reference: Reference) -> Result<ExitCode, MinionCliError> {
     let dir = MinionDataDir::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
-    run_once(supervise(dir, clock))?.map_err(MinionCliError::other)?;
+    run_once(supervise(dir, clock, reference))?.map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,7 +5,7 @@
 
 use super::MinionCliError;
 use crate::config::Config;
-use crate::modules::Context;
+use crate::modules::{Context, Reference};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use saltern_pubsub::clock::SystemClock;
 use saltern_states::{PillarAccess, STACK_BYTES, StateSettings, render_pillar_of_host};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 const MEMORY_BYTES_MAX: u64 = 2 << 30;
 
 /// Reads the task from standard input, and writes its result to standard output.
-pub(super) fn run() -> Result<ExitCode, MinionCliError> {
+pub(super) fn run(reference: Reference) -> Result<ExitCode, MinionCliError> {
     // A core dump would contain the pillar.
     for (resource, limit) in [(Resource::Core, 0), (Resource::Data, MEMORY_BYTES_MAX)] {
         let limit = Some(limit.min(getrlimit(resource).maximum.unwrap_or(u64::MAX)));
@@ -32,7 +32,8 @@ pub(super) fn run() -> Result<ExitCode, MinionCliError> {
     io::stdin().read_to_end(&mut input).map_err(MinionCliError::other)?;
     let task: PillarTask = decode(&input).map_err(MinionCliError::other)?;
 
-    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(|| render(task));
+    let thread =
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || render(task, reference));
     let rendered = thread.map_err(MinionCliError::other)?.join();
     let result = match rendered.unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
         Ok(pillar) => PillarResult::Rendered(pillar),
@@ -45,13 +46,14 @@ pub(super) fn run() -> Result<ExitCode, MinionCliError> {
 }
 
 /// Renders and encodes the pillar. Fails with a message for the operator.
-fn render(task: PillarTask) -> Result<Vec<u8>, String> {
+fn render(task: PillarTask, reference: Reference) -> Result<Vec<u8>, String> {
     let context = Context {
         output_bytes_max: Config::new(task.id.clone()).output_bytes_max,
         id: task.id,
         grains: Arc::new(task.grains),
         clock: Arc::new(SystemClock::new()),
         job: None,
+        reference,
     };
 
     // As in Salt, `base` is the first environment.

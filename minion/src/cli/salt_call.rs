@@ -5,9 +5,11 @@
 
 use super::call::{self, Trees};
 use super::{EXIT_USAGE, MinionCliError, build_config_or_hand_over, log_filter};
+use crate::config::Config;
 use crate::config::keys::MinionKeys;
 use crate::config::source::Configured;
 use crate::grains::SALT_VERSION;
+use crate::modules::Reference;
 use clap::Parser;
 use clap::error::ErrorKind;
 use saltern_pubsub::clock::SystemClock;
@@ -32,9 +34,9 @@ use tracing_subscriber::{Layer, fmt};
 const PILLAR_ROOT_DEFAULT: &str = "/srv/pillar";
 
 /// Parses and runs the command line of `salt-call`, and returns the exit code.
-pub(super) fn main(words: &[OsString]) -> ExitCode {
+pub(super) fn main(words: &[OsString], reference: Reference) -> ExitCode {
     let result = match Arguments::try_parse_from(words) {
-        Ok(arguments) => run_with_log(&arguments, words),
+        Ok(arguments) => run_with_log(&arguments, words, reference),
         // Provisioning tools compare the second word with the Salt version that they need.
         Err(error) if error.kind() == ErrorKind::DisplayVersion => {
             let version = env!("CARGO_PKG_VERSION");
@@ -56,7 +58,11 @@ pub(super) fn main(words: &[OsString]) -> ExitCode {
 }
 
 /// Sends the log to standard error and to the `--log-file`, and then does what [`run`] does.
-fn run_with_log(arguments: &Arguments, words: &[OsString]) -> Result<ExitCode, MinionCliError> {
+fn run_with_log(
+    arguments: &Arguments,
+    words: &[OsString],
+    reference: Reference,
+) -> Result<ExitCode, MinionCliError> {
     let level = arguments.common.console_level().map_err(usage)?;
     let log_file = arguments.common.open_log_file().map_err(usage)?;
 
@@ -74,7 +80,7 @@ fn run_with_log(arguments: &Arguments, words: &[OsString]) -> Result<ExitCode, M
     tracing_subscriber::registry().with(to_file).with(to_console).init();
     stdio::log_panics_as_errors();
 
-    let result = run(arguments, words, level);
+    let result = run(arguments, words, level, reference);
     if let (Err(error), Some(log_file)) = (&result, log_file) {
         log_file.record_error(&SystemClock::new(), &error.message);
     }
@@ -83,7 +89,12 @@ fn run_with_log(arguments: &Arguments, words: &[OsString]) -> Result<ExitCode, M
 
 /// Runs the call in `arguments`, which were parsed from `words`, and prints its result. `level`
 /// replaces the configured log level.
-fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCode, MinionCliError> {
+fn run(
+    arguments: &Arguments,
+    words: &[OsString],
+    level: &str,
+    reference: Reference,
+) -> Result<ExitCode, MinionCliError> {
     let (function, function_arguments) = arguments.call().map_err(usage)?;
     let trees = Trees {
         local: arguments.local,
@@ -97,7 +108,7 @@ fn run(arguments: &Arguments, words: &[OsString], level: &str) -> Result<ExitCod
         log_level: Some(level.into()),
         ..MinionKeys::default()
     };
-    let config = build_config_or_hand_over(configured, flags)?;
+    let config = Config { reference, ..build_config_or_hand_over(configured, flags)? };
 
     let returners = returner::parse_names(&arguments.returners.clone().into()).map_err(usage)?;
     if !returners.is_empty() && (config.masters.is_empty() || config.states.local) {

@@ -7,7 +7,7 @@ use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
 use crate::config::load::build_config;
 use crate::config::{Config, salt_import};
 use crate::grains;
-use crate::modules::Context;
+use crate::modules::{Context, Reference};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::stdio;
@@ -59,10 +59,10 @@ enum TreeTask {
 }
 
 /// Runs the task on a thread with a stack large enough for rendering, and prints the JSON result.
-pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
+pub(super) fn run(args: TreeArgs, reference: Reference) -> Result<ExitCode, MinionCliError> {
     let thread = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || args.run_task())
+        .spawn(move || args.run_task(reference))
         .map_err(MinionCliError::other)?;
     let document = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     stdio::print_line(document).map_err(MinionCliError::other)?;
@@ -72,7 +72,7 @@ pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
 impl TreeArgs {
     /// Assesses the state tree or runs its tests, as `self.task` selects, and returns the result as
     /// JSON. An assessment reports which parts of the tree Saltern can run without stock Salt.
-    fn run_task(&self) -> Result<Value, MinionCliError> {
+    fn run_task(&self, reference: Reference) -> Result<Value, MinionCliError> {
         let (config, installation) = match &self.salt_config {
             Some(dir) => {
                 self.load_installation(dir).map(|(config, found)| (config, Some(found)))?
@@ -84,8 +84,14 @@ impl TreeArgs {
         let grains = Arc::new(grains::merge_layers(&id, &facts, &config.grains, &Map::new()));
 
         let clock = Arc::new(SystemClock::new());
-        let context =
-            Context { id, grains, clock, output_bytes_max: config.output_bytes_max, job: None };
+        let context = Context {
+            id,
+            grains,
+            clock,
+            output_bytes_max: config.output_bytes_max,
+            job: None,
+            reference,
+        };
 
         // No master is contacted.
         let mut settings = StateSettings { local: true, ..config.states };

@@ -17,6 +17,7 @@ pub mod startup;
 mod states;
 
 use saltern_collectors::CollectorConfig;
+use saltern_modules::Reference;
 use saltern_pubsub::congestion::Congestion;
 use saltern_states::StateSettings;
 use saltern_wire::crypto::Fingerprint;
@@ -112,6 +113,8 @@ pub struct Config {
     pub states: StateSettings,
     /// The settings for automatic key acceptance and for the states applied at startup.
     pub startup: startup::StartupSettings,
+    /// The documentation of the built-in functions. The program sets it; it has no key.
+    pub reference: Reference,
 }
 
 /// One entry of `mine_functions`.
@@ -202,6 +205,7 @@ impl Config {
             log_format: "text".into(),
             states: StateSettings::default(),
             startup: startup::StartupSettings::default(),
+            reference: Reference::default(),
         }
     }
 }

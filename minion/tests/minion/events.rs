@@ -56,6 +56,7 @@ fn call_with(has_masters: bool, function: &str, keywords: &Value) -> (Value, Vec
         grains: Arc::new(grains.as_object().expect("a mapping").clone()),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
+        reference: Default::default(),
     };
 
     let roots = vec![("base".to_owned(), vec![root.path().to_owned()])];

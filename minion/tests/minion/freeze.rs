@@ -72,6 +72,7 @@ fn apply_from(source: RunSource, answers: Vec<MasterResult>) -> ([bool; 2], i32,
         grains: Arc::default(),
         clock: Arc::new(HurriedClock(AtomicU64::new(0))),
         output_bytes_max: 1 << 20,
+        reference: Default::default(),
     };
 
     let states = json!({"/a": {"file": ["managed"]}, "/b": {"file": ["managed"]}});

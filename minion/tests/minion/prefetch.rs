@@ -93,6 +93,7 @@ fn apply_state(state: &str, more_files: &[(&str, &[u8])]) -> PrefetchRun {
         grains: Arc::new(Map::from_iter([("os_family".into(), "Debian".into())])),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
+        reference: Default::default(),
     };
 
     let call = Invocation {

@@ -67,6 +67,7 @@ fn call(has_masters: bool, function: &str, keywords: &Value) -> Result<Value, St
         grains: Arc::default(),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
+        reference: Default::default(),
     };
     let settings = StateSettings { local: true, ..StateSettings::default() };
 

@@ -89,6 +89,7 @@ impl TestHost {
             grains: Arc::default(),
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1 << 20,
+            reference: Default::default(),
         };
         let options = self.options.as_object().cloned().unwrap_or_default();
         let settings = StateSettings { options, ..StateSettings::default() };

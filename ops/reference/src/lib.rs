@@ -4,31 +4,11 @@
 //! Each Salt module has one page in `ops/docs/reference`. A page begins with an introduction,
 //! followed by one section for each function under the heading `## module.function`.
 //! `jepsen/tests/documentation/functions.rs` checks the pages against the functions' signatures.
+//!
+//! An edit of a page rebuilds every crate that depends on this one, so only the web UI and tests
+//! do. The minion's program includes `pages.rs` and passes the pages to its libraries.
 
-/// Embeds the pages of the listed modules from a subdirectory of `ops/docs/reference`.
-macro_rules! pages {
-    ($dir:literal: $($module:ident)*) => {
-        &[$(include_str!(concat!(
-            "../../docs/reference/", $dir, "/", stringify!($module), ".md"
-        ))),*]
-    };
-}
-
-static EXECUTION_PAGES: &[&str] = pages! { "functions":
-    agent aliases alternatives archive beacons cmd config cp cron data defaults disk dnsutil environ
-    event file git grains group hashutil hosts http ini log lxc
-    machine match mine mount network pillar pip pkg
-    ps publish random saltutil schedule service shadow slsutil ssh state statistics status sys
-    sysctl system test timezone user virt
-};
-
-static STATE_PAGES: &[&str] = pages! { "states":
-    alias alternatives archive beacon cmd cron debconf docker_container docker_image docker_network
-    environ event file gem git grains group host ini iptables kmod locale lxc module mount
-    mysql_database mysql_grants mysql_user pip pkg pkgrepo postgres_database postgres_extension
-    postgres_privileges postgres_schema postgres_tablespace postgres_user schedule service ssh_auth
-    ssh_known_hosts supervisord sysctl system test timezone user virt virtualenv webutil
-};
+mod pages;
 
 /// The two kinds of function. They are documented separately, because some names, such as
 /// `cmd.run`, exist in both.
@@ -53,8 +33,8 @@ impl Kind {
     /// Returns the documentation of every built-in function of this kind.
     pub fn sections(self) -> impl Iterator<Item = Section<'static>> {
         let pages = match self {
-            Self::Execution => EXECUTION_PAGES,
-            Self::State => STATE_PAGES,
+            Self::Execution => pages::EXECUTION,
+            Self::State => pages::STATES,
         };
         pages.iter().flat_map(|page| split_page(page).1)
     }

@@ -40,7 +40,11 @@ mod tests {
 
     #[test]
     fn the_documentation_lists_every_differing_grain() {
-        let page = include_str!("../../../../ops/docs/reference/functions/grains.md");
+        // Embedding the page would rebuild these tests after each edit of it.
+        let path =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/docs/reference/functions/grains.md");
+        let page = std::fs::read_to_string(path).expect("the page exists");
+
         for grain in DIFFERING_GRAINS {
             assert!(page.contains(&format!("\n| `{}` |", grain.name)), "{}", grain.name);
         }

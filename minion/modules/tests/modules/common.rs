@@ -29,6 +29,7 @@ pub fn context() -> Context {
         grains: Arc::default(),
         clock: Arc::new(FrozenClock),
         output_bytes_max: 1 << 20,
+        reference: Default::default(),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::config::source::Configured;
 use crate::config::{Config, roster};
 use crate::dir::{DataDirError, DataDirLock, MinionDataDir, ReportedFacts, lock};
 use crate::disk_reserve::Reserve;
+use crate::modules::Reference;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::signals::StopSignals;
 use saltern_tunnel::attach::{
@@ -57,8 +58,9 @@ pub(super) async fn run(
     start: AttachStart,
     mut stream: Stream,
     tunnel: &Tunnel,
+    reference: Reference,
 ) -> Result<ExitCode, MinionCliError> {
-    let Err(error) = attach(start, &mut stream, tunnel).await else {
+    let Err(error) = attach(start, &mut stream, tunnel, reference).await else {
         return Ok(ExitCode::SUCCESS);
     };
 
@@ -71,8 +73,9 @@ async fn attach(
     start: AttachStart,
     stream: &mut Stream,
     tunnel: &Tunnel,
+    reference: Reference,
 ) -> Result<(), MinionCliError> {
-    let mut config = configure(&start)?;
+    let mut config = Config { reference, ..configure(&start)? };
     let log = log::start(&config, LOG_LINES_MAX)?;
 
     let Some(_lock) = wait_for_lock(&config.data_dir, stream).await? else {

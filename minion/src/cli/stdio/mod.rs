@@ -11,6 +11,7 @@ mod log;
 pub(super) use install::{adopt, unattended};
 
 use super::{MinionCliError, run_once};
+use crate::modules::Reference;
 use rustix::fs::Mode;
 use rustix::io::FdFlags;
 use saltern_tunnel::{End, GREETING, START_BYTES_MAX, Start, Tunnel};
@@ -20,7 +21,7 @@ use std::process::ExitCode;
 use tokio::net::unix::pipe;
 
 /// Does the task that the caller sends, and closes the tunnel.
-pub(super) fn run() -> Result<ExitCode, MinionCliError> {
+pub(super) fn run(reference: Reference) -> Result<ExitCode, MinionCliError> {
     run_as_service().map_err(MinionCliError::other)?;
 
     run_once(async {
@@ -31,7 +32,7 @@ pub(super) fn run() -> Result<ExitCode, MinionCliError> {
             ))
         })?;
 
-        let result = serve(&tunnel).await;
+        let result = serve(&tunnel, reference).await;
         tunnel.close().await;
         result
     })?
@@ -45,13 +46,13 @@ fn run_as_service() -> io::Result<()> {
 }
 
 /// Reads the first message and does its task.
-async fn serve(tunnel: &Tunnel) -> Result<ExitCode, MinionCliError> {
+async fn serve(tunnel: &Tunnel, reference: Reference) -> Result<ExitCode, MinionCliError> {
     let mut stream = tunnel.accept().await.map_err(MinionCliError::other)?;
     let start: Start = stream.receive(START_BYTES_MAX).await.map_err(MinionCliError::other)?;
 
     match start {
-        Start::Call(start) => call::run(*start, stream, tunnel).await,
-        Start::Attach(start) => attach::run(*start, stream, tunnel).await,
+        Start::Call(start) => call::run(*start, stream, tunnel, reference).await,
+        Start::Attach(start) => attach::run(*start, stream, tunnel, reference).await,
         Start::Install(start) => install::run(*start, stream, tunnel).await,
     }
 }

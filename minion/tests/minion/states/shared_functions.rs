@@ -81,6 +81,26 @@ fn the_sys_functions_describe_the_built_in_functions() {
     sandbox.assert_fails("sys.doc no.such", 1, &[advice]);
 }
 
+#[test]
+fn the_program_documents_every_built_in_function() {
+    let sandbox = sandbox();
+    for (doc, list) in
+        [("sys.doc", "sys.list_functions"), ("sys.state_doc", "sys.list_state_functions")]
+    {
+        let texts = sandbox.call(doc);
+        let names: Vec<&String> = texts.as_object().expect("a mapping").keys().collect();
+        assert_eq!(json!(names), sandbox.call(list), "{doc}");
+    }
+}
+
+#[test]
+fn a_template_can_read_the_documentation() {
+    let sandbox = sandbox();
+    sandbox.write("salt/a.sls", "{{ salt['sys.doc']('test.ping') | first }}: test.nop");
+
+    assert_eq!(column(&sandbox.call("state.apply a"), "__id__"), json!(["test.ping"]));
+}
+
 /// These functions have a second implementation in the renderer, for pillar templates on masters.
 #[test]
 fn a_module_and_the_renderer_give_the_same_result() {

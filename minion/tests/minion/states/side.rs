@@ -116,6 +116,7 @@ impl ComparisonCase {
             grains: Arc::new(grains),
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1 << 20,
+            reference: Default::default(),
         };
 
         let settings = StateSettings {

@@ -11,7 +11,7 @@ use super::log;
 use crate::cli::MinionCliError;
 use crate::config::load::build_config;
 use crate::config::{Config, roster};
-use crate::modules::{Context, with_reported_failure};
+use crate::modules::{Context, Reference, with_reported_failure};
 use crate::statistics::{SAMPLE_FUNCTION, sample_locally};
 use caller::Caller;
 use directory::{CallDirectory, agent_data_dir};
@@ -39,12 +39,13 @@ pub(super) async fn run(
     start: CallStart,
     mut stream: Stream,
     tunnel: &Tunnel,
+    reference: Reference,
 ) -> Result<ExitCode, MinionCliError> {
     let wipes = start.wipe;
     let report = match CallDirectory::beside_program() {
         Err(reason) => CallReport::NotStarted(reason),
         Ok(directory) => {
-            let mut result = run_in(&directory, start, &mut stream, tunnel).await;
+            let mut result = run_in(&directory, start, &mut stream, tunnel, reference).await;
             if wipes && let Err(error) = directory.wipe() {
                 result = with_failed_wipe(result, &error);
             }
@@ -64,8 +65,9 @@ async fn run_in(
     start: CallStart,
     stream: &mut Stream,
     tunnel: &Tunnel,
+    reference: Reference,
 ) -> Result<Outcome, String> {
-    let config = configure(&start)?;
+    let config = Config { reference, ..configure(&start)? };
     let mut lines = log::start(&config, LOG_LINES_MAX + 1).map_err(|error| error.message)?;
     directory.create(&agent_data_dir())?;
 
@@ -129,6 +131,7 @@ async fn run_function(
         grains: Arc::new(caller.grains()),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: config.output_bytes_max,
+        reference: config.reference,
         job: None,
     };
     if call.function == SAMPLE_FUNCTION {
