@@ -5,6 +5,7 @@
 //! with that line as skipped. Other test runners report it as failed, but never as passed.
 
 use std::fmt::Display;
+use std::process::{Command, Stdio};
 
 /// The beginning of the line that gives the reason. `jepsen/runner/nextest.py` looks for it.
 const MARK: &str = "saltern-skip: ";
@@ -25,4 +26,57 @@ pub fn unless_root() {
     if !rustix::process::geteuid().is_root() {
         skip("it needs root");
     }
+}
+
+/// Skips the current test if it runs as root.
+#[track_caller]
+pub fn if_root() {
+    if rustix::process::geteuid().is_root() {
+        skip("it needs a user other than root");
+    }
+}
+
+/// Skips the current test unless the shell script `probe` succeeds. `need` names what the probe
+/// tries, such as "device files".
+///
+/// A probe must not run any of Saltern's code, or a fault in that code would be reported as a skip.
+#[track_caller]
+pub fn unless_probe(need: &str, probe: &str) {
+    let script = format!("PATH=$PATH:/usr/sbin:/sbin; {probe}");
+    let output = Command::new("sh").args(["-ec", &script]).stdin(Stdio::null()).output();
+    let output = output.expect("the shell starts");
+    if output.status.success() {
+        return;
+    }
+
+    let errors = String::from_utf8_lossy(&output.stderr);
+    match errors.lines().next() {
+        Some(error) => skip(format!("it needs {need} ({error})")),
+        None => skip(format!("it needs {need}")),
+    }
+}
+
+/// Skips the current test unless this user may create the namespaces that `options` ask of the
+/// program `unshare`.
+#[track_caller]
+pub fn unless_namespaces(options: &str) {
+    unless_probe("its own namespaces", &format!("unshare {options} true"));
+}
+
+/// Skips the current test unless it can start a container with several users, such as
+/// `jepsen/salt/machine` or a host for `salt-ssh`.
+#[track_caller]
+pub fn unless_containers() {
+    unless_root();
+    unless_namespaces("--mount --net --uts --ipc --pid --fork --mount-proc");
+}
+
+/// Skips the current test unless it can start `jepsen/salt/hypervisor`.
+#[track_caller]
+pub fn unless_hypervisor() {
+    unless_containers();
+    unless_probe(
+        "a writable cgroup2 file system",
+        r#"test -w "$(findmnt --first-only --noheadings --output TARGET --types cgroup2)""#,
+    );
 }

@@ -6,6 +6,8 @@ use std::process::Command;
 
 #[test]
 fn the_installation_pages_work_on_five_machines() -> anyhow::Result<()> {
+    saltern_skip::unless_containers();
+
     let script =
         r#"release=$(ops/deploy/test-release); jepsen/salt/follow-installation "$release""#;
 

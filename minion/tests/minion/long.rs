@@ -23,6 +23,13 @@ const PILLARS: [&str; 5] = [
     ".travis/test_pillars",
 ];
 
+/// Returns a command that runs its arguments on a throwaway machine. Skips the test on a host that
+/// cannot boot one.
+fn throwaway_machine() -> Command {
+    saltern_skip::unless_containers();
+    Command::new(salt_reference_path("machine"))
+}
+
 /// Sends `questions`, which are JSON requests such as "render this SLS", to stock Salt and returns
 /// its results in the same order.
 fn ask_salt(questions: &[Value]) -> Vec<Value> {
@@ -213,8 +220,9 @@ fn tally(questions: &[Value], salt_answers: &[Value], input_key: &str, output_ke
 
 #[test]
 fn public_trees_render_and_compile_as_in_salt() {
-    let dir = std::env::var_os("SALTERN_FORMULAS")
-        .expect("SALTERN_FORMULAS names public trees: see jepsen/salt/README.md");
+    let Some(dir) = std::env::var_os("SALTERN_FORMULAS") else {
+        saltern_skip::skip("SALTERN_FORMULAS is not set (see jepsen/salt/README.md)");
+    };
     let mut trees: Vec<PathBuf> =
         std::fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect();
     trees.sort();
@@ -368,7 +376,7 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
 
     // Apply the SLS with aggregation on a throwaway machine. Each `-m` mounts a directory in it.
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
-    let mut machine = Command::new(salt_reference_path("machine"));
+    let mut machine = throwaway_machine();
     machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));
     machine
         .arg("-m")
@@ -416,6 +424,8 @@ fn pairs_of_returns(output: &[u8]) -> Vec<[Value; 2]> {
 /// Runs the shell script `prepare` in private namespaces with a writable copy of `/etc`. Then
 /// returns what both engines return there for each of `calls`.
 fn call_both_in_namespaces(prepare: &str, calls: &[&str]) -> Vec<[Value; 2]> {
+    saltern_skip::unless_containers();
+
     let setup = Command::new(salt_reference_path("setup")).output().expect("runs");
     let python = PathBuf::from(String::from_utf8_lossy(&setup.stdout).trim());
     let script = format!(
@@ -499,7 +509,7 @@ fn grains_equal_salts_on_the_throwaway_machine() {
     let mount = format!("{}:/opt/ours", program.parent().expect("a directory").display());
     let variables = ["SALT_CALL=salt-call", "OURS=/opt/ours/saltern-minion", "CALL=grains.items"];
 
-    let mut machine = Command::new(salt_reference_path("machine"));
+    let mut machine = throwaway_machine();
     machine.args(["-m", &mount, "env"]).args(variables).args(["sh", "-c", CALL_BOTH]);
     let output = machine.output().expect("runs");
 
@@ -563,7 +573,7 @@ fn a_systemd_service_uses_the_new_file_after_a_killed_run() {
     let mount = format!("{}:/opt/ours", program.parent().expect("a directory").display());
     let points = POINTS.iter().filter(|point| point.program == Program::StateRun);
 
-    let output = Command::new(salt_reference_path("machine"))
+    let output = throwaway_machine()
         .args(["-m", mount.as_str(), "sh", "-c", KILL_AT_EACH_POINT, "sh"])
         .args(points.map(|point| point.name))
         .output()

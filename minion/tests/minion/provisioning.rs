@@ -56,6 +56,8 @@ impl Guest {
 
     /// Does what [`Self::check`] does, with the guest's `etc` and `srv` mounted over the host's.
     fn check_mounted(&self, line: &str, code: i32, parts: &[&str]) -> String {
+        saltern_skip::unless_namespaces("--map-root-user --mount");
+
         self.write("line", &format!("mount --bind etc /etc && mount --bind srv /srv && {line}"));
         self.check("unshare --map-root-user --mount sh line", code, parts)
     }

@@ -9,6 +9,7 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 #[test]
 fn users_of_the_host_sign_in_to_a_master_without_privileges() -> anyhow::Result<()> {
+    saltern_skip::unless_containers();
     let Binaries { master, minion, cli, .. } = Binaries::find()?;
 
     // `-p` makes a package available, and `-m` mounts a path.

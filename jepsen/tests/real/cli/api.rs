@@ -91,7 +91,9 @@ pub fn text(output: &Output) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemathesis_finds_no_deviation_from_the_openapi_document() -> anyhow::Result<()> {
     let tool = schemathesis().context("there is no HOME")?;
-    ensure!(tool.is_file(), "{} is missing: run ops/setup --tests", tool.display());
+    if !tool.is_file() {
+        saltern_skip::skip("schemathesis is not installed (see `ops/setup`)");
+    }
 
     // Start a cluster and run one job, so that the API has data to return.
     // The cluster has one master and one minion.

@@ -136,7 +136,7 @@ async fn play_all(is_selected: fn(&str) -> bool) -> anyhow::Result<()> {
     ensure!(!names.is_empty(), "no case is selected");
 
     let master_extra = if names.iter().any(|name| name == MYSQL_CASE) {
-        let python = mariadb::salt_python()?;
+        let python = mariadb::salt_python();
         format!("salt_bridge: true\npillar_host_access: true\nsalt_python: {}\n", python.display())
     } else {
         String::new()

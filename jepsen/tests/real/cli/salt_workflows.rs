@@ -78,6 +78,10 @@ async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out
     Ok(())
 }
 
+/// The two ways to call a function. `salt-call` gets an environment that commands must not inherit.
+const SALT_COMMANDS: [&str; 2] =
+    ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"];
+
 /// Checks that `cmd.*` functions run in a clean login environment, whatever the caller's
 /// environment is, and that bad arguments get helpful errors. The cluster has one master and one
 /// minion.
@@ -88,7 +92,7 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
 
     // Look up the home directory of the current user.
     let home = shell.run("getent passwd $(id -u) | cut -d: -f6")?;
-    for salt in ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"] {
+    for salt in SALT_COMMANDS {
         // Runs a function, and checks its exit code and a part of its output.
         let expect_output = |arguments: &str, code, expected: &str| {
             shell.check_output(&format!("{salt} {arguments}"), code, &[expected])
@@ -126,20 +130,33 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
         expect_output("cmd.run id umask=9", 1, "invalid umask")?;
         expect_output("cmd.run id 'env={a.b: c}'", 1, "invalid environment variable name")?;
         expect_output("cmd.run 'echo \"' python_shell=False", 1, "cmd contains an unclosed quote")?;
+    }
 
-        // `runas` works only if the test runs as root.
-        let (code, expected) = if rustix::process::geteuid().is_root() {
-            (0, "nobody daemon nogroup nobody 0022 a")
-        } else {
-            (1, "runuser")
-        };
+    Ok(())
+}
 
-        expect_output(
-            "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody \
-             group=daemon 'env={A: a}'",
-            code,
-            expected,
-        )?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_gets_the_login_environment_of_another_user() -> anyhow::Result<()> {
+    saltern_skip::unless_root();
+    check_runas(0, "nobody daemon nogroup nobody 0022 a").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minion_that_is_not_root_runs_no_command_as_another_user() -> anyhow::Result<()> {
+    saltern_skip::if_root();
+    check_runas(1, "runuser").await
+}
+
+/// Runs a command as another user through `salt` and `salt-call`. Checks the exit `code` of each,
+/// and that its output contains `expected`.
+async fn check_runas(code: i32, expected: &str) -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    let call = "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody \
+                group=daemon 'env={A: a}'";
+    for salt in SALT_COMMANDS {
+        shell.check_output(&format!("{salt} {call}"), code, &[expected])?;
     }
 
     Ok(())

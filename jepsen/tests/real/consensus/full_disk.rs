@@ -292,16 +292,6 @@ pub fn rerun_in_namespace(test: &str) -> anyhow::Result<Option<()>> {
         return Ok(None);
     }
 
-    let succeeded = |output: std::io::Result<std::process::Output>| {
-        output.is_ok_and(|output| output.status.success())
-    };
-    let dir = tempfile::tempdir()?;
-    let mount = format!("mount -t tmpfs none {}", dir.path().display());
-    let can_mount = succeeded(Command::new("unshare").args(["-m", "sh", "-c", &mount]).output());
-    ensure!(
-        can_mount,
-        "this user may not mount file systems (unshare -m): `ops/test` leaves this test out there"
-    );
     namespace::run_inside("-m", test).map(Some)
 }
 

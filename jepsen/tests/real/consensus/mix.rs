@@ -2,15 +2,28 @@
 //! network host. Each test runs `saltern-jepsen real` as a user would. `jepsen/campaign` is the
 //! long form.
 //!
-//! On a machine that allows no namespaces or mounts, these tests fail with the reason, because
-//! returning early would count as a pass. `ops/test` detects such a machine beforehand, skips these
-//! tests and reports that.
+//! On a machine that allows no namespaces or mounts, these tests are skipped.
 
 use std::process::Command;
 
 /// The time for which the clients of one Jepsen run are active, in seconds. Start-up and the final
 /// reads take extra time.
 const SECONDS: u32 = 30;
+
+/// The exit code of `saltern-jepsen` on a machine that lacks what a run needs.
+const EXIT_UNAVAILABLE: i32 = 69;
+
+/// Skips the test if this machine cannot provide virtual hosts and their disks. A run that could
+/// not start for any other reason has to fail.
+fn skip_unless_probe_passes() {
+    let mut probe = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
+    let output = probe.args(["real", "--probe"]).output().expect("the probe runs");
+    if output.status.code() == Some(EXIT_UNAVAILABLE) {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let reason = stdout.lines().next().unwrap_or_default().trim_start_matches("skipped: ");
+        saltern_skip::skip(format!("it needs virtual hosts and disks: {reason}"));
+    }
+}
 
 /// Runs `mix`, a named combination of workloads and faults, on real processes, and asserts that its
 /// verdict is `pass`.
@@ -36,6 +49,9 @@ fn passing_summary(mix: &str, seed: u32, seconds: u32, extra_args: &[&str]) -> s
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     println!("{stdout}");
+    if output.status.code() == Some(EXIT_UNAVAILABLE) {
+        skip_unless_probe_passes();
+    }
     assert!(output.status.success(), "{mix}: {}\n{stderr}", output.status);
 
     let summary: serde_json::Value =
@@ -44,8 +60,7 @@ fn passing_summary(mix: &str, seed: u32, seconds: u32, extra_args: &[&str]) -> s
     summary
 }
 
-/// The tests that need network namespaces. `ops/test` skips them by this module's name on machines
-/// where they cannot run.
+/// The tests that need network namespaces.
 mod on_hosts_of_their_own {
     use super::{assert_mix_passes, passing_summary};
 

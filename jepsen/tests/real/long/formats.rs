@@ -19,6 +19,11 @@ const CONFIG: &str = "id: m1\ninterface: 127.201.7.1\nadvertise: 127.201.7.1\n\
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_recording_of_a_cluster_is_read() -> anyhow::Result<()> {
+    // `fill-cluster` works in an empty root directory.
+    saltern_skip::unless_namespaces(
+        "--map-root-user --mount --net --uts --pid --fork --mount-proc",
+    );
+
     let dir = tempfile::tempdir()?;
     let home = dir.path();
     std::fs::write(home.join("master.yaml"), CONFIG)?;

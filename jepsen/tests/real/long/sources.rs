@@ -19,6 +19,7 @@ mod machine {
 
     #[test]
     fn file_sources_work_under_the_shipped_unit_or_report_the_fix() -> anyhow::Result<()> {
+        saltern_skip::unless_containers();
         let Binaries { master, minion, cli, .. } = Binaries::find()?;
 
         // Prepare a throwaway machine: `-p` installs a package, and `-m` mounts a path.

@@ -14,13 +14,10 @@ use tokio::net::UnixStream;
 /// The id of an unprivileged user. The user does not need an account.
 const USER: u32 = 64_321;
 
-/// Starts one master in directories that every user may traverse. Returns `None` if the tests do
-/// not run as root, in which case the caller skips its test.
-async fn start_world_readable_master() -> anyhow::Result<Option<RealCluster>> {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: only root can be another user");
-        return Ok(None);
-    }
+/// Starts one master in directories that every user may traverse. Skips the test unless it runs as
+/// root.
+async fn start_world_readable_master() -> anyhow::Result<RealCluster> {
+    saltern_skip::unless_root();
 
     let test_cluster = RealCluster::start(1, 0).await?;
     let master = &test_cluster.cluster.fleet.masters[0];
@@ -33,7 +30,7 @@ async fn start_world_readable_master() -> anyhow::Result<Option<RealCluster>> {
     }
 
     std::fs::set_permissions(master.config(), Permissions::from_mode(0o644))?;
-    Ok(Some(test_cluster))
+    Ok(test_cluster)
 }
 
 /// Links or copies a program or library into the test directory, and returns the new path. The
@@ -58,7 +55,7 @@ fn as_root(test_cluster: &RealCluster, data: &Path, arguments: &[&str]) -> anyho
 /// before it works there. Otherwise that user could redirect root's writes with symbolic links.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> anyhow::Result<()> {
-    let Some(test_cluster) = start_world_readable_master().await? else { return Ok(()) };
+    let test_cluster = start_world_readable_master().await?;
 
     // The program runs again as the directory's owner, who must be able to load its libraries. Make
     // a library accessible if one of its parent directories lacks the execute bit for others.
@@ -149,7 +146,7 @@ async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> a
 /// process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Result<()> {
-    let Some(test_cluster) = start_world_readable_master().await? else { return Ok(()) };
+    let test_cluster = start_world_readable_master().await?;
     let cli = make_accessible(&test_cluster, &test_cluster.cluster.fleet.binaries().cli)?;
     let socket = test_cluster.cluster.fleet.masters[0].socket();
     let list_keys_as = |user| {

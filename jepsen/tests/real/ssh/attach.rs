@@ -2,6 +2,7 @@
 //! death of `ssh`.
 
 use crate::support::shell::Shell;
+use crate::support::ssh_host;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
@@ -36,7 +37,7 @@ impl Lab {
     /// Starts the host for a `cluster` that is already running.
     fn around(cluster: RealCluster, mut entry: serde_json::Value) -> anyhow::Result<Self> {
         let shell = Shell::of(&cluster)?;
-        let host = SshHost::start("web1", System::Debian)?;
+        let host = ssh_host::start("web1", System::Debian)?;
         entry["ssh_options"] = json!([host.offline_option()]);
         fs::write(cluster.dir.path().join("roster"), host.access.roster_with("web1", entry))?;
         Ok(Self { cluster, shell, host })

@@ -3,9 +3,10 @@
 
 use crate::support::minion_builds::upload_static_minion;
 use crate::support::shell::Shell;
+use crate::support::ssh_host;
 use saltern_api::download::CONNECTIONS_MAX;
 use saltern_jepsen::real::RealCluster;
-use saltern_lab::ssh::{SshHost, System};
+use saltern_lab::ssh::System;
 use std::fs;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -45,7 +46,7 @@ async fn the_script_passes_over_a_dead_and_a_forged_master() -> anyhow::Result<(
 
     // One host has curl, and the other has only the wget of BusyBox.
     for (name, system) in [("web1", System::Debian), ("web2", System::BusyBox)] {
-        let host = SshHost::start(name, system)?;
+        let host = ssh_host::start(name, system)?;
         fs::write(host.path("/tmp/script"), format!("{script}\n"))?;
 
         let output = host.run(INSTALL)?;
@@ -76,7 +77,7 @@ async fn without_a_binary_only_an_image_with_the_minion_gets_a_token() -> anyhow
     shell.check_output("saltern enrolment token web1 --highstate", 64, &["--cloud-init"])?;
     assert_eq!(shell.run("saltern enrolment list -o json")?, "[]");
 
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     fs::copy(
         cluster.cluster.fleet.binaries().static_minion(),
         host.path("/usr/bin/saltern-minion"),

@@ -1,6 +1,7 @@
 //! Calls without a cluster: files, pillar, grains, and what happens when the link dies.
 
 use super::caller::Caller;
+use crate::support::ssh_host;
 use anyhow::{Context, ensure};
 use saltern_lab::ssh::{SshHost, System};
 use saltern_tunnel::GREETING;
@@ -10,7 +11,7 @@ use std::process::Stdio;
 
 /// Starts the host `web1`, and a caller whose roster entry for it has these `changes`.
 fn start(changes: Value) -> anyhow::Result<(SshHost, Caller)> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let caller = Caller::new(&host.access.roster_with("web1", changes))?;
     Ok((host, caller))
 }

@@ -2,13 +2,14 @@
 //! output, their exit codes, and how many hosts they work on at a time.
 
 use super::caller::Caller;
+use crate::support::ssh_host;
 use saltern_lab::ssh::{PASSWORD, SshHost, System};
 use serde_json::{Value, json};
 
 /// Starts one host, and a caller whose roster lists it under each of `ids`. The roster also has the
 /// host `down`, on whose port nothing listens.
 fn start(ids: &[&str]) -> anyhow::Result<(SshHost, Caller)> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let mut roster: String = ids.iter().map(|id| host.access.roster_with(id, json!({}))).collect();
     roster += &host.access.roster_with("down", json!({"port": 1}));
     Ok((host, Caller::new(&roster)?))
@@ -122,7 +123,7 @@ fn the_options_of_salts_master_decide_how_states_render() -> anyhow::Result<()> 
 
 #[test]
 fn the_options_of_a_host_are_merged_with_ssh_minion_opts() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let own = json!({"minion_opts": {"failhard": false}});
     let caller = Caller::new(&host.access.roster_with("web1", own))?;
     let shared = "ssh_minion_opts: {failhard: True, grains: {site: north}}\n";
@@ -157,7 +158,7 @@ fn a_host_needs_no_flat_roster() -> anyhow::Result<()> {
 
 #[test]
 fn askpass_reads_the_password_from_the_terminal() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let entry = json!({"user": "plain", "priv": null, "ssh_options": ["PubkeyAuthentication=no"]});
     let caller = Caller::new(&host.access.roster_with("web1", entry))?;
 

@@ -2,6 +2,7 @@
 //! speaks the protocol to a real `salt-ssh` through a real OpenSSH server.
 
 use super::caller::Caller;
+use crate::support::ssh_host;
 use anyhow::{Context, bail};
 use saltern_jepsen::attack::poison;
 use saltern_lab::ssh::{SshHost, System};
@@ -38,7 +39,7 @@ impl Attacker {
     /// Takes over a host, and waits for a call from a caller that has `files`. The roster gives the
     /// host the grain `role: web`, and the configuration names the pillar environment `prod` too.
     async fn start(files: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let host = SshHost::start("web1", System::Debian)?;
+        let host = ssh_host::start("web1", System::Debian)?;
         let roster = host.access.roster_with("web1", json!({"grains": {"role": "web"}}));
         let caller = Caller::new(&roster)?;
         caller.run(r#"echo "  prod: [$PWD/prod]" >> etc/master; mkdir prod"#)?;

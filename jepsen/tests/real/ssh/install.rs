@@ -1,6 +1,7 @@
 //! `saltern minion install` on hosts without systemd. `long::install` has the tests with systemd.
 
 use crate::support::shell::{Shell, check_command_output};
+use crate::support::ssh_host;
 use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_jepsen::real::{RealCluster, eventually};
@@ -49,8 +50,8 @@ async fn check_that_no_token_is_left(shell: &Shell, host: &SshHost) -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_run_enrols_hosts_and_a_second_upgrades_where_needed() -> anyhow::Result<()> {
-    let debian = SshHost::start("web1", System::Debian)?;
-    let busybox = SshHost::start("box1", System::BusyBox)?;
+    let debian = ssh_host::start("web1", System::Debian)?;
+    let busybox = ssh_host::start("box1", System::BusyBox)?;
     let entry = json!({"user": "deploy", "sudo": true, "grains": {"role": "web"}});
     let roster = debian.access.roster_with("web-1", entry) + &busybox.access.roster();
     let (_cluster, shell) = start_cluster(&roster).await?;
@@ -83,7 +84,7 @@ async fn one_run_enrols_hosts_and_a_second_upgrades_where_needed() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_host_stays_as_it_was() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let roster = host.access.roster() + &host.access.roster_with("plain", json!({"user": "plain"}));
     let (_cluster, shell) = start_cluster(&roster).await?;
 
@@ -101,7 +102,7 @@ async fn a_refused_host_stays_as_it_was() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_that_is_listed_twice_gets_only_one_id() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let roster = host.access.roster() + &host.access.roster_with("alias", json!({}));
     let (_cluster, shell) = start_cluster(&roster).await?;
 
@@ -114,7 +115,7 @@ async fn a_host_that_is_listed_twice_gets_only_one_id() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_attached_host_keeps_its_key_and_no_other_host_gets_its_id() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let (cluster, shell) = start_cluster(&host.access.roster()).await?;
     shell.run("saltern ssh attach --once --roster-file $LAB/roster web1")?;
     let key = shell.run("saltern key show web1")?;
@@ -127,7 +128,7 @@ async fn an_attached_host_keeps_its_key_and_no_other_host_gets_its_id() -> anyho
     let as_viewer = format!("{INSTALL} web1 --token-file $LAB/viewer");
     shell.check_output(&as_viewer, 1, &["the agent was started, but cannot be pinged"])?;
 
-    let other = SshHost::start("web1", System::BusyBox)?;
+    let other = ssh_host::start("web1", System::BusyBox)?;
     fs::write(cluster.dir.path().join("roster"), other.access.roster())?;
     shell.check_output(&format!("{INSTALL} web1"), 1, &["the cluster has another key for"])?;
     other.run("! [ -e /etc/saltern ]")?;
@@ -136,7 +137,7 @@ async fn an_attached_host_keeps_its_key_and_no_other_host_gets_its_id() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_minion_fails_with_its_log_and_loses_its_token() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let (_cluster, shell) = start_cluster(&host.access.roster()).await?;
 
     // An interruption revokes the token, and so does the time limit.
@@ -158,7 +159,7 @@ async fn a_silent_minion_fails_with_its_log_and_loses_its_token() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_does_not_start_and_a_lost_connection_are_reported() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let (_cluster, shell) = start_cluster(&host.access.roster()).await?;
     let set_packaged_program = |code: &str| {
         let path = "/usr/bin/saltern-minion";

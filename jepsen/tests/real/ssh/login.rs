@@ -1,6 +1,7 @@
 //! The ways of logging in: keys, passwords, jump hosts, sudo, and hosts with only BusyBox.
 
 use super::caller::Caller;
+use crate::support::ssh_host;
 use saltern_lab::ssh::{PASSWORD, SshHost, System};
 use serde_json::json;
 use std::fs;
@@ -23,7 +24,7 @@ fn apply_state(caller: &Caller, host: &SshHost, id: &str) -> anyhow::Result<Stri
 
 #[test]
 fn a_host_with_only_busybox_applies_states_and_keeps_the_program() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let caller = Caller::new(&host.access.roster())?;
 
     assert_eq!(apply_state(&caller, &host, "web1")?, "root");
@@ -42,7 +43,7 @@ fn a_host_with_only_busybox_applies_states_and_keeps_the_program() -> anyhow::Re
 
 #[test]
 fn sudo_runs_the_minion_as_root_or_as_the_sudo_user() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let roster = [
         ("as-root", json!({"user": "deploy", "sudo": true})),
         ("as-plain", json!({"user": "deploy", "sudo": true, "sudo_user": "plain"})),
@@ -61,7 +62,7 @@ fn sudo_runs_the_minion_as_root_or_as_the_sudo_user() -> anyhow::Result<()> {
 
 #[test]
 fn a_password_logs_in_and_is_in_no_argument_and_no_environment() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let roster = [("right", PASSWORD), ("wrong", "eight-salted-herrings")].map(|(id, password)| {
         host.access.roster_with(id, json!({"user": "plain", "priv": null, "passwd": password}))
     });
@@ -84,7 +85,7 @@ fn a_password_logs_in_and_is_in_no_argument_and_no_environment() -> anyhow::Resu
 
 #[test]
 fn a_key_with_a_passphrase_needs_priv_passwd() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let unlocked = host.access.roster_with("unlocked", json!({"priv_passwd": "open sesame"}));
     let caller = Caller::new(&(host.access.roster() + &unlocked))?;
     let key = host.access.client_key();
@@ -97,8 +98,8 @@ fn a_key_with_a_passphrase_needs_priv_passwd() -> anyhow::Result<()> {
 
 #[test]
 fn a_jump_host_carries_the_login_and_never_gets_the_password() -> anyhow::Result<()> {
-    let jump = SshHost::start("jump", System::BusyBox)?;
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let jump = ssh_host::start("jump", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let with_key = jump.access.jump_option();
     let without_key = with_key.replace("BatchMode=yes", "PubkeyAuthentication=no");
     let roster = [("web1", with_key), ("asking", without_key)].map(|(id, option)| {
@@ -121,7 +122,7 @@ fn a_jump_host_carries_the_login_and_never_gets_the_password() -> anyhow::Result
 
 #[test]
 fn only_the_roster_can_forward_the_agent() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let caller = Caller::new("")?;
     let config = host.access.ssh_config().replace("IdentityAgent none", "ForwardAgent yes");
     caller.write("ssh_config", &config)?;

@@ -1,6 +1,7 @@
 //! Logins that meet an obstacle: host keys, noisy shells, and hosts that cannot run the minion.
 
 use super::caller::Caller;
+use crate::support::ssh_host;
 use saltern_lab::ssh::{SshHost, System};
 use serde_json::json;
 use std::fs;
@@ -14,7 +15,7 @@ fn fingerprint(caller: &Caller, host: &SshHost) -> anyhow::Result<String> {
 #[test]
 fn an_unknown_host_key_is_refused_with_its_fingerprint_until_it_is_accepted() -> anyhow::Result<()>
 {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let caller = Caller::new(&host.access.roster())?;
     let fingerprint = fingerprint(&caller, &host)?;
     fs::write(host.access.known_hosts(), "")?;
@@ -31,7 +32,7 @@ fn an_unknown_host_key_is_refused_with_its_fingerprint_until_it_is_accepted() ->
 
 #[test]
 fn a_changed_host_key_never_passes() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let lax = host.access.roster_with("lax", json!({"ssh_options": ["StrictHostKeyChecking=no"]}));
     let caller = Caller::new(&(host.access.roster() + &lax))?;
     let fingerprint = fingerprint(&caller, &host)?;
@@ -50,7 +51,7 @@ fn a_changed_host_key_never_passes() -> anyhow::Result<()> {
 
 #[test]
 fn a_banner_and_up_to_64_kib_from_the_login_shell_are_skipped() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let caller = Caller::new(&host.access.roster())?;
     let print_at_login = |bytes: u32| {
         host.run(&format!("echo 'yes noise | head -c {bytes}; echo warning >&2' >~root/.bashrc"))
@@ -68,7 +69,7 @@ fn a_banner_and_up_to_64_kib_from_the_login_shell_are_skipped() -> anyhow::Resul
 
 #[test]
 fn a_host_that_cannot_run_the_minion_gets_one_line_and_the_others_go_on() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     host.mount("/opt/noexec", "noexec")?;
     host.mount("/opt/full", "size=64k")?;
     host.run("echo 'Defaults:deploy requiretty' >/etc/sudoers.d/terminal")?;
@@ -129,7 +130,7 @@ fn a_caller_without_ssh_or_a_temporary_directory_says_so() -> anyhow::Result<()>
 
 #[test]
 fn the_output_of_a_raw_command_is_bounded() -> anyhow::Result<()> {
-    let host = SshHost::start("web1", System::BusyBox)?;
+    let host = ssh_host::start("web1", System::BusyBox)?;
     let caller = Caller::new(&host.access.roster())?;
 
     caller.check_output("salt-ssh web1 -r yes", 3, &["the command printed more than 16 MiB"])?;

@@ -2,6 +2,7 @@
 
 use crate::support::minion_builds::upload_static_minion;
 use crate::support::shell::Shell;
+use crate::support::ssh_host;
 use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 use saltern_lab::ssh::{SshHost, System};
 use serde_json::json;
@@ -46,7 +47,7 @@ async fn start_cluster(host: &SshHost) -> anyhow::Result<(RealCluster, Shell)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_gets_a_minion_and_outlives_its_removal() -> anyhow::Result<()> {
-    let host = SshHost::start("host1", System::Debian)?;
+    let host = ssh_host::start("host1", System::Debian)?;
     let (cluster, shell) = start_cluster(&host).await?;
     upload_static_minion(&cluster, &shell)?;
 
@@ -74,7 +75,7 @@ async fn a_host_gets_a_minion_and_outlives_its_removal() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_that_is_refused_or_replaced_is_not_changed() -> anyhow::Result<()> {
-    let host = SshHost::start("host1", System::Debian)?;
+    let host = ssh_host::start("host1", System::Debian)?;
     let (_cluster, shell) = start_cluster(&host).await?;
     let check_refusal = |profile: &str, reason: &str| {
         shell.check_output(&format!("saltern machine create {profile} {profile}-1"), 1, &[reason])

@@ -1,6 +1,7 @@
 //! The statically linked minion needs no library of the host, and never loads one.
 
 use crate::support::shell::check_command_output;
+use crate::support::ssh_host;
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_lab::ssh::{SshHost, System};
 use serde_json::{Value, json};
@@ -27,7 +28,7 @@ const LOADING_FUNCTIONS: [&str; 13] = [
 
 /// Starts a Debian host that has the static minion as `/opt/salt-call`.
 fn host_with_static_minion() -> anyhow::Result<SshHost> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     fs::copy(Binaries::find()?.static_minion(), host.path("/opt/salt-call"))?;
     Ok(host)
 }

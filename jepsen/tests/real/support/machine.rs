@@ -23,8 +23,11 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Runs the test `name` again inside a new private network. `packages` are the Debian packages that
 /// its machines will install.
 ///
-/// Fails if no machine can be prepared, or if the test fails.
+/// Skips the test on a host that cannot boot a machine. Fails if no machine can be prepared, or if
+/// the test fails.
 pub fn run_in_network(name: &str, packages: &[&str]) -> anyhow::Result<()> {
+    saltern_skip::unless_containers();
+
     // The image and the packages cannot be downloaded from inside the network.
     let mut prepare = script("machine");
     let output =
@@ -37,8 +40,11 @@ pub fn run_in_network(name: &str, packages: &[&str]) -> anyhow::Result<()> {
 /// Runs the test `name` again inside a new private network, in which it can call
 /// [`Machine::start_hypervisor`].
 ///
-/// Fails if the hypervisor's image cannot be built, or if the test fails.
+/// Skips the test on a host that cannot run the hypervisor. Fails if its image cannot be built, or
+/// if the test fails.
 pub fn run_with_hypervisor(name: &str) -> anyhow::Result<()> {
+    saltern_skip::unless_hypervisor();
+
     let output = script("hypervisor-image").output()?;
     ensure!(output.status.success(), "{}", describe_output(&output));
 

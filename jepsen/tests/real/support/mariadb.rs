@@ -32,13 +32,15 @@ pub struct MariaDb {
 
 /// Returns the path of the Python that has stock Salt, its extension for MySQL, and the driver.
 ///
-/// Fails if `ops/setup` has not installed it.
-pub fn salt_python() -> anyhow::Result<PathBuf> {
+/// Skips the test if `ops/setup` could not install it.
+pub fn salt_python() -> PathBuf {
     let default = || std::env::home_dir().unwrap_or_default().join(".cache");
     let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(default, PathBuf::from);
     let python = cache.join("saltern/salt-mysql/python");
-    ensure!(python.exists(), "saltext.mysql is not installed; run `ops/setup --tests`");
-    Ok(python)
+    if !python.exists() {
+        saltern_skip::skip("saltext.mysql is not installed (see `ops/setup`)");
+    }
+    python
 }
 
 impl MariaDb {
@@ -77,7 +79,7 @@ impl MariaDb {
     }
 
     fn run(&self, statements: &str) -> anyhow::Result<String> {
-        let mut client = Command::new(salt_python()?);
+        let mut client = Command::new(salt_python());
         let output = client.args(["-c", CLIENT, &self.port.to_string(), statements]).output()?;
         ensure!(output.status.success(), "{}", describe_output(&output));
         Ok(String::from_utf8(output.stdout)?)

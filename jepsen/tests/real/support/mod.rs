@@ -10,6 +10,7 @@ pub mod namespace;
 pub mod packet_filter;
 pub mod prometheus;
 pub mod shell;
+pub mod ssh_host;
 
 use saltern_lab::fleet::binaries::Binaries;
 use std::path::PathBuf;

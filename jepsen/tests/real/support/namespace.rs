@@ -14,16 +14,27 @@ pub fn is_inside() -> bool {
 /// Runs the test `name` of this test binary in a child process under `unshare <flag>`, and prints
 /// its output. `name` is the full path, with modules.
 ///
-/// Fails if `unshare` cannot be started, the test fails, or no test has that name.
+/// Skips the test if this user may not create those namespaces. Fails if the test fails, or if no
+/// test has that name.
 pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
+    saltern_skip::unless_namespaces(flag);
+
     let mut command = Command::new("unshare");
     command.arg(flag);
+    if !rustix::process::geteuid().is_root() {
+        // Jobs start in root's home directory, which an ordinary user cannot enter even as the root
+        // of a user namespace.
+        let script = r#"[ -x ~root ] || mount -t tmpfs -o mode=700 none ~root; exec "$@""#;
+        command.args(["--mount", "sh", "-ec", script, "sh"]);
+    }
     run_under(command, name)
 }
 
 /// Runs the test `name` like [`run_inside`], but as the last arguments of `command`.
 pub fn run_under(mut command: Command, name: &str) -> anyhow::Result<()> {
     command.arg(std::env::current_exe()?).args([name, "--exact", "--nocapture"]).env(INSIDE, "1");
+
+    // If the child skips the test, it gives the reason on its standard error.
     let output = command
         .stderr(Stdio::inherit())
         .output()

@@ -23,7 +23,7 @@ pub enum Direction {
 
 /// Runs the test `name` of this test binary in a new network namespace.
 ///
-/// Fails if the namespace cannot be created, or if the test fails or does not exist.
+/// Skips the test if this user may not create one. Fails if the test fails or does not exist.
 pub fn run_inside(name: &str) -> anyhow::Result<()> {
     // An unprivileged user also needs a user namespace, in which to be root.
     let is_root = Command::new("id").arg("-u").output()?.stdout.trim_ascii() == b"0";

@@ -82,26 +82,39 @@ async fn nagios_plugins_of_debian_work_unchanged() {
     assert_eq!(problem(&sample, "broken"), "CRITICAL: the queue is stuck");
 }
 
-#[tokio::test]
-async fn plugins_run_as_nobody_unless_their_settings_say_otherwise() {
+/// Returns plugins that report their user or their group, with settings that ask for others.
+fn plugins_that_report_their_account() -> Sources {
     let sources = Sources::new();
     sources.add_plugin("default", "echo a.value $(id -u)");
     sources.add_plugin("privileged", "echo a.value $(id -u)");
     sources.add_plugin("grouped", "echo a.value $(id -Gn | grep -cw daemon)");
     sources.write("settings/all", "[privileged]\nuser root\n[grouped]\ngroup daemon, (absent)\n");
+    sources
+}
+
+#[tokio::test]
+async fn plugins_run_as_nobody_unless_their_settings_say_otherwise() {
+    saltern_skip::unless_root();
+    let sources = plugins_that_report_their_account();
 
     let sample = collectors(sources.config()).sample_completely().await;
 
     let result = |name: &str| value(&sample, &format!("munin_value{{graph={name:?}}}"));
-    let own_uid = rustix::process::geteuid();
-    if own_uid.is_root() {
-        assert_eq!(result("default"), Some(65534.0));
-        assert_eq!(result("privileged"), Some(0.0));
-        assert_eq!(result("grouped"), Some(1.0));
-    } else {
-        assert_eq!(result("default"), Some(own_uid.as_raw().into()));
-        assert!(problem(&sample, "privileged").contains("does not run as root"));
-    }
+    assert_eq!(result("default"), Some(65534.0));
+    assert_eq!(result("privileged"), Some(0.0));
+    assert_eq!(result("grouped"), Some(1.0));
+}
+
+#[tokio::test]
+async fn a_minion_that_is_not_root_runs_plugins_only_as_its_own_user() {
+    saltern_skip::if_root();
+    let sources = plugins_that_report_their_account();
+
+    let sample = collectors(sources.config()).sample_completely().await;
+
+    let own_uid = rustix::process::geteuid().as_raw();
+    assert_eq!(value(&sample, r#"munin_value{graph="default"}"#), Some(own_uid.into()));
+    assert!(problem(&sample, "privileged").contains("does not run as root"));
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ fn on_hypervisor(scenario: impl FnOnce(&HostMut)) {
         return scenario(&testing::host(Path::new("/")));
     }
 
+    saltern_skip::unless_hypervisor();
     let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt/hypervisor"))
         .arg(format!("-m{}:{TEST_PATH}", program.display()))
         .args([TEST_PATH, "--exact", std::thread::current().name().unwrap()])

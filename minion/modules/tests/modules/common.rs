@@ -1,6 +1,6 @@
 //! Helpers that all module tests share.
 
-use crate::files::sandbox::machine_allows;
+use crate::files::sandbox::sh;
 use saltern_modules::Context;
 use saltern_wire::io::Clock;
 use std::process::{Command, Output};
@@ -58,13 +58,16 @@ pub fn rerun_current_test(prefix: &str, value: &str) -> Output {
 /// passed, and returns `false`. The caller must then return. If the machine does not allow
 /// namespaces, the test is skipped.
 pub fn may_mount() -> bool {
-    let is_rerun = std::env::var_os(RERUN_VAR).is_some();
-    if !is_rerun && machine_allows("unshare -Urm mount -t tmpfs none /tmp") {
-        let output = rerun_current_test("unshare -Urm", "");
-        let printed =
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        println!("{printed}");
-        assert!(printed.contains("ok. 1 passed"));
+    if std::env::var_os(RERUN_VAR).is_some() {
+        // Programs start in root's home directory, which an ordinary user cannot enter even here.
+        sh("/".as_ref(), "[ -x ~root ] || mount -t tmpfs -o mode=700 none ~root");
+        return true;
     }
-    is_rerun
+
+    saltern_skip::unless_probe("its own mounts", "unshare -Urm mount -t tmpfs none /tmp");
+    let output = rerun_current_test("unshare -Urm", "");
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    println!("{printed}");
+    assert!(printed.contains("ok. 1 passed"));
+    false
 }

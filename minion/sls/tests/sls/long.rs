@@ -83,8 +83,9 @@ fn are_same(ours: &[(String, Value)], theirs: &[Value]) -> bool {
 /// `jepsen/salt/orchestrations.json` lists. Prints the result for each tree.
 #[test]
 fn orchestrations_of_public_trees_have_the_same_steps_as_in_salt() {
-    let dir = std::env::var("SALTERN_ORCHESTRATIONS")
-        .expect("SALTERN_ORCHESTRATIONS names public trees: see jepsen/salt/README.md");
+    let Ok(dir) = std::env::var("SALTERN_ORCHESTRATIONS") else {
+        saltern_skip::skip("SALTERN_ORCHESTRATIONS is not set (see jepsen/salt/README.md)");
+    };
     let trees: BTreeMap<String, Value> =
         serde_json::from_str(include_str!("../../../../jepsen/salt/orchestrations.json")).unwrap();
     let python = output_of(&mut Command::new(format!("{SALT}/setup")));

@@ -91,9 +91,7 @@ fn a_call_uses_the_cached_version_of_systemd_only_while_the_cache_is_valid() {
     sandbox.call("grains.setval role web");
     let version = || sandbox.call("grains.get systemd:version");
     let installed = version();
-    if installed == "" {
-        return eprintln!("skipped: systemd is not installed");
-    }
+    assert_ne!(installed, "", "systemd is missing; run `ops/setup --tests`");
 
     let mut cache: serde_json::Value = sandbox.read("data/platform").parse().expect("JSON");
     cache["systemd"] = json!("systemd 1\n+PAM");

@@ -151,9 +151,7 @@ fn a_setting_that_cannot_be_obeyed_is_refused() {
 #[test]
 fn a_saltfile_of_another_user_is_read_only_if_it_is_named() {
     // Only root can give a file away.
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
+    saltern_skip::unless_root();
     let files = [("Saltfile", "salt-ssh: {ssh_user: named}")];
 
     run(&files, "chown 12345 Saltfile && salt-ssh web -r true")

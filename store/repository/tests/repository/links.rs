@@ -134,20 +134,30 @@ fn a_named_link_that_came_with_a_checkout_stays_in_it() {
 }
 
 #[test]
-fn a_named_link_of_another_user_stays_below_its_directory() {
+fn a_named_link_of_this_user_may_leave_its_directory() {
     let host = Host::new();
     host.write("deploy/releases/7/motd", "hello");
-    let links =
-        [("deploy/current", "releases/7"), ("deploy/beside", "../tree"), ("deploy/above", "..")];
-    links.iter().for_each(|(name, target)| host.link(name, target));
-    assert_eq!(published(&host.dir("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
+    host.link("deploy/beside", "../tree");
 
-    // Only root can change the owner of a link.
-    if links.iter().all(|(name, _)| lchown(host.path(name), Some(65534), None).is_ok()) {
-        assert_eq!(published(&host.dir("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
-        assert_refused(published(&host.dir("deploy/beside", &[])), OUTSIDE);
-        assert_refused(published(&host.dir("deploy/above", &[])), OUTSIDE);
+    assert_eq!(published(&host.dir("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
+}
+
+#[test]
+fn a_named_link_of_another_user_stays_below_its_directory() {
+    saltern_skip::unless_root();
+
+    let host = Host::new();
+    host.write("deploy/releases/7/motd", "hello");
+    for (name, target) in
+        [("deploy/current", "releases/7"), ("deploy/beside", "../tree"), ("deploy/above", "..")]
+    {
+        host.link(name, target);
+        lchown(host.path(name), Some(65534), None).expect("a new owner");
     }
+
+    assert_eq!(published(&host.dir("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
+    assert_refused(published(&host.dir("deploy/beside", &[])), OUTSIDE);
+    assert_refused(published(&host.dir("deploy/above", &[])), OUTSIDE);
 }
 
 /// Races the import of a directory against an attacker who swaps a subdirectory with a symlink to

@@ -28,9 +28,16 @@ struct Provider {
 
 impl Provider {
     /// Starts `script`, and returns the cloud together with its addresses and credentials.
+    ///
+    /// Skips the test if `ops/setup` could not install the clouds.
     fn start(script: &str) -> anyhow::Result<(Self, Value)> {
+        let clouds = saltern_lab::ssh::cache_dir()?.join("clouds");
+        if !clouds.join("complete").exists() {
+            saltern_skip::skip("moto, Nova and Keystone are not installed (see `ops/setup`)");
+        }
+
         let dir = tempfile::tempdir()?;
-        let mut process = Command::new(saltern_lab::ssh::cache_dir()?.join("clouds/bin/python"))
+        let mut process = Command::new(clouds.join("bin/python"))
             .arg(format!("{}/clouds/{script}", env!("CARGO_MANIFEST_DIR")))
             .env("PYTHONWARNINGS", "ignore")
             .env("TMPDIR", dir.path())
@@ -38,7 +45,7 @@ impl Provider {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .context("the test clouds are not installed; run `ops/setup --all`")?;
+            .context("cannot start the Python of the test clouds")?;
 
         let answers = BufReader::new(process.stdout.take().context("no stdout")?);
         let mut provider = Self { process, answers, _dir: dir };

@@ -6,6 +6,7 @@
 use crate::ssh::caller::Caller;
 use crate::support::machine::REPOSITORY;
 use crate::support::shell::check_command_output;
+use crate::support::ssh_host;
 use saltern_lab::ssh::{SshHost, System};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ type Outcomes = BTreeMap<String, (bool, bool)>;
 
 /// Returns a new host, and a caller whose roots hold the tree.
 fn host_and_caller() -> anyhow::Result<(SshHost, Caller)> {
-    let host = SshHost::start("web1", System::Debian)?;
+    let host = ssh_host::start("web1", System::Debian)?;
     let caller = Caller::new(&host.access.roster())?;
     caller.run(&format!("cp -r {REPOSITORY}/jepsen/tests/real/long/ssh/{{salt,pillar}} ."))?;
     Ok((host, caller))

@@ -41,6 +41,22 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     Ok(swarm.quit().await?)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minion_does_not_push_a_file_through_a_users_link() -> anyhow::Result<()> {
+    saltern_skip::unless_root();
+
+    let lab = StateLab::up(1, 1).await?;
+    let swarm = swarm::attach(&lab.test_cluster, 1, "").await?;
+    lab.shell.run("saltern config set file_recv_bytes_max 500000")?;
+    lab.write("swarm/roots/web-1/srv/secret", "classified")?;
+    lab.shell.run("cd $LAB/swarm/roots/web-1/srv && ln -s secret planted && chown -h 1 planted")?;
+
+    let refusal = "who does not own the target";
+    lab.shell.check_output("salt web-1 cp.push /srv/planted", 1, &[refusal])?;
+
+    Ok(swarm.quit().await?)
+}
+
 /// Checks that a highstate writes templates, directory trees and files from another environment,
 /// and that its results name the revision, file and line of each state.
 fn a_run_names_revision_file_and_line(lab: &StateLab) -> anyhow::Result<()> {
@@ -256,8 +272,8 @@ fn salt_cp_copies_whole_files(lab: &StateLab) -> anyhow::Result<()> {
     )
 }
 
-/// Checks that `cp.push` is refused until a quota is set, and then respects the quota, the minion's
-/// upload directory and the ownership of links.
+/// Checks that `cp.push` is refused until a quota is set, and then respects the quota and the
+/// minion's upload directory.
 fn minions_push_within_their_quota(lab: &StateLab) -> anyhow::Result<()> {
     let push = |arguments: &str, code, part| {
         lab.shell.check_output(&format!("salt web-1 cp.push {arguments}"), code, &[part])
@@ -266,12 +282,6 @@ fn minions_push_within_their_quota(lab: &StateLab) -> anyhow::Result<()> {
     lab.shell.run("saltern config set file_recv_bytes_max 500000")?;
     push("/srv/parts", 0, "master-1")?;
     push("/srv/parts upload_path=../../minion-1/files/x", 1, "contains `..`")?;
-    if rustix::process::geteuid().is_root() {
-        lab.shell
-            .run("cd $LAB/swarm/roots/web-1/srv && ln -s parts planted && chown -h 1 planted")?;
-        push("/srv/planted", 1, "who does not own the target")?;
-    }
-
     push("/srv/parts upload_path=again", 1, "over its quota file_recv_bytes_max")?;
     push("/srv/parts remove_source=True", 0, "minions/web-1/files/srv/parts")?;
 

@@ -1,6 +1,6 @@
 //! Tests of the `archive.*` states and functions.
 
-use super::sandbox::{Sandbox, is_root, with};
+use super::sandbox::{Sandbox, with};
 use serde_json::json;
 
 const EXTRACTED: &str = "archive.extracted";
@@ -58,12 +58,22 @@ fn a_download_is_extracted_again_only_if_it_changes_or_a_member_is_missing() {
         })),
     );
     host.sh("diff -r app flat; diff -r app opt/app");
+}
 
-    // Only root can change the owner. Everything below `/opt` then belongs to uid 1.
-    if is_root() {
-        host.assert_converges(EXTRACTED, archive(json!({"user": 1})));
-        assert_eq!(host.sh("find opt ! -uid 1"), "opt");
-    }
+#[test]
+fn an_extracted_archive_is_given_to_a_new_owner() {
+    saltern_skip::unless_root();
+
+    let host =
+        Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
+    let (url, _requests) = host.serve();
+    let hash = host.sh("sha256sum srv/a.tgz | cut -c-64");
+    let archive = json!({"name": "/opt", "source": format!("{url}/a.tgz"), "source_hash": hash});
+    host.assert_converges(EXTRACTED, archive.clone());
+
+    host.assert_converges(EXTRACTED, with(&archive, json!({"user": 1})));
+
+    assert_eq!(host.sh("find opt ! -uid 1"), "opt");
 }
 
 #[test]

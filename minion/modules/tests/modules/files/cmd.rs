@@ -1,6 +1,6 @@
 //! Tests of `cmd.*`, and of the `module.*` and `test.*` states.
 
-use super::sandbox::{Sandbox, is_root, machine_allows};
+use super::sandbox::Sandbox;
 use crate::common::context;
 use saltern_modules::{Invocation, find_state};
 use serde_json::json;
@@ -95,7 +95,7 @@ fn cmd_states_honour_dry_runs_watches_and_output_options() {
 
 #[test]
 fn a_script_is_private_to_its_user_and_removed_afterwards() {
-    let host = Sandbox::new(r#"echo 'echo $(stat -c %a "$0") "$2"' >srv/s; echo 'id -u' >srv/id"#);
+    let host = Sandbox::new(r#"echo 'echo $(stat -c %a "$0") "$2"' >srv/s"#);
     let stdout_of = |arguments| host.run("cmd.script", &arguments, false).changes["stdout"].take();
     assert_eq!(
         stdout_of(json!({"name": "salt://s a $((1+1))", "cwd": host.real_path("")})),
@@ -105,9 +105,15 @@ fn a_script_is_private_to_its_user_and_removed_afterwards() {
     assert_eq!(host.call("cmd.script salt://s 'a $(id)' python_shell=True")["stdout"], "500 $(id)");
     assert_eq!(stdout_of(json!({"name": "salt://s", "args": "a 'b  c'; id"})), "500 b  c;");
     assert_eq!(host.sh("ls -A"), "srv");
-    if is_root() {
-        assert_eq!(stdout_of(json!({"name": "x", "source": "salt://id", "runas": "daemon"})), "1");
-    }
+}
+
+#[test]
+fn a_script_runs_as_another_user() {
+    saltern_skip::unless_root();
+
+    let host = Sandbox::new("echo 'id -u' >srv/id");
+    let script = json!({"name": "x", "source": "salt://id", "runas": "daemon"});
+    assert_eq!(host.run("cmd.script", &script, false).changes["stdout"], "1");
 }
 
 #[test]
@@ -127,17 +133,16 @@ fn a_script_receives_the_items_of_a_list_from_the_command_line_unchanged() {
 
 #[test]
 fn a_command_runs_below_another_root() {
-    if machine_allows("unshare --mount chroot / true") {
-        let host = Sandbox::new(
-            "cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') .; touch srv/mark",
-        );
-        let report = host.run(
-            "cmd.run",
-            &json!({"name": "echo $PWD/*", "root": host.real_path(""), "cwd": "/srv"}),
-            false,
-        );
-        assert_eq!(report.changes["stdout"], "/srv/mark", "{report:?}");
-    }
+    saltern_skip::unless_probe("another root directory", "unshare --mount chroot / true");
+
+    let host =
+        Sandbox::new("cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') .; touch srv/mark");
+    let report = host.run(
+        "cmd.run",
+        &json!({"name": "echo $PWD/*", "root": host.real_path(""), "cwd": "/srv"}),
+        false,
+    );
+    assert_eq!(report.changes["stdout"], "/srv/mark", "{report:?}");
 }
 
 #[test]
@@ -184,9 +189,7 @@ fn check_pillar_verifies_keys_and_types() {
 
 #[test]
 fn another_user_starts_below_a_directory_that_only_root_may_enter() {
-    if !is_root() {
-        return;
-    }
+    saltern_skip::unless_root();
 
     let host = Sandbox::new(
         "mkdir -p private/work own; chmod 700 private; echo found >private/work/f

@@ -1,7 +1,7 @@
 //! Tests of file states with full disks, killed runs and hostile users. In each case the old file
 //! must stay intact, the state must report the reason, and the next run must finish the work.
 
-use super::sandbox::{Sandbox, is_root, sh};
+use super::sandbox::{Sandbox, sh};
 use crate::common::{RERUN_VAR, context, may_mount, rerun_current_test};
 use saltern_modules::{HostMut, NoTree, all_states, find_state};
 use serde_json::json;
@@ -164,9 +164,7 @@ fn every_state_is_unique_and_reports_missing_arguments_with_its_usage() {
 
 #[test]
 fn root_does_not_write_through_a_link_that_a_user_planted() {
-    if !is_root() {
-        return;
-    }
+    saltern_skip::unless_root();
 
     let recurse = json!({"name": "/d", "source": "salt://r", "user": 1});
     for (create_link, state, arguments) in [
@@ -210,15 +208,16 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
             .replace(' ', ""),
     );
 
-    if let Err(error) = rustix::fs::setxattr(
+    let stored = rustix::fs::setxattr(
         host.real_path("/srv"),
         "system.posix_acl_default",
         &acl.expect("digits"),
         rustix::fs::XattrFlags::empty(),
-    ) {
-        eprintln!("skipped: this file system has no ACLs: {error}");
-        return;
+    );
+    if stored == Err(rustix::io::Errno::NOTSUP) {
+        saltern_skip::skip("it needs a file system with ACLs");
     }
+    stored.expect("the ACL is stored");
 
     // `ls` marks files that have an ACL with `+`. Only the new file may have one.
     host.assert_converges("file.append", json!({"name": "/srv/f", "text": "b"}));

@@ -8,7 +8,8 @@ use serde_json::json;
 fn file_functions_change_and_inspect_files() {
     // Name the current user `me`, with the home directory `/d`, and the current group `us`.
     let host = Sandbox::new(
-        "mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group",
+        "mkdir etc; echo me:x:$(id -u):$(id -g)::/d:/bin/sh >etc/passwd
+         echo us:x:$(id -g): >etc/group",
     );
 
     // Call the functions that change files, one after another.

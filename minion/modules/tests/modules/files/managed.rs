@@ -1,7 +1,8 @@
 //! Tests of `file.managed`, `file.serialize` and `file.accumulated`, and of the sources of file
 //! content.
 
-use super::sandbox::{Sandbox, is_root, machine_allows, with};
+use super::sandbox::{Sandbox, with};
+use rustix::io::Errno;
 use serde_json::json;
 
 const MANAGED: &str = "file.managed";
@@ -232,26 +233,28 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
 }
 
 #[test]
-fn flags_and_extended_attributes_survive_new_content() {
-    let host = Sandbox::new("touch f g");
-    if machine_allows(&format!("chattr +d {}", host.real_path("/g"))) {
-        host.assert_converges(MANAGED, json!({"name": "/g", "attrs": "A", "contents": "x"}));
-        assert_eq!(host.sh("lsattr g | tr -cd Ad"), "A");
-    }
+fn flags_are_set_together_with_new_content() {
+    let host = Sandbox::new("touch g");
+    let probe = format!("chattr +d {}", host.real_path("/g"));
+    saltern_skip::unless_probe("a file system with flags", &probe);
 
-    let set = |name, value: &str| {
-        rustix::fs::setxattr(
-            host.real_path("/f"),
-            name,
-            value.as_bytes(),
-            rustix::fs::XattrFlags::empty(),
-        )
-    };
+    host.assert_converges(MANAGED, json!({"name": "/g", "attrs": "A", "contents": "x"}));
+    assert_eq!(host.sh("lsattr g | tr -cd Ad"), "A");
+}
 
-    if let Err(error) = set("security.selinux", "u:r:old_t:s0:c1") {
-        eprintln!("skipped: this machine refuses a made-up label: {error}");
-        return;
+#[test]
+fn a_security_label_survives_new_content() {
+    let host = Sandbox::new("touch f");
+    let labelled = rustix::fs::setxattr(
+        host.real_path("/f"),
+        "security.selinux",
+        b"u:r:old_t:s0:c1",
+        rustix::fs::XattrFlags::empty(),
+    );
+    if let Err(error @ (Errno::PERM | Errno::ACCESS | Errno::INVAL | Errno::NOTSUP)) = labelled {
+        saltern_skip::skip(format!("this machine refuses a made-up SELinux label ({error})"));
     }
+    labelled.expect("the label is stored");
 
     // The real `semanage` would change this machine's policy, so a script records its arguments.
     host.sh(r#"mkdir bin; printf '#!/bin/sh\necho "$*" >> "$0.log"\n' > bin/semanage"#);
@@ -268,15 +271,15 @@ fn flags_and_extended_attributes_survive_new_content() {
 
 #[test]
 fn a_program_does_not_become_setuid_root_by_a_new_owner_or_a_backup() {
-    if is_root() {
-        let host = Sandbox::new("echo a >f; chown 1 f; chmod 4755 f");
-        host.assert_converges("file.replace", json!({"name": "/f", "pattern": "a", "repl": "b"}));
-        assert_eq!(host.sh("stat -c %u:%a f f.bak"), "1:4755\n0:755");
-        host.assert_converges("file.copy", json!({"name": "/copy", "source": "/f"}));
-        assert_eq!(host.sh("stat -c %u:%a copy"), "0:755");
-        host.assert_converges(MANAGED, json!({"name": "/f", "contents": "c", "user": 0}));
-        assert_eq!(host.sh("stat -c %u:%a f"), "0:755");
-    }
+    saltern_skip::unless_root();
+
+    let host = Sandbox::new("echo a >f; chown 1 f; chmod 4755 f");
+    host.assert_converges("file.replace", json!({"name": "/f", "pattern": "a", "repl": "b"}));
+    assert_eq!(host.sh("stat -c %u:%a f f.bak"), "1:4755\n0:755");
+    host.assert_converges("file.copy", json!({"name": "/copy", "source": "/f"}));
+    assert_eq!(host.sh("stat -c %u:%a copy"), "0:755");
+    host.assert_converges(MANAGED, json!({"name": "/f", "contents": "c", "user": 0}));
+    assert_eq!(host.sh("stat -c %u:%a f"), "0:755");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests of the states for hard links, device files and named pipes.
 
-use super::sandbox::{Sandbox, machine_allows, with};
+use super::sandbox::{Sandbox, with};
 use serde_json::json;
 
 const HARDLINK: &str = "file.hardlink";
@@ -49,9 +49,8 @@ fn a_named_pipe_is_created_and_gets_its_mode() {
 #[test]
 fn a_device_with_other_numbers_is_not_replaced() {
     let host = Sandbox::new("");
-    if !machine_allows(&format!("mknod {} c 1 3", host.real_path("/probe"))) {
-        return;
-    }
+    let probe = format!("mknod {} c 1 3", host.real_path("/probe"));
+    saltern_skip::unless_probe("device files", &probe);
 
     let device = json!({"name": "/null", "ntype": "c", "major": 1, "minor": 3});
     host.assert_converges(MKNOD, device.clone());

@@ -2,7 +2,7 @@
 //!
 //! `long::files` runs the same cases with stock Salt and compares the results.
 
-use super::sandbox::{DirectoryTree, is_root, snapshot};
+use super::sandbox::{DirectoryTree, snapshot};
 use crate::common::context;
 use saltern_modules::{HostMut, StateResult, find_state};
 use serde_json::{Value, json};
@@ -12,7 +12,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::LazyLock;
 
 /// The lines from which random file content is built.
 const LINES: [&str; 12] = [
@@ -29,9 +28,6 @@ const LINES: [&str; 12] = [
     "<x> (y)",
     "BEGIN\nold\nEND",
 ];
-
-/// Whether the cases include file ownership. Only root can change the owner of a file.
-static CAN_CHOWN: LazyLock<bool> = LazyLock::new(is_root);
 
 /// A random test case, consisting of a Salt file state and the directory that it works on. The
 /// state's `salt://` sources are in `srv/<seed>` next to that directory, where `<seed>` is the
@@ -89,10 +85,8 @@ impl Dice {
             }
 
             // Give about a third of the entries another owner, and about a third another group.
-            if *CAN_CHOWN {
-                lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)]))
-                    .expect("an owner");
-            }
+            lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)]))
+                .expect("an owner");
 
             if kind != b'l' {
                 let mode = self.pick(if kind == b'd' {
@@ -109,7 +103,11 @@ impl Dice {
 impl RandomCase {
     /// Generates the case for `seed` and creates its files under `base`. A seed always gives the
     /// same case, whatever `base` is.
+    ///
+    /// Skips the test unless it runs as root, because the files have several owners.
     pub fn new(base: &Path, seed: u32) -> Self {
+        saltern_skip::unless_root();
+
         let mut dice = Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof());
         let dir = base.join(seed.to_string());
         dice.fill(&dir, 2, false);
@@ -122,8 +120,7 @@ impl RandomCase {
         // Pick a value for each argument. An optional one, marked with `?`, is set in 2 of 5 cases.
         let mut arguments = json!({});
         for (key, values) in choices.as_object().expect("a mapping") {
-            let is_possible = *CAN_CHOWN || !matches!(key.as_str(), "user?" | "group?" | "group");
-            if is_possible && (!key.ends_with('?') || dice.below(5) < 2) {
+            if !key.ends_with('?') || dice.below(5) < 2 {
                 arguments[key.trim_end_matches('?')] =
                     dice.pick(values.as_array().expect("a list"));
             }

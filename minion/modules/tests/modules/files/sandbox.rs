@@ -332,21 +332,3 @@ pub fn with(base: &Value, overrides: Value) -> Value {
         .flat_map(|map| map.as_object().expect("a mapping").clone())
         .collect()
 }
-
-/// Returns whether the shell `script` succeeds on this machine. If it does not, prints a note that
-/// the test is skipped.
-pub fn machine_allows(script: &str) -> bool {
-    let is_allowed = Command::new("sh")
-        .args(["-ec", script])
-        .output()
-        .is_ok_and(|output| output.status.success());
-    if !is_allowed {
-        eprintln!("skipped: this machine refuses `{script}`");
-    }
-    is_allowed
-}
-
-/// Returns whether the tests run as root. If not, prints a note that the test is skipped.
-pub fn is_root() -> bool {
-    machine_allows("[ $(id -u) = 0 ]")
-}

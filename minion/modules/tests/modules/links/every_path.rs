@@ -17,7 +17,7 @@
 //! link there. `none` lists parameters that look like paths but that no function opens.
 
 use super::UNSAFE_LINK_ERROR;
-use crate::files::sandbox::{Sandbox, is_root, snapshot};
+use crate::files::sandbox::{Sandbox, snapshot};
 use saltern_modules::{Invocation, all_states};
 use saltern_wire::catalog;
 use saltern_wire::target::Glob;
@@ -235,12 +235,10 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
 }
 
 /// Checks that no state (if `is_state` is true) or no execution function in `paths.txt` follows a
-/// symbolic link that a user has planted. Panics with the problems found. Does nothing unless the
-/// tests run as root.
+/// symbolic link that a user has planted. Panics with the problems found. Skips the test unless
+/// it runs as root.
 fn attack_all(is_state: bool) {
-    if !is_root() {
-        return;
-    }
+    saltern_skip::unless_root();
 
     let host = crate::system::host("Debian", &format!(". '{FIXTURE_DIR}/fixture'"));
     let (server, _requests) = host.serve();

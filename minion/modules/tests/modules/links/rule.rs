@@ -3,7 +3,7 @@
 
 use super::UNSAFE_LINK_ERROR;
 use crate::common::{RERUN_VAR, context};
-use crate::files::sandbox::{Sandbox, is_root};
+use crate::files::sandbox::Sandbox;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use saltern_modules::{HostMut, Invocation, NoTree};
 use serde_json::{Value, json};
@@ -15,14 +15,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Creates a sandbox with root's secret file `/victim/shadow` and the home directory `/ada` of
 /// uid 1. `script` adds more files, and everything in `/ada` is then given to uid 1.
 ///
-/// Returns `None` if the tests do not run as root.
-fn host_with_ada(script: &str) -> Option<Sandbox> {
+/// Skips the test unless it runs as root.
+fn host_with_ada(script: &str) -> Sandbox {
+    saltern_skip::unless_root();
+
     let script = format!(
         "mkdir ada victim etc; echo ada:x:1:1::/ada:/bin/sh > etc/passwd; echo classified > victim/shadow
          {script}
          chown -hR 1 ada"
     );
-    is_root().then(|| Sandbox::new(&script))
+    Sandbox::new(&script)
 }
 
 /// Calls `work` `rounds` times while another thread swaps the paths `first` and `second` as fast as
@@ -53,7 +55,7 @@ fn while_exchanging(first: &str, second: &str, rounds: usize, mut work: impl FnM
 fn states_reject_a_users_link_to_files_of_root() {
     let links = "ln -s /victim/shadow ada/.bashrc; ln -s /victim ada/.ssh; ln -s /victim ada/app
                  mkdir -m 1777 tmp; ln -s /victim tmp/app; chown -h 1 tmp/app";
-    let Some(host) = host_with_ada(links) else { return };
+    let host = host_with_ada(links);
 
     for (state, arguments) in [
         ("file.managed", json!({"name": "/ada/.bashrc", "user": "ada", "replace": false})),
@@ -75,7 +77,7 @@ fn states_reject_a_users_link_to_files_of_root() {
 
 #[test]
 fn a_refusal_names_the_link_its_owner_its_target_and_the_remedy() {
-    let Some(host) = host_with_ada("ln -s ../victim ada/app") else { return };
+    let host = host_with_ada("ln -s ../victim ada/app");
 
     host.assert_call_fails(
         "file.read /ada/app/shadow",
@@ -88,7 +90,7 @@ fn a_refusal_names_the_link_its_owner_its_target_and_the_remedy() {
 fn a_user_can_link_to_what_that_user_owns() {
     let links = "mkdir -p ada/v1 data; ln -s v1 ada/current; ln -s ../../data ada/v1/data; \
                  ln -s v1/new ada/dangling; chown 1 data";
-    let Some(host) = host_with_ada(links) else { return };
+    let host = host_with_ada(links);
 
     for name in ["/ada/current/f", "/ada/current/data/f", "/ada/dangling"] {
         host.assert_converges(
@@ -104,7 +106,7 @@ fn no_detour_leads_from_a_users_link_to_roots_files() {
     let links = "ln -s /victim trusted; ln -s /ada/direct indirect; mkdir victim/hers; chown 1 victim/hers; cd ada
                  ln -s /victim direct; ln -s /trusted via-root; ln -s absent/../../victim via-absent; ln -s /victim/hers hers
                  ln -s loop loop; cd ..";
-    let Some(host) = host_with_ada(links) else { return };
+    let host = host_with_ada(links);
 
     for directory in ["/indirect", "/ada/via-root", "/ada/via-absent", "/ada/hers/.."] {
         host.assert_call_fails(&format!("file.read {directory}/shadow"), UNSAFE_LINK_ERROR);
@@ -114,11 +116,8 @@ fn no_detour_leads_from_a_users_link_to_roots_files() {
 
 #[test]
 fn links_owned_by_root_are_always_followed() {
-    let Some(host) =
-        host_with_ada("ln -s /ada to-ada; ln -s victim lib; ln -s /lib/shadow etc/alternative")
-    else {
-        return;
-    };
+    let host =
+        host_with_ada("ln -s /ada to-ada; ln -s victim lib; ln -s /lib/shadow etc/alternative");
 
     host.assert_converges("file.managed", json!({"name": "/to-ada/f", "contents": "x"}));
     host.assert_converges("file.append", json!({"name": "/etc/alternative", "text": "x"}));
@@ -151,7 +150,7 @@ fn the_links_of_this_machine_are_followed() {
 #[test]
 fn a_users_link_may_not_lead_through_a_link_in_proc() {
     let links = r#"echo mine > ada/f; ln -s "$PWD/ada" ada/direct; ln -s "/proc/self/root$PWD/ada" ada/detour"#;
-    let Some(sandbox) = host_with_ada(links) else { return };
+    let sandbox = host_with_ada(links);
     let host = HostMut::new(context(), "/", Rc::new(NoTree));
 
     assert_eq!(host.read_text(sandbox.real_path("/ada/direct/f")), Ok(Some("mine\n".into())));
@@ -181,7 +180,7 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
     // Create three links to `/victim`. They belong to `ada` (uid 1), to root and to uid 2.
     let links =
         "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
-    let Some(host) = host_with_ada(links) else { return };
+    let host = host_with_ada(links);
 
     // Rerun this test as uid 1. Use `/proc/self/exe`, because that user may have no access to the
     // directory of the test binary.
@@ -199,9 +198,7 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
 
 #[test]
 fn a_users_link_to_roots_file_can_be_tested_replaced_and_removed() {
-    let Some(host) = host_with_ada("ln -s /victim/shadow ada/python; ln -s /victim ada/app") else {
-        return;
-    };
+    let host = host_with_ada("ln -s /victim/shadow ada/python; ln -s /victim ada/app");
 
     assert_eq!(host.call("file.file_exists /ada/python"), true);
     host.assert_in_sync("file.exists", json!({"name": "/ada/python"}));
@@ -215,11 +212,7 @@ fn a_users_link_to_roots_file_can_be_tested_replaced_and_removed() {
 
 #[test]
 fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
-    let Some(host) =
-        host_with_ada("mkdir -p proc/sys/fs; echo 0 > proc/sys/fs/protected_hardlinks")
-    else {
-        return;
-    };
+    let host = host_with_ada("mkdir -p proc/sys/fs; echo 0 > proc/sys/fs/protected_hardlinks");
 
     host.sh("ln victim/shadow ada/f; echo a > ada/own; ln ada/own ada/too; chown 1 ada/own");
     let recursive = json!({"name": "/ada", "user": "ada", "recurse": ["user"]});
@@ -242,10 +235,7 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
 fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
     // The user `ada` has a directory `d`, and a link `l` to root's directory `/victim`, whose file
     // `shadow` contains "classified".
-    let Some(host) = host_with_ada("mkdir ada/d; echo own > ada/d/shadow; ln -s ../victim ada/l")
-    else {
-        return;
-    };
+    let host = host_with_ada("mkdir ada/d; echo own > ada/d/shadow; ln -s ../victim ada/l");
 
     let before = host.sh("ls -ln victim; cat victim/*");
     let calls: [(&str, Value); 7] = [
@@ -276,7 +266,7 @@ fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
 #[test]
 fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
     let script = r#"echo 'pwd; dirname "$0"' > srv/s; mkdir -m 777 open; mkdir ada/roots"#;
-    let Some(host) = host_with_ada(script) else { return };
+    let host = host_with_ada(script);
     host.sh("chown 0 ada/roots");
     let temporary = std::env::temp_dir().canonicalize().expect("a directory");
 
@@ -301,7 +291,7 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
 #[test]
 fn root_runs_no_program_that_a_user_can_replace() {
     let script = r#"mkdir ada/bin; printf '#!/bin/sh\necho []; touch "$0.ran"' > ada/bin/python; chmod +x ada/bin/python"#;
-    let Some(host) = host_with_ada(script) else { return };
+    let host = host_with_ada(script);
     let program = host.real_path("/ada/bin/python");
 
     for (state, arguments) in [
@@ -323,7 +313,7 @@ fn root_runs_no_program_that_a_user_can_replace() {
 
 #[test]
 fn the_owner_of_a_file_cannot_replace_the_copy_that_check_cmd_gets() {
-    let Some(host) = host_with_ada("mkdir -m 1777 tmp") else { return };
+    let host = host_with_ada("mkdir -m 1777 tmp");
     let check = r#"f() { runuser -u daemon -- cat "$1" && ! runuser -u daemon -- rm -f "$1"; }; f"#;
 
     host.assert_converges(
@@ -337,7 +327,7 @@ fn the_owner_of_a_file_cannot_replace_the_copy_that_check_cmd_gets() {
 fn an_archive_is_neither_packed_nor_unpacked_through_a_users_link() {
     let script = "ln -s ../victim ada/sub; mkdir srv/sub; echo x > srv/sub/shadow; cd srv; tar -cf ../a.tar sub/shadow
                   zip -q ../a.zip sub/shadow; cd ..";
-    let Some(host) = host_with_ada(script) else { return };
+    let host = host_with_ada(script);
 
     for call in [
         "tar xf @/a.tar dest=@/ada",

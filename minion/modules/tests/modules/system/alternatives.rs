@@ -2,14 +2,14 @@
 //! temporary root directory.
 
 use super::{assert_calls_return, host};
-use crate::files::sandbox::machine_allows;
 use serde_json::json;
 
 #[test]
 fn functions_add_select_and_remove_alternatives() {
-    if !machine_allows("update-alternatives --help | grep -e --root") {
-        return;
-    }
+    saltern_skip::unless_probe(
+        "an update-alternatives with the option --root",
+        "update-alternatives --help | grep -e --root",
+    );
 
     // Wrap the real `update-alternatives` in a script that confines it to the sandbox.
     let host = host(

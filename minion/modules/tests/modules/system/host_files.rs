@@ -2,7 +2,7 @@
 //! store and the environment.
 
 use super::{assert_calls_return, host};
-use crate::files::sandbox::{Sandbox, is_root};
+use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
 /// Creates a sandbox in which the current user is `me`, with the home directory `/home`.
@@ -193,9 +193,7 @@ fn the_ssh_functions_edit_known_hosts_and_read_key_pairs() {
 
 #[test]
 fn a_failed_change_of_an_account_returns_false_and_fails_the_job() {
-    if !is_root() {
-        return;
-    }
+    saltern_skip::unless_root();
 
     // With `--prefix`, the real programs work on the files of the sandbox.
     let host = host_with_user(

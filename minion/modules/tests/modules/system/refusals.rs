@@ -8,8 +8,8 @@ use serde_json::json;
 #[test]
 fn a_missing_client_program_fails_a_real_run_instead_of_meaning_absent() {
     let host = host("Debian", "");
-    let states = "postgres_user.absent mysql_database.absent docker_container.absent \
-                  iptables.chain_absent gem.removed supervisord.dead";
+    let states = "mysql_database.absent docker_container.absent iptables.chain_absent \
+                  gem.removed supervisord.dead";
     for state in states.split(' ') {
         assert_eq!(host.run(state, &json!({"name": "a"}), true).result, None, "{state}");
         host.assert_fails_unchanged(state, json!({"name": "a"}), "the program is installed");
@@ -19,6 +19,17 @@ fn a_missing_client_program_fails_a_real_run_instead_of_meaning_absent() {
         json!({"name": "a", "data": {}}),
         "debconf-utils is not installed",
     );
+}
+
+#[test]
+fn a_missing_psql_fails_a_real_run_instead_of_meaning_absent() {
+    // The state runs `psql` as the user `postgres`.
+    saltern_skip::unless_root();
+
+    let host = host("Debian", "");
+    let state = "postgres_user.absent";
+    assert_eq!(host.run(state, &json!({"name": "a"}), true).result, None);
+    host.assert_fails_unchanged(state, json!({"name": "a"}), "the program is installed");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of the `ssh_auth.*` states, which manage a user's `authorized_keys`.
 
 use super::host;
-use crate::files::sandbox::{Sandbox, is_root, with};
+use crate::files::sandbox::{Sandbox, with};
 use serde_json::json;
 
 /// Creates a sandbox in which the current user is named `ada` and has the home directory `/ada`.
@@ -83,18 +83,18 @@ fn authorized_keys_are_added_updated_and_removed_and_other_lines_stay() {
 
 #[test]
 fn a_link_does_not_get_a_users_key_into_the_file_of_another() {
+    saltern_skip::unless_root();
+
     for (link, target) in
         [("ada/.ssh", "/other"), ("ada/.ssh/authorized_keys", "/other/authorized_keys")]
     {
-        if is_root() {
-            let host = host_with_ada(&format!(
-                "mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"
-            ));
-            host.assert_fails_unchanged(
-                "ssh_auth.present",
-                json!({"name": "AAAA", "user": "ada"}),
-                "that belongs to uid 1",
-            );
-        }
+        let host = host_with_ada(&format!(
+            "mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"
+        ));
+        host.assert_fails_unchanged(
+            "ssh_auth.present",
+            json!({"name": "AAAA", "user": "ada"}),
+            "that belongs to uid 1",
+        );
     }
 }

@@ -8,6 +8,8 @@ use std::process::Command;
 
 #[track_caller]
 fn assert_hosts_get_the_same(installation: &str, hosts: &str) {
+    saltern_skip::unless_containers();
+
     let programs = Binaries::find().expect("built").cli.with_file_name("");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt/move-in");
 

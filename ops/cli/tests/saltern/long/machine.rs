@@ -4,6 +4,8 @@ use crate::migration::sandbox::{MinionSandbox, PYTHON_TREE};
 
 #[test]
 fn state_test_in_a_throwaway_root_leaves_the_host_unchanged() {
+    saltern_skip::unless_containers();
+
     let files = "
 -- salt/a.sls
 TMP/kept: file.absent
@@ -24,6 +26,8 @@ check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
 
 #[test]
 fn the_bridge_works_under_the_shipped_units() {
+    saltern_skip::unless_containers();
+
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
     sandbox.write(include_str!("../../trees/masters.txt"));
 

@@ -164,13 +164,18 @@ fn build_script(steps: &[Step]) -> String {
 
 /// Returns a `bash -c` command that runs in a new PID namespace, and in those that the further
 /// `options` of `unshare` ask for. The caller appends the script.
+///
+/// Skips the test if this user may not create them.
 fn isolated_shell(options: &[&str]) -> Command {
-    let mut command = Command::new("unshare");
+    let mut options = options.to_vec();
     if !rustix::process::geteuid().is_root() {
-        command.arg("--map-root-user");
+        options.push("--map-root-user");
     }
-    command.args(options);
-    command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]);
+    options.extend(["--pid", "--fork", "--kill-child", "--mount-proc"]);
+    saltern_skip::unless_namespaces(&options.join(" "));
+
+    let mut command = Command::new("unshare");
+    command.args(options).args(["bash", "-c"]);
 
     // The developer's own settings, such as SALTERN_TOKEN, must not reach the programs.
     for (name, _) in std::env::vars_os() {
@@ -265,19 +270,18 @@ fn output_matches(shown: &str, printed: &str) -> bool {
 
 #[test]
 fn tutorials_work_as_written() -> anyhow::Result<()> {
-    let probe = isolated_shell(&["--net"]).arg("ip link set lo up").output();
-    ensure!(
-        probe.as_ref().is_ok_and(|output| output.status.success()),
-        "this user cannot create a network namespace ({probe:?}): \
-         `ops/test` skips this test on such machines"
-    );
-
     let steps = read_tutorials(|page| page != SSH_TUTORIAL && page != MACHINES_TUTORIAL)?;
-    check_steps(isolated_shell(&["--net"]), "ip link set lo up", &steps)
+
+    // Jobs start in root's home directory, which an ordinary user cannot enter even as the root of
+    // a user namespace.
+    let preparation = "ip link set lo up; [ -x ~root ] || mount -t tmpfs -o mode=700 none ~root";
+    check_steps(isolated_shell(&["--net"]), preparation, &steps)
 }
 
 #[test]
 fn the_ssh_tutorial_works_as_written() -> anyhow::Result<()> {
+    saltern_skip::unless_containers();
+
     // The reader's `ssh` knows the host and has a key for it. `ssh` ignores the variable HOME.
     let host = SshHost::start("web-1.example.org", System::Debian)?;
     let dir = tempfile::tempdir()?;
@@ -299,6 +303,8 @@ fn the_ssh_tutorial_works_as_written() -> anyhow::Result<()> {
 
 /// Runs the tutorial on machines, with real containers. Fails like [`check_steps`].
 pub fn check_machines_tutorial() -> anyhow::Result<()> {
+    saltern_skip::unless_hypervisor();
+
     let built = Binaries::find()?;
     let programs = built.cli.parent().context("a directory")?.display();
 

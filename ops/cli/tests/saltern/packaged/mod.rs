@@ -21,6 +21,8 @@ struct Scratch(tempfile::TempDir);
 impl Scratch {
     /// Creates the directory. The first call in a run of the tests makes the release.
     fn new() -> Self {
+        saltern_skip::unless_containers();
+
         let scratch = Self(tempfile::tempdir().expect("a directory"));
         scratch.run(
             r#"release=$("$OPS/deploy/test-release")

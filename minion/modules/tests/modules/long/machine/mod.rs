@@ -28,8 +28,10 @@ const PACKAGES: &str = "dnf dnf-plugins-core rpm createrepo-c zypper \
 const TRANSCRIPT_MARKER: &str = "\n----- transcript -----\n";
 
 /// Runs a tool from `jepsen/salt` and returns its standard output followed by its standard error.
-/// Panics if the tool fails. `ops/test` skips these tests on hosts that cannot boot a machine.
+/// Panics if the tool fails. Skips the test on a host that cannot boot a machine.
 fn run_salt_tool(program: &str, arguments: &[String]) -> String {
+    saltern_skip::unless_containers();
+
     let output = Command::new(format!("{REPOSITORY}/jepsen/salt/{program}"))
         .args(arguments)
         .output()
@@ -54,6 +56,7 @@ fn on_hypervisor(scenario: impl FnOnce(&Sandbox)) {
         return;
     }
 
+    saltern_skip::unless_hypervisor();
     let thread = std::thread::current();
     let name = thread.name().expect("the test");
     let mut arguments =
