@@ -166,14 +166,14 @@ fn a_damaged_manifest_or_current_file_is_detected() {
             "{part}"
         );
 
-        let count_sst_files = |dir: &Path| {
-            files(&dir.join(part)).iter().filter(|(path, _)| path.ends_with(".sst")).count()
+        let sst_files = |dir: &Path| {
+            let mut files = files(&dir.join(part));
+            files.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "sst"));
+            files
         };
-        assert_eq!(
-            count_sst_files(copy.path()),
-            count_sst_files(data.dir.path()),
-            "and nothing was removed"
-        );
+        let intact = sst_files(data.dir.path());
+        assert!(!intact.is_empty(), "{part} has no SST file");
+        assert_eq!(sst_files(copy.path()), intact, "and nothing was removed");
     }
 
     let copy = data.copy();

@@ -227,8 +227,11 @@ fn every_audit_entry_can_be_shown() {
     let storage = TestStorage::memory();
     let (tables, _) = replay(&storage, &record());
 
+    let entries = audit_entries(&tables);
+    assert!(!entries.is_empty());
+
     // A code that cannot be read back would be shown as it is.
-    for entry in audit_entries(&tables) {
+    for entry in entries {
         assert!(
             entry.target != entry.target_code && entry.outcome != entry.outcome_code,
             "{entry:?}"
