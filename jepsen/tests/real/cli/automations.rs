@@ -97,7 +97,7 @@ impl Scenario {
         // The reactor's commands and alerts are not about schedules.
         self.check("saltern reactor list", 0, &["There are no rules."])?;
         self.check("saltern reactor history nightly", 64, &["is not a rule; see its kind with"])?;
-        self.run(&format!("! {} | grep 'rule=\"'", self.metrics_command())).map(drop)
+        self.run(&format!("lacks 'rule=\"' {}", self.metrics_command())).map(drop)
     }
 
     fn a_schedule_can_be_paused_and_reset(&self) -> anyhow::Result<()> {

@@ -204,7 +204,8 @@ async fn a_row_that_does_not_decode_is_named_and_stops_no_master() -> anyhow::Re
 
     shell.check_output(&format!("! saltern cluster discard-row keys/{healthy} --yes"), 0, &[])?;
     shell.run(&format!("saltern cluster discard-row {row} --yes"))?;
-    shell.retry(&format!("! saltern doctor --no-local | grep {row}"))?;
+    let doctor = "saltern doctor --no-local > $LAB/findings; test -s $LAB/findings";
+    shell.retry(&format!("{doctor} && ! grep {row} $LAB/findings"))?;
     shell.retry(&format!("saltern key accept {spoilt}"))?;
     shell.retry(&format!("salt {spoilt} test.ping"))?;
     check_replicas_are_equal(&mut test_cluster).await

@@ -39,7 +39,7 @@ async fn a_year_ahead_on_one_of_three_masters_changes_nothing() -> anyhow::Resul
         lab.restart(&[first_clock, NO_SKEW, NO_SKEW]).await?;
         lab.check_intact().await?;
     }
-    lab.shell.run("! saltern audit -o json | grep clock.compare").map(drop)
+    lab.shell.run("lacks clock.compare saltern audit -o json").map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,9 +81,9 @@ async fn a_cluster_that_was_off_for_a_month_works_before_and_after_the_confirmat
 
     // Only what is older than the downtime has expired.
     lab.wait_for_jump(false).await?;
-    lab.shell.retry("! saltern freezes | grep incident")?;
+    lab.shell.retry("lacks incident saltern freezes")?;
     lab.shell.retry(&format!("! saltern job show {}", lab.old_job))?;
-    lab.shell.run("! saltern token list | grep -w old")?;
+    lab.shell.run(r"lacks '\<old\>' saltern token list")?;
     lab.shell.run("SALTERN_TOKEN=$(cat $LAB/young) saltern key list")?;
     lab.shell.run(&format!("saltern job show {young_job}"))?;
     lab.shell.run("saltern audit -o json | grep clock.confirm")?;

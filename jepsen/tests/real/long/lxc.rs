@@ -122,7 +122,7 @@ async fn work_that_is_killed_at_any_step_is_completed() -> anyhow::Result<()> {
         interrupt lxc-destroy 'cd /var/lib/lxc/web-1; rm -r rootfs saltern-label'";
     interrupt(faults, "destroy web-1 --yes").await?;
     assert_eq!(host.run(LIST_FILES).await?, "busybox debian");
-    shell.run("! saltern key list | grep web-1")?;
+    shell.run("lacks web-1 saltern key list")?;
 
     // The installation is repeated after the minion has started.
     interrupt("interrupt lxc-attach real", "create copy web-1 --enrol-timeout 3m").await?;

@@ -108,7 +108,7 @@ async fn systemd_notices_no_upgrade_and_a_reboot_runs_the_right_program() -> any
     shell.run(&upgrade(&hanging, "--connect-timeout 10m --async"))?;
     eventually(async || machine.run("test -e /srv/trial").await).await?;
     machine.reboot().await?;
-    shell.retry("salt web-1 test.ping && ! saltern job active | grep agent.upgrade")?;
+    shell.retry("salt web-1 test.ping && lacks agent.upgrade saltern job active")?;
     assert_eq!(machine.run(SERVICE_PROGRAM).await?, "/opt/saltern-minion");
     let service = machine.run(SERVICE_STATE).await?;
 

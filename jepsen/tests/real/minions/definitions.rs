@@ -106,7 +106,7 @@ fn the_pillar_applies_and_its_secrets_are_masked(shell: &Shell) -> anyhow::Resul
     shell.retry("sed -i /broken/d $LAB/pillar/a.sls && saltern files push $LAB/pillar --pillar")?;
     shell.retry("saltern files push $LAB/tree")?;
     shell.run(&format!("{RUN} state.apply a test=True"))?;
-    shell.run(&format!("! {RUN} schedule.list | grep -E 'broken|nightly'"))?;
+    shell.run(&format!("lacks 'broken|nightly' {RUN} schedule.list"))?;
     shell.run(&format!("{RUN} schedule.reload")).map(drop)
 }
 
@@ -166,5 +166,5 @@ fn a_schedule_moves_to_a_peer(shell: &Shell) -> anyhow::Result<()> {
     )?;
 
     shell.check_output("saltern run -t 120 minion-2 schedule.list", 0, &["moving:", "- kept"])?;
-    shell.run(&format!("! {RUN} schedule.list | grep moving")).map(drop)
+    shell.run(&format!("lacks moving {RUN} schedule.list")).map(drop)
 }

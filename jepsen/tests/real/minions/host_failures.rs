@@ -34,7 +34,8 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
 
     // `wait_for_trouble` waits until the minion reports a problem. `break_disk` waits until the
     // minion is healthy, then runs a command in its data directory.
-    let is_healthy = "salt minion-1 test.ping && ! saltern minion show minion-1 | grep trouble";
+    let is_healthy =
+        "salt minion-1 test.ping && lacks storage_error saltern minion show minion-1 -o json";
     let wait_for_trouble = |message: &str| {
         shell.retry(&format!(
             "salt minion-1 test.ping && saltern minion show minion-1 | grep '{message}'"

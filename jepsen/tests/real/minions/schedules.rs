@@ -44,7 +44,7 @@ async fn a_cut_off_minion_keeps_its_schedule_and_reports_each_run_once() -> anyh
     shell.retry(&format!("test $(wc -l < $LAB/runs) -ge {}", before + 3))?;
     test_cluster.start_master(0)?;
     shell.retry("saltern run minion-1 -t 120 schedule.disable_job count")?;
-    shell.retry(&format!("! {SALT_CALL} saltutil.running | grep count.sh"))?;
+    shell.retry(&format!("lacks count.sh env {SALT_CALL} saltutil.running"))?;
 
     let runs: usize = shell.run("wc -l < $LAB/runs")?.parse()?;
     let returns = wait_for_returns(&shell, "count", runs)?;

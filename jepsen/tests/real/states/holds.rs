@@ -132,7 +132,7 @@ impl HoldScenario {
         let peer = format!("{SALT_CALL} publish.publish minion-2 state.apply timeout=60");
         self.check(&peer, 0, &[LEFT_OUT])?;
 
-        self.run("! saltern job list --failed -o table | grep '[0-9]\\{20\\}'")?;
+        self.run("lacks '[0-9]{20}' saltern job list --failed -o table")?;
         self.run("test ! -e minion-1.out && test ! -e minion-2.out").map(drop)
     }
 
@@ -262,7 +262,7 @@ impl HoldScenario {
 
     /// Waits until the job `jid` has ended, with a return that says that it was left out.
     fn wait_until_left_out(&self, jid: &str) -> anyhow::Result<()> {
-        self.shell.retry(&format!("! saltern --consistent job active | grep {jid}"))?;
+        self.shell.retry(&format!("lacks {jid} saltern --consistent job active"))?;
         self.shell.retry(&format!("saltern job show {jid} -o json | grep '{LEFT_OUT}'")).map(drop)
     }
 

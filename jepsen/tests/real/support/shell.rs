@@ -12,6 +12,15 @@ use std::time::Duration;
 /// allows at least two minutes.
 const TRIES: u32 = 480;
 
+/// The shell functions that every line can call.
+///
+/// - `salt` waits longer than Salt's five seconds, which are too short for a busy machine. A line
+///   that tests the default can bypass this function with `command salt`.
+/// - `lacks PATTERN COMMAND…` succeeds if the command succeeds and prints no match of the extended
+///   regular expression. `! COMMAND | grep PATTERN` would also succeed if the command failed.
+const FUNCTIONS: &str = r#"salt() { command salt -t 120 "$@"; }
+lacks() { local output; output=$("${@:2}") && ! grep -E -e "$1" <<< "$output"; }"#;
+
 /// A bash environment whose commands connect to the masters of one test cluster.
 pub struct Shell {
     /// The test's directory, which commands see as `$LAB`.
@@ -51,10 +60,7 @@ impl Shell {
         let path =
             format!("{}/bin:{}", self.lab.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new("bash");
-
-        // Salt's default timeout of five seconds is too short for a busy machine. A line that tests
-        // the default can bypass this function with `command salt`.
-        command.args(["-c", &format!("salt() {{ command salt -t 120 \"$@\"; }}\n{line}"), "bash"]);
+        command.args(["-c", &format!("{FUNCTIONS}\n{line}"), "bash"]);
         command
             .env("PATH", path)
             .env("LAB", &self.lab)

@@ -96,7 +96,7 @@ impl Host {
         let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         ensure!(lines.any(|line| line.is_ok_and(|line| line.contains(step))), "never at {step}");
 
-        let is_native = "! saltern key list -o json | grep stock";
+        let is_native = "lacks stock saltern key list -o json";
         let switched = patiently(async || self.fleet.shell.run(is_native)).await;
         child.kill()?;
         child.wait()?;

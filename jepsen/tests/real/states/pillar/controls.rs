@@ -154,7 +154,7 @@ async fn jobs_can_be_found_by_their_function_and_killed_together() -> Result<()>
         lab.run("salt --async minion-1 cmd.run 'touch started; sleep 600' cwd=$LAB")?;
         lab.retry("rm $LAB/started")?;
         lab.check_output("salt minion-1 saltutil.is_running 'cmd.*'", 0, &["sleep 600"])?;
-        lab.run("! salt minion-1 saltutil.is_running 'state.*' | grep sleep")?;
+        lab.run("lacks sleep salt minion-1 saltutil.is_running 'state.*'")?;
 
         lab.check_output(
             &format!("salt minion-1 saltutil.{function}"),
@@ -162,7 +162,7 @@ async fn jobs_can_be_found_by_their_function_and_killed_together() -> Result<()>
             &["Signal 15 sent to job"],
         )?;
 
-        lab.retry("! salt minion-1 saltutil.is_running 'cmd.*' | grep sleep")?;
+        lab.retry("lacks sleep salt minion-1 saltutil.is_running 'cmd.*'")?;
     }
     Ok(())
 }

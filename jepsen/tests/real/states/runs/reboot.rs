@@ -225,7 +225,7 @@ fn the_run_gives_one_result_from_its_own_revisions(host: &mut RebootLab) -> anyh
     let expected = "first early from-the-first-pillar from-the-arguments {b: 1, a: 2}";
     assert_eq!(shell.run("cat $LAB/root/conf")?, expected);
     assert_eq!(shell.run("cat $LAB/before; ls $LAB/rendered.* | wc -l")?, "ran\n1");
-    shell.run("! ls $LAB/minion-1/data/jobs | grep -e sealed -e reboot").map(drop)
+    shell.run("lacks 'sealed|reboot' ls $LAB/minion-1/data/jobs").map(drop)
 }
 
 fn a_plan_is_enforced_after_its_reboot(host: &mut RebootLab) -> anyhow::Result<()> {
