@@ -587,12 +587,16 @@ fn command(step: &Step, jid: JobId) -> Command {
     }
 }
 
-/// Applies random events to a batched job, and checks its invariants after each. A minion is `Held`
-/// before it has a slot, `Waiting` while it has one but has not accepted the job, and `Accepted`
-/// while it runs the job.
 #[test]
-fn a_batch_never_exceeds_its_size_and_always_finishes() {
-    let config = Config { cases: 120, failure_persistence: None, ..Config::default() };
+fn a_few_random_batches_keep_their_size_and_finish() {
+    check_random_batches(10);
+}
+
+/// Applies random events to each of `cases` batched jobs, and checks the invariants after each
+/// event. A minion is `Held` before it has a slot, `Waiting` while it has one but has not accepted
+/// the job, and `Accepted` while it runs the job.
+fn check_random_batches(cases: u32) {
+    let config = Config { cases, failure_persistence: None, ..Config::default() };
     let rng = proptest::test_runner::TestRng::deterministic_rng(
         proptest::test_runner::RngAlgorithm::ChaCha,
     );
@@ -739,4 +743,11 @@ fn a_batch_without_time_to_claim_a_slot_is_rejected() {
     let error = replica.run(Command::Job(command)).unwrap_err();
 
     assert!(error.to_string().contains("invalid time limit of 0 ms"), "{error}");
+}
+
+mod long {
+    #[test]
+    fn a_batch_never_exceeds_its_size_and_always_finishes() {
+        super::check_random_batches(120);
+    }
 }

@@ -210,7 +210,7 @@ fn an_operator_sends_an_event_once_for_each_request_and_imitates_no_other() {
 }
 
 #[test]
-fn a_webhook_remembers_its_newest_delivery_ids() {
+fn a_webhook_remembers_a_delivery_id_when_its_secret_changes() {
     let mut replica = bootstrapped(&TestStorage::memory());
     replica.run(create_webhook("ci", 0, false)).unwrap();
     let (first, _) = receipt(replica.run(deliver(replica.tables.applied_index(), "first")));
@@ -220,15 +220,6 @@ fn a_webhook_remembers_its_newest_delivery_ids() {
     replica.run(create_webhook("ci", 0, true)).unwrap();
     let version = replica.tables.applied_index();
     assert_eq!(receipt(replica.run(deliver(version, "first"))), (first, true));
-
-    let fill: Vec<_> = (1..DELIVERIES_REMEMBERED)
-        .map(|number| replica.command_entry(deliver(version, &number.to_string())))
-        .collect();
-    replica.tables.apply(&fill).unwrap();
-    assert_eq!(receipt(replica.run(deliver(version, "first"))), (first, true));
-
-    replica.run(deliver(version, "one more")).unwrap();
-    assert!(!receipt(replica.run(deliver(version, "first"))).1, "the oldest id is forgotten");
 }
 
 #[test]
@@ -251,5 +242,27 @@ fn refused_commands_of_webhooks_name_their_remedy() {
     ] {
         let message = replica.run(command).unwrap_err().to_string();
         assert!(message.contains(expected), "{message}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_webhook_remembers_its_newest_delivery_ids() {
+        let mut replica = bootstrapped(&TestStorage::memory());
+        replica.run(create_webhook("ci", 0, false)).unwrap();
+        let (first, _) = receipt(replica.run(deliver(replica.tables.applied_index(), "first")));
+        replica.run(create_webhook("ci", 0, true)).unwrap();
+        let version = replica.tables.applied_index();
+
+        let fill: Vec<_> = (1..DELIVERIES_REMEMBERED)
+            .map(|number| replica.command_entry(deliver(version, &number.to_string())))
+            .collect();
+        replica.tables.apply(&fill).unwrap();
+        assert_eq!(receipt(replica.run(deliver(version, "first"))), (first, true));
+
+        replica.run(deliver(version, "one more")).unwrap();
+        assert!(!receipt(replica.run(deliver(version, "first"))).1, "the oldest id is forgotten");
     }
 }

@@ -2,8 +2,10 @@
 //! still has all synced data.
 //!
 //! By default the same few bits of every file are flipped. `SALTERN_ROT_FLIPS=500` flips that many
-//! bits of each file, and `SALTERN_ROT_SEED=7` selects other bits. The test prints how often each
-//! outcome occurred.
+//! bits of each file, and `SALTERN_ROT_SEED=7` selects other bits. The test needs `--profile long`,
+//! and prints how often each outcome occurred.
+//!
+//! `rot_cases.rs` has a quick test for each kind of file.
 
 use crate::entry::{Entry, entries, entry};
 use crate::world::{START_MICROS, TestReplica, bootstrap, outcome, record_return, return_parts};
@@ -16,8 +18,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-/// The default number of bits that are flipped in each file.
-const FLIPS: usize = 2;
 /// The maximum number of bytes of a snapshot file that are read at once.
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -268,53 +268,63 @@ fn file_hashes(dir: &Path) -> BTreeMap<PathBuf, [u8; 32]> {
     files(dir).into_iter().map(|(path, _)| (path.clone(), digest(&path))).collect()
 }
 
-/// Returns the number in the environment variable `name`, or `default` if it is not set.
-fn env_number(name: &str, default: usize) -> usize {
-    std::env::var(name).map_or(default, |value| {
-        value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number"))
-    })
-}
+mod long {
+    use super::*;
 
-/// Flips single bits throughout every file of a data directory, each in a fresh copy.
-/// `check_damaged_dir` asserts that the master either reads the original data or reports
-/// corruption.
-#[test]
-fn whichever_bit_flips_nothing_wrong_is_served() {
-    let flips = env_number("SALTERN_ROT_FLIPS", FLIPS) as u64;
-    let seed = env_number("SALTERN_ROT_SEED", 1) as u64;
-    let data = DataDirFixture::new();
-    assert!(verify(data.dir.path()).is_usable());
+    /// The default number of bits that are flipped in each file.
+    const FLIPS: usize = 2;
 
-    let mut outcome_counts: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
-    for (file, len) in files(data.dir.path()).into_iter().filter(|(_, len)| *len > 0) {
-        for number in 0..flips.min(len) {
-            // Divide the file into equal strides, and flip one bit in each at a position that
-            // depends on the seed.
-            let random = blake3::hash(format!("{seed} {} {number}", file.display()).as_bytes());
-            let random = u64::from_be_bytes(*random.as_bytes().first_chunk().unwrap());
-            let stride = len / flips.min(len);
-            let at = number * stride + random % stride;
-            let bit = (random >> 32) as u8 % 8;
-            let damage =
-                format!("seed {seed}, bit {bit} of byte {at} of {} ({len} bytes)", file.display());
-
-            let copy = data.copy();
-            flip(&copy.path().join(&file), at, bit);
-            let outcome = check_damaged_dir(copy.path(), &data.expected, &damage);
-            let dir = file.components().next().unwrap().as_os_str().to_string_lossy().into_owned();
-            *outcome_counts.entry((dir, outcome)).or_default() += 1;
-        }
+    /// Returns the number in the environment variable `name`, or `default` if it is not set.
+    fn env_number(name: &str, default: usize) -> usize {
+        std::env::var(name).map_or(default, |value| {
+            value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number"))
+        })
     }
 
-    println!("seed {seed}, {flips} flips a file: {outcome_counts:?}");
+    /// Flips single bits throughout every file of a data directory, each in a fresh copy.
+    /// `check_damaged_dir` asserts that the master either reads the original data or reports
+    /// corruption.
+    #[test]
+    fn whichever_bit_flips_nothing_wrong_is_served() {
+        let flips = env_number("SALTERN_ROT_FLIPS", FLIPS) as u64;
+        let seed = env_number("SALTERN_ROT_SEED", 1) as u64;
+        let data = DataDirFixture::new();
+        assert!(verify(data.dir.path()).is_usable());
 
-    // At least one flip must have been detected in each part of the data directory.
-    for dir in ["log", "state", "snapshots"] {
-        let count_of =
-            |outcome| outcome_counts.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
-        assert!(
-            count_of(Outcome::OpenFailed) + count_of(Outcome::ReadFailed) > 0,
-            "no flip in {dir} was noticed: {outcome_counts:?}"
-        );
+        let mut outcome_counts: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
+        for (file, len) in files(data.dir.path()).into_iter().filter(|(_, len)| *len > 0) {
+            for number in 0..flips.min(len) {
+                // Divide the file into equal strides, and flip one bit in each at a position that
+                // depends on the seed.
+                let random = blake3::hash(format!("{seed} {} {number}", file.display()).as_bytes());
+                let random = u64::from_be_bytes(*random.as_bytes().first_chunk().unwrap());
+                let stride = len / flips.min(len);
+                let at = number * stride + random % stride;
+                let bit = (random >> 32) as u8 % 8;
+                let damage = format!(
+                    "seed {seed}, bit {bit} of byte {at} of {} ({len} bytes)",
+                    file.display()
+                );
+
+                let copy = data.copy();
+                flip(&copy.path().join(&file), at, bit);
+                let outcome = check_damaged_dir(copy.path(), &data.expected, &damage);
+                let dir =
+                    file.components().next().unwrap().as_os_str().to_string_lossy().into_owned();
+                *outcome_counts.entry((dir, outcome)).or_default() += 1;
+            }
+        }
+
+        println!("seed {seed}, {flips} flips a file: {outcome_counts:?}");
+
+        // At least one flip must have been detected in each part of the data directory.
+        for dir in ["log", "state", "snapshots"] {
+            let count_of =
+                |outcome| outcome_counts.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
+            assert!(
+                count_of(Outcome::OpenFailed) + count_of(Outcome::ReadFailed) > 0,
+                "no flip in {dir} was noticed: {outcome_counts:?}"
+            );
+        }
     }
 }
