@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// The suffixes that Prometheus appends to a histogram's name to form its series.
 const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
@@ -158,35 +157,41 @@ fn every_alert_has_a_severity_a_runbook_and_a_test() {
     assert!(count > 10, "{count}");
 }
 
-/// Returns a command that runs `promtool` from `PATH` in the directory of the Prometheus files.
-/// `ops/setup --tests` installs the program.
-fn promtool() -> Command {
-    let mut command = Command::new("promtool");
-    command.current_dir(deployment_file("prometheus"));
-    command
-}
+/// The tests that need `promtool`.
+mod long {
+    use super::deployment_file;
+    use std::process::Command;
 
-/// Asserts that `promtool` succeeds with `arguments`.
-fn assert_promtool_passes(arguments: &[&str]) {
-    let output = promtool()
-        .args(arguments)
-        .output()
-        .expect("there is no promtool: run ops/setup --tests, which installs it");
-    let messages = [output.stdout, output.stderr].concat();
-    assert!(
-        output.status.success(),
-        "promtool {arguments:?}:\n{}",
-        String::from_utf8_lossy(&messages)
-    );
-}
+    /// Returns a command that runs `promtool` from `PATH` in the directory of the Prometheus files.
+    /// `ops/setup --all` installs the program.
+    fn promtool() -> Command {
+        let mut command = Command::new("promtool");
+        command.current_dir(deployment_file("prometheus"));
+        command
+    }
 
-#[test]
-fn promtool_finds_nothing_wrong() {
-    assert_promtool_passes(&["check", "rules", "recording.yaml", "alerts.yaml"]);
-    assert_promtool_passes(&["check", "config", "--syntax-only", "scrape.yaml"]);
-}
+    /// Asserts that `promtool` succeeds with `arguments`.
+    fn assert_promtool_passes(arguments: &[&str]) {
+        let output = promtool()
+            .args(arguments)
+            .output()
+            .expect("there is no promtool: run ops/setup --all, which installs it");
+        let messages = [output.stdout, output.stderr].concat();
+        assert!(
+            output.status.success(),
+            "promtool {arguments:?}:\n{}",
+            String::from_utf8_lossy(&messages)
+        );
+    }
 
-#[test]
-fn alerts_fire_as_their_unit_tests_expect() {
-    assert_promtool_passes(&["test", "rules", "rules_test.yaml"]);
+    #[test]
+    fn promtool_finds_nothing_wrong() {
+        assert_promtool_passes(&["check", "rules", "recording.yaml", "alerts.yaml"]);
+        assert_promtool_passes(&["check", "config", "--syntax-only", "scrape.yaml"]);
+    }
+
+    #[test]
+    fn alerts_fire_as_their_unit_tests_expect() {
+        assert_promtool_passes(&["test", "rules", "rules_test.yaml"]);
+    }
 }
