@@ -16,7 +16,7 @@ pub mod mix;
 pub mod nemesis;
 pub mod report;
 pub mod run;
-mod settle;
+pub mod settle;
 pub mod slapd;
 mod soak;
 pub mod swarm;

@@ -343,7 +343,7 @@ async fn run_phases(
         }
         let nemesis = &mut nemeses[turn];
         next += 1;
-        let observed = run_fault(nemesis.as_mut(), testbed, workloads).await?;
+        let observed = run_fault(nemesis.as_mut(), testbed).await?;
         let counts = fault_counts.entry(nemesis.name().to_owned()).or_default();
         counts.injected += 1;
         counts.observed += u32::from(observed);
@@ -382,12 +382,10 @@ async fn run_phases(
 
 /// Injects one fault, waits for evidence of its effect, heals it and records it in the history.
 /// Returns whether the effect was observed.
-async fn run_fault(
-    nemesis: &mut dyn Nemesis,
-    testbed: &mut Testbed,
-    workloads: &WorkloadContext,
-) -> anyhow::Result<bool> {
-    let context = &workloads.client_context;
+///
+/// Fails if the fault cannot be injected, or if a master does not serve afterwards.
+pub async fn run_fault(nemesis: &mut dyn Nemesis, testbed: &mut Testbed) -> anyhow::Result<bool> {
+    let context = testbed.context.clone();
     let requested_at = context.now();
     testbed.fault_started_at = None;
     let injection = nemesis.inject(testbed).await;

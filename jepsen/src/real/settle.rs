@@ -109,10 +109,9 @@ fn is_workload_job(job: &JobSummary) -> bool {
 
 /// Returns all jobs that the master with index `number` lists, using consistent reads, and those
 /// that were archived from it.
-pub(super) async fn list_jobs(
-    context: &ClientContext,
-    number: usize,
-) -> anyhow::Result<Vec<JobSummary>> {
+///
+/// Fails if the master does not answer in time.
+pub async fn list_jobs(context: &ClientContext, number: usize) -> anyhow::Result<Vec<JobSummary>> {
     let mut jobs = list_stored_jobs(context, number).await?;
     context.archive.add_expired_jobs(number, &mut jobs);
     Ok(jobs)
@@ -201,7 +200,9 @@ async fn read_master(
 
 /// Reads the job `jid` from the master with index `number`, retrying on errors. Returns the jid and
 /// the job, or `None` for a job that the master does not have and that was not archived from it.
-pub(super) async fn read_job(
+///
+/// Fails if the master does not answer in time.
+pub async fn read_job(
     context: &ClientContext,
     number: usize,
     jid: JobId,

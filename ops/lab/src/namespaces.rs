@@ -45,9 +45,17 @@ pub fn enter() -> Result<Option<ExitStatus>, MissingPrerequisite> {
         return Ok(None);
     }
 
-    let spawn_error = |error: std::io::Error| {
-        MissingPrerequisite(format!("cannot run `unshare`: {error}; install util-linux"))
-    };
+    let program = std::env::current_exe().map_err(spawn_error)?;
+    let mut command = launcher()?;
+    command.arg(program).args(std::env::args_os().skip(1));
+    command.status().map(Some).map_err(spawn_error)
+}
+
+/// Returns a command that runs a program in new Linux namespaces. The caller appends the program
+/// and its arguments.
+///
+/// Fails if namespaces, bridges or nftables are not available, usually for lack of root.
+pub fn launcher() -> Result<Command, MissingPrerequisite> {
     let mut probe = Command::new("unshare");
 
     // Try the first steps of a run in throwaway namespaces, to fail early with a clear message.
@@ -65,18 +73,14 @@ pub fn enter() -> Result<Option<ExitStatus>, MissingPrerequisite> {
     }
 
     // The shell stays as process 1 to reap orphans. The `exit` stops it from using `exec`.
-    let program = std::env::current_exe().map_err(spawn_error)?;
     let mut command = Command::new("unshare");
-    command
-        .args(UNSHARE_ARGS)
-        .args(["sh", "-c", "\"$0\" \"$@\"; exit $?"])
-        .arg(program)
-        .args(std::env::args_os().skip(1));
-    with_sbin_in_path(&mut command)
-        .env(INSIDE_VARIABLE, "1")
-        .status()
-        .map(Some)
-        .map_err(spawn_error)
+    command.args(UNSHARE_ARGS).args(["sh", "-c", "\"$0\" \"$@\"; exit $?"]);
+    with_sbin_in_path(&mut command).env(INSIDE_VARIABLE, "1");
+    Ok(command)
+}
+
+fn spawn_error(error: std::io::Error) -> MissingPrerequisite {
+    MissingPrerequisite(format!("cannot run `unshare`: {error}; install util-linux"))
 }
 
 /// Appends `/usr/sbin` and `/sbin` to the `PATH` of `command`, because administration tools may

@@ -114,7 +114,7 @@ async fn push(
 
 /// Pushes `directory` into `environment` through one master. Returns the git commit of the new
 /// revision, or an error if the push was not acknowledged.
-pub(super) async fn push_directory(
+pub async fn push_directory(
     client_context: &ClientContext,
     master: usize,
     environment: &str,
