@@ -1,7 +1,7 @@
 //! Tests that render the pages for plans, jobs, saved commands, tokens, secrets and the audit log.
 
 use super::session::Viewer;
-use super::{audit, commands, plans, rollout_start, run, secrets, tokens};
+use super::{audit, commands, plans, rollout_start, run, secrets, states, tokens};
 use crate::http::HttpError;
 use maud::Markup;
 use saltern_wire::access::{Grant, Role, TokenId, TokenRecord};
@@ -148,7 +148,7 @@ pub(super) fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         ("commands", commands::list_body(&admin, std::slice::from_ref(&command))),
         ("delete?", commands::deletion_body(&admin, &command, request_id())),
         ("plan", plans::form_body(&admin, &parse(fields.clone()), request_id())),
-        ("check", plans::check_form(&admin, request_id())),
+        ("check", states::check_form(&admin, request_id())),
         ("apply?", confirm_plan(&plan(text)).expect("a page")),
         ("rollout options", rollout_start::form_body(&admin, plan_id(), &rollout_form)),
         (

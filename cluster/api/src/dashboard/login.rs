@@ -6,14 +6,17 @@ use super::components::{hidden_field, labelled, select_field};
 use super::forms::invalid;
 use super::html::{Document, Path};
 use super::layout::{Page, Tab};
-use super::session::{PostedForm, SESSION_COOKIE, Session, read_sign_in_form, redirect};
+use super::session::{
+    PostedForm, SESSION_COOKIE, Session, bearer_header, read_sign_in_form, redirect,
+};
 use crate::http::{Caller, HttpError, Operator, Query};
 use crate::routes::Api;
 use crate::routes::login::{log_in_with_password, log_out, methods};
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use saltern_consensus::handle::ProposeRequest;
@@ -196,6 +199,47 @@ pub(super) fn safe_destination(destination: &str) -> &str {
     let is_local = destination.starts_with("/ui/") && !destination.starts_with("/ui//");
     let is_plain = destination.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_local && is_plain { destination } else { "/ui/" }
+}
+
+/// Reads the form for signing in with a token, and passes that token on to the authenticator.
+///
+/// If the token is rejected, this middleware shows the form again with an explanation.
+pub async fn read_token_form(
+    State(api): State<Arc<Api>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let form = match read_sign_in_form(&parts.headers, body).await {
+        Ok(form) => form,
+        Err(error) => return error.into_response(),
+    };
+
+    let destination = form.field("to").to_owned();
+    let refuse = |problem: &str| {
+        let error = HttpError::new(ApiErrorCode::Denied, problem);
+        ask_again(&api, &destination, Form::Token, &error)
+    };
+
+    let Some(authorization) = bearer_header(form.field("token").trim()) else {
+        return refuse(
+            "The token is empty or contains invalid characters. Paste the complete token and try \
+             again.",
+        );
+    };
+
+    parts.headers.insert(header::AUTHORIZATION, authorization);
+    parts.extensions.insert(form);
+
+    let response = next.run(Request::from_parts(parts, Body::empty())).await;
+    if response.status() == StatusCode::UNAUTHORIZED {
+        return refuse(
+            "The token is invalid, has expired or was revoked. Check it, or ask an admin for a \
+             new one.",
+        );
+    }
+
+    response
 }
 
 /// Serves `POST /ui/login` by starting a session. Middleware has already verified the token.

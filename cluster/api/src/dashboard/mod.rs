@@ -209,7 +209,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/login", post(login::sign_in_with_token))
         .route_layer(from_fn_with_state(deadline.clone(), enforce_deadline))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
-        .route_layer(from_fn_with_state(Arc::clone(api), session::read_token_form));
+        .route_layer(from_fn_with_state(Arc::clone(api), login::read_token_form));
 
     // On these routes, an identity provider authenticates the user.
     let through_provider = Router::new()

@@ -3,11 +3,10 @@
 //! **Invariant.** The form that applies a plan carries the plan id of the results on its own page.
 //! A minion that returns later is not part of that id, so no change is applied unseen.
 
-use super::components::{fact, hidden_field, job_path};
+use super::components::{fact, job_path};
 use super::forms::{
     BatchFields, TargetFields, change_fields, checkbox, correctable, invalid, new_request_id,
-    non_empty, parse_checkbox, parse_millis, problem_alert, required_field, text_field,
-    with_problem_status,
+    non_empty, parse_checkbox, parse_millis, problem_alert, text_field, with_problem_status,
 };
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab};
@@ -160,19 +159,6 @@ pub(super) fn action_links(report: &JobChanges) -> Markup {
             " "
             a id="roll-out" class="button quiet" href=(plan_path(plan, "rollout")) { "Roll out…" }
             " "
-        }
-    }
-}
-
-/// Renders the form of the page Drift, which checks minions by making a plan for them.
-pub(super) fn check_form(viewer: &Viewer, request_id: RequestId) -> Markup {
-    html! {
-        form class="row" method="post" action="/ui/plan" {
-            (change_fields(viewer, request_id))
-            (hidden_field("kind", "compound"))
-            (required_field("target", "Target", "*", "web-* and G@os:Debian"))
-            (checkbox("leftovers", "Also find leftovers", ""))
-            button id="check" { "Check now" }
         }
     }
 }

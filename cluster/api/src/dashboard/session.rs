@@ -21,7 +21,6 @@
 
 use super::cookie::Cookie;
 use super::html::Path;
-use super::login::{self, Form};
 use crate::http::origin::is_cross_site;
 use crate::http::{Caller, HttpError, Operator};
 use crate::routes::Api;
@@ -272,47 +271,6 @@ pub async fn end_with_session(
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(session_ended)))
 }
 
-/// Reads the form for signing in with a token, and passes that token on to the authenticator.
-///
-/// If the token is rejected, this middleware shows the form again with an explanation.
-pub async fn read_token_form(
-    State(api): State<Arc<Api>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let (mut parts, body) = request.into_parts();
-    let form = match read_sign_in_form(&parts.headers, body).await {
-        Ok(form) => form,
-        Err(error) => return error.into_response(),
-    };
-
-    let destination = form.field("to").to_owned();
-    let ask_again = |problem: &str| {
-        let error = HttpError::new(ApiErrorCode::Denied, problem);
-        login::ask_again(&api, &destination, Form::Token, &error)
-    };
-
-    let Some(authorization) = bearer_header(form.field("token").trim()) else {
-        return ask_again(
-            "The token is empty or contains invalid characters. Paste the complete token and try \
-             again.",
-        );
-    };
-
-    parts.headers.insert(header::AUTHORIZATION, authorization);
-    parts.extensions.insert(form);
-
-    let response = next.run(Request::from_parts(parts, Body::empty())).await;
-    if response.status() == StatusCode::UNAUTHORIZED {
-        return ask_again(
-            "The token is invalid, has expired or was revoked. Check it, or ask an admin for a \
-             new one.",
-        );
-    }
-
-    response
-}
-
 /// Reads a form of the sign-in page. There is no session yet, and so no CSRF token.
 ///
 /// Fails with `Denied` unless its origin is this host, and with `Invalid` if it is malformed.
@@ -336,7 +294,7 @@ pub fn redirect(path: &Path) -> Response {
 
 /// Returns the `Authorization` value for `token`, or `None` if the token is empty or contains
 /// characters that a header cannot hold.
-fn bearer_header(token: &str) -> Option<HeaderValue> {
+pub(super) fn bearer_header(token: &str) -> Option<HeaderValue> {
     if token.is_empty() {
         return None;
     }

@@ -1,6 +1,9 @@
 //! Rendering of state results with their diffs: for one minion, for a whole job, and as drift.
 
-use super::components::{Tone, badge, code, fact, job_path, result_link, timestamp_with_age};
+use super::components::{
+    Tone, badge, code, fact, hidden_field, job_path, result_link, timestamp_with_age,
+};
+use super::forms::{change_fields, checkbox, new_request_id, required_field};
 use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
 use crate::http::{HttpError, Operator};
@@ -15,7 +18,7 @@ use saltern_wire::api::changes::{Drift, JobChanges, Leftover, StateStatus, State
 use saltern_wire::api::grouping::parse_state_results;
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::text::{plural, truncate};
-use saltern_wire::{JobId, LEFT_OUT, LogicalTime, MinionId, Value};
+use saltern_wire::{JobId, LEFT_OUT, LogicalTime, MinionId, RequestId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -46,7 +49,7 @@ pub async fn drift(
     let now = freshness.now(&api);
     let body = html! {
         @if viewer.has_role(Role::Operator) {
-            (super::plans::check_form(&viewer, super::forms::new_request_id(&api)))
+            (check_form(&viewer, new_request_id(&api)))
         }
         (drift_body(&checks, now))
     };
@@ -54,6 +57,19 @@ pub async fn drift(
     let page =
         Page { title: "Drift", tab: Tab::Drift, freshness: Some(freshness), stream: None, body };
     Ok(page.respond(&api, &viewer))
+}
+
+/// Renders the form of the page Drift, which checks minions by making a plan for them.
+pub(super) fn check_form(viewer: &Viewer, request_id: RequestId) -> Markup {
+    html! {
+        form class="row" method="post" action="/ui/plan" {
+            (change_fields(viewer, request_id))
+            (hidden_field("kind", "compound"))
+            (required_field("target", "Target", "*", "web-* and G@os:Debian"))
+            (checkbox("leftovers", "Also find leftovers", ""))
+            button id="check" { "Check now" }
+        }
+    }
 }
 
 /// Returns whether the execution function `function` returns the results of states.
