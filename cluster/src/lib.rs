@@ -4,7 +4,7 @@
 //! Each of the master's main crates imports only those to its right:
 //!
 //! ```text
-//!   saltern_api ─▶ saltern_members ─▶ saltern_delivery ─▶ saltern_consensus
+//!   saltern_web ─▶ saltern_api ─▶ saltern_members ─▶ saltern_delivery ─▶ saltern_consensus
 //! ```
 //!
 //! This crate builds the real dependencies (disk, clock, ZeroMQ, TLS) and passes them to

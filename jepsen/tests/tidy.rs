@@ -69,11 +69,12 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-drill", "ops/drill", 5),
     ("saltern-node", "cluster/node", 8),
     ("saltern-api", "cluster/api", 9),
+    ("saltern-web", "cluster/web", 10),
     ("saltern-cli", "ops/cli", 6),
-    ("saltern-cluster", "cluster", 10),
-    ("saltern-sim", "jepsen/sim", 11),
-    ("saltern-fuzzers", "jepsen/fuzzers", 11),
-    ("saltern-jepsen", "jepsen", 11),
+    ("saltern-cluster", "cluster", 11),
+    ("saltern-sim", "jepsen/sim", 12),
+    ("saltern-fuzzers", "jepsen/fuzzers", 12),
+    ("saltern-jepsen", "jepsen", 12),
 ];
 
 /// The top-level directories of the repository. The list is fixed: new code goes into the directory
@@ -348,9 +349,9 @@ fn confined_identifiers_are_used_only_in_their_directories() {
 
 #[test]
 fn the_web_ui_cannot_bypass_escaping() {
-    let page = File::fake("cluster/api/src/dashboard/jobs.rs", "//! x\nuse maud::PreEscaped;\n");
+    let page = File::fake("cluster/web/src/jobs.rs", "//! x\nuse maud::PreEscaped;\n");
 
-    assert_one_complaint(&confinement_violations(&[page]), &["dashboard/jobs.rs:2", "PreEscaped"]);
+    assert_one_complaint(&confinement_violations(&[page]), &["web/src/jobs.rs:2", "PreEscaped"]);
 }
 
 /// Returns a complaint for each crate in [`FORBIDDEN_LINKS`] that links a forbidden crate, directly

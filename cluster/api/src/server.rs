@@ -1,11 +1,11 @@
 //! Serves the API and the web UI on the Unix socket and on the TLS port.
 
+use crate::download;
 use crate::http::panic::ErrorFormat;
 use crate::http::serve::serve_tcp;
 use crate::http::{Caller, ConnectionContext, HttpError, serve_plain, serve_tls, serve_unix};
 use crate::routes::statistics::refresh_summaries;
 use crate::routes::{Api, Pages, router};
-use crate::{dashboard, download};
 use axum::Router;
 use axum::http::Extensions;
 use axum::middleware::map_response;
@@ -27,13 +27,14 @@ use tokio_util::sync::CancellationToken;
 /// the ZeroMQ ports, has recorded.
 const VIOLATIONS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Spawns the tasks that serve the API and the web UI on both listeners, until `node` stops.
-/// `congestion` is the TCP congestion control to use, and `browser_certificate` is the TLS
+/// Spawns the tasks that serve the API and the web UI's `pages` on both listeners, until `node`
+/// stops. `congestion` is the TCP congestion control to use, and `browser_certificate` is the TLS
 /// certificate that is presented to browsers.
 ///
 /// Fails if no TLS configuration can be built from the master's credentials.
 pub fn serve(
     api: &Arc<Api>,
+    pages: Pages,
     unix: UnixListener,
     tcp: TcpListener,
     congestion: Congestion,
@@ -45,7 +46,7 @@ pub fn serve(
     }
 
     let tls = Arc::new(tls::api_and_browser_server(&api.credentials, browser_certificate)?);
-    let router = router_with_pages(api);
+    let router = router_with_pages(api, pages);
     let tasks = node.tasks();
     let stop = node.stopping();
     let context =
@@ -78,9 +79,8 @@ pub fn serve_downloads(api: &Arc<Api>, connections: mpsc::Receiver<HttpConnectio
     tasks.spawn(serve_plain(connections, download::DURATION_MAX, context, tasks.clone()));
 }
 
-/// Returns the routes of the API and of the web UI.
-pub fn router_with_pages(api: &Arc<Api>) -> Router {
-    let pages = Pages { routes: dashboard::router, error_page: dashboard::error_page };
+/// Returns the routes of the API and of the web UI's `pages`.
+pub fn router_with_pages(api: &Arc<Api>, pages: Pages) -> Router {
     router(Arc::clone(api), Some(pages))
 }
 

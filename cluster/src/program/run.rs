@@ -211,6 +211,7 @@ pub async fn run(
     }
     saltern_api::server::serve(
         &api,
+        saltern_web::PAGES,
         unix,
         tcp,
         config.tcp_congestion.clone(),

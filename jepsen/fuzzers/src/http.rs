@@ -128,7 +128,7 @@ impl Client {
             Followers::start(sources, &node.credentials, &[], node.tasks(), node.stopping());
         let api = Api::new(node, token, None, None, followers, Providers::new(config, &node.io));
 
-        let router = server::router_with_pages(&api);
+        let router = server::router_with_pages(&api, saltern_web::PAGES);
         Ok(Self { api, router, salt_api: None, admin_token })
     }
 

@@ -39,7 +39,7 @@ const TABLE: &str = include_str!("../../../cluster/api/src/routes/table.rs");
 /// The source code of the routers that add routes outside the route table.
 const ROUTERS: [&str; 2] = [
     include_str!("../../../cluster/api/src/routes/mod.rs"),
-    include_str!("../../../cluster/api/src/dashboard/mod.rs"),
+    include_str!("../../../cluster/web/src/lib.rs"),
 ];
 
 /// The routes that need no token.

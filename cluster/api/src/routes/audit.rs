@@ -41,22 +41,22 @@ const AUDIT_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct AuditQuery {
     /// The maximum number of entries to return, from 1 to 1000. The default is 100.
-    pub(crate) limit: Option<usize>,
+    pub limit: Option<usize>,
     /// Only entries with a lower sequence number. This cannot be combined with `after`.
-    pub(crate) before: Option<u64>,
+    pub before: Option<u64>,
     /// Only entries with a higher sequence number. This cannot be combined with `before`.
-    pub(crate) after: Option<u64>,
+    pub after: Option<u64>,
     /// Only actions of the user or token with this name.
-    pub(crate) actor: Option<String>,
+    pub actor: Option<String>,
     /// Only actions whose name matches this glob.
-    pub(crate) action: Option<String>,
+    pub action: Option<String>,
     /// Only actions that were received by the master with this numeric id.
-    pub(crate) via: Option<u64>,
+    pub via: Option<u64>,
     /// Only actions that are at most this old, in milliseconds.
-    pub(crate) within_ms: Option<u64>,
+    pub within_ms: Option<u64>,
     /// Whether to return only actions that were not carried out.
     #[serde(default)]
-    pub(crate) refused: bool,
+    pub refused: bool,
 }
 
 /// Handles `GET /v1/audit`: returns one page of the audit entries that match the query.

@@ -44,11 +44,7 @@ pub async fn status(
 
 /// Returns the status of the cluster, with the warnings that the role `reader` may see. They name
 /// only minions in `scope`.
-pub(crate) async fn status_for(
-    api: Arc<Api>,
-    reader: Role,
-    scope: ReadScope,
-) -> ApiResult<ClusterStatus> {
+pub async fn status_for(api: Arc<Api>, reader: Role, scope: ReadScope) -> ApiResult<ClusterStatus> {
     // `configured` holds the cluster settings from each master's configuration file. The survey
     // says which file revisions each master has.
     let Probes { unresponsive, configured, remote_write, gateways, bad_rows } =

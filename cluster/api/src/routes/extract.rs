@@ -117,7 +117,7 @@ pub struct Fresh(());
 impl Fresh {
     /// Returns a proof without checking anything. Use this only for further reads in a request
     /// whose first read has already passed the freshness check.
-    pub(crate) fn already_checked() -> Self {
+    pub fn already_checked() -> Self {
         Self(())
     }
 }

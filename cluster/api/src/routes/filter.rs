@@ -7,7 +7,7 @@ use saltern_wire::target::{Budget, Glob, OverBudget};
 
 /// A client's glob, with a single budget of matching steps for an entire list. The budget is small,
 /// so a filter may run on an async worker thread or while it blocks the applying of log entries.
-pub(crate) struct GlobFilter {
+pub struct GlobFilter {
     glob: Glob,
     budget: Budget,
 }
@@ -16,7 +16,7 @@ impl GlobFilter {
     /// Compiles `pattern`.
     ///
     /// Fails with `Invalid` if the pattern is blank, too long or too expensive.
-    pub(crate) fn new(pattern: &str) -> Result<Self, HttpError> {
+    pub fn new(pattern: &str) -> Result<Self, HttpError> {
         if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
             let message = format!(
                 "invalid glob: it is blank or too long (length {}); specify a glob of up to \
@@ -41,7 +41,7 @@ impl GlobFilter {
     /// Returns the items for which `text(item)` matches the glob.
     ///
     /// Fails with `Invalid` once the budget is used up.
-    pub(crate) fn select<'a, T>(
+    pub fn select<'a, T>(
         &mut self,
         items: &'a [T],
         text: impl Fn(&T) -> &str,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub struct ForecastQuery {
     /// A comma-separated list of `region:NAME`, `zone:NAME` or names of masters.
     #[serde(default)]
-    pub(crate) lose: String,
+    pub lose: String,
 }
 
 /// Handles `GET /v1/cluster/forecast?lose=region:eu`: predicts how the cluster would fare if the

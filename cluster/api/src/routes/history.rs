@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct HistoryQuery {
     /// The id of the minion.
-    pub(crate) minion: MinionId,
+    pub minion: MinionId,
 }
 
 /// Handles `GET /v1/jobs/{jid}/history?minion=`: returns the steps that a job went through on one

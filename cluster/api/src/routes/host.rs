@@ -43,30 +43,30 @@ const GRAIN_BYTES_MAX: usize = 32 << 20;
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 pub struct HostQuery {
     /// Only hosts that match this target expression, such as `web-*` or `G@os:Debian and not db-*`.
-    pub(crate) target: Option<String>,
+    pub target: Option<String>,
     /// The type of `target`. The default is a compound expression.
-    pub(crate) kind: Option<TargetKind>,
+    pub kind: Option<TargetKind>,
     /// The delimiter of a grain or pillar target. The default is a colon.
-    pub(crate) delimiter: Option<String>,
+    pub delimiter: Option<String>,
     /// Only hosts that have each of these words in their id, operating system, address or labels.
     /// Case is ignored, and a label is written as `NAME=VALUE`.
-    pub(crate) search: Option<String>,
+    pub search: Option<String>,
     /// Only hosts that are connected, or were last connected, to the master with this name.
-    pub(crate) master: Option<String>,
+    pub master: Option<String>,
     /// Only hosts with this connection status.
-    pub(crate) presence: Option<Presence>,
+    pub presence: Option<Presence>,
     /// Only hosts with this condition.
-    pub(crate) condition: Option<Condition>,
+    pub condition: Option<Condition>,
     /// The order of the hosts. The default is by id.
-    pub(crate) sort: Option<HostOrder>,
+    pub sort: Option<HostOrder>,
     /// The number of matching hosts to skip.
-    pub(crate) offset: Option<u32>,
+    pub offset: Option<u32>,
     /// The maximum number of hosts to return. A page has 0 to 1000 hosts, and 100 by default. An
     /// inventory has no limit by default.
-    pub(crate) limit: Option<u32>,
+    pub limit: Option<u32>,
     /// The grains to include for each host, separated by commas. A colon selects a nested value, as
     /// in `ip4_interfaces:eth0`.
-    pub(crate) grains: Option<String>,
+    pub grains: Option<String>,
 }
 
 /// The data that the views of all hosts in one response share.

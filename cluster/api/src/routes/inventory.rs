@@ -68,7 +68,7 @@ pub async fn as_json(
 ///
 /// Fails with `Invalid` if the target, the search or the grains are unusable, and with `Forbidden`
 /// if the target needs pillar that the operator may not read.
-pub(crate) async fn download(
+pub async fn download(
     api: &Arc<Api>,
     operator: Operator,
     query: HostQuery,

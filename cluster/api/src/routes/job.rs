@@ -66,37 +66,37 @@ const JID_TO_OPEN_MAX: std::time::Duration = std::time::Duration::from_secs(600)
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct JobListQuery {
     /// The maximum number of jobs to return, from 1 to 1000. The default is 100.
-    pub(crate) limit: Option<usize>,
+    pub limit: Option<usize>,
     /// Only jobs that are older than the job with this id. Use it to get the next page.
-    pub(crate) before: Option<JobId>,
+    pub before: Option<JobId>,
     /// Whether to return only jobs that have not ended.
     #[serde(default)]
-    pub(crate) active: bool,
+    pub active: bool,
     /// Whether to return only jobs that failed on at least one minion. With `minion`, the job must
     /// have failed on a matching minion.
     #[serde(default)]
-    pub(crate) failed: bool,
+    pub failed: bool,
     /// Only jobs with this outcome. With `minion`, a failed job must have failed on a matching
     /// minion.
-    pub(crate) outcome: Option<JobOutcome>,
+    pub outcome: Option<JobOutcome>,
     /// Only jobs that target a minion whose id matches this glob.
-    pub(crate) minion: Option<String>,
+    pub minion: Option<String>,
     /// Only jobs whose function matches this glob.
-    pub(crate) function: Option<String>,
+    pub function: Option<String>,
     /// Only jobs that the user or token with this name submitted.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// With `true`, only the runs of minions' own schedules. With `false`, all other jobs.
-    pub(crate) scheduled: Option<bool>,
+    pub scheduled: Option<bool>,
     /// Only jobs that were submitted at or after this time.
-    pub(crate) since: Option<LogicalTime>,
+    pub since: Option<LogicalTime>,
     /// Only jobs that were submitted at or before this time.
-    pub(crate) until: Option<LogicalTime>,
+    pub until: Option<LogicalTime>,
     /// Only jobs that were submitted at most this many milliseconds ago, by the cluster's time. It
     /// takes the place of `since`.
-    pub(crate) since_ms: Option<u64>,
+    pub since_ms: Option<u64>,
     /// Only jobs that were submitted at least this many milliseconds ago, by the cluster's time. It
     /// takes the place of `until`.
-    pub(crate) until_ms: Option<u64>,
+    pub until_ms: Option<u64>,
 }
 
 /// Selects a page of a job's returns.
@@ -383,7 +383,7 @@ pub async fn show(
 /// read.
 ///
 /// Fails with `NotFound` if there is no such job, and with `Invalid` if the returns are too large.
-pub(crate) async fn view(
+pub async fn view(
     api: &Arc<Api>,
     operator: Operator,
     jid: &str,

@@ -78,16 +78,12 @@ pub async fn operation(
 }
 
 /// Returns the names of the machines that `operator` may see.
-pub(crate) fn scope_of(api: &Api, operator: &Operator) -> ReadScope {
+pub fn scope_of(api: &Api, operator: &Operator) -> ReadScope {
     api.pusher(operator).grant.machine_scope()
 }
 
 /// Returns `operation` if `user` has started it, or if `scope` has all of its machines.
-pub(crate) fn visible_operation(
-    operation: Operation,
-    user: &str,
-    scope: &ReadScope,
-) -> Option<Operation> {
+pub fn visible_operation(operation: Operation, user: &str, scope: &ReadScope) -> Option<Operation> {
     let tasks = &operation.tasks;
     let covers_all = !tasks.is_empty() && tasks.iter().all(|task| scope.contains(&task.name));
     (scope.is_unrestricted() || covers_all || operation.user == user).then_some(operation)

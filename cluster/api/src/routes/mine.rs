@@ -23,14 +23,14 @@ const MINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub struct MineQuery {
     /// The type of the target expression.
     #[serde(default)]
-    pub(crate) kind: TargetKind,
+    pub kind: TargetKind,
     /// The target expression that selects the minions.
-    pub(crate) target: String,
+    pub target: String,
     /// The delimiter of a grain target. The default is a colon.
     #[serde(default)]
-    pub(crate) delimiter: Option<String>,
+    pub delimiter: Option<String>,
     /// The name of the mine function.
-    pub(crate) function: String,
+    pub function: String,
 }
 
 impl MineQuery {

@@ -120,7 +120,7 @@ pub(super) fn kind_of(tables: &Tables, id: &MinionId) -> MinionKind {
 /// Builds a minion's API representation from what is known about its connection. The caller fills
 /// in the conditions, the last job, the grains and the coverage (how many masters currently report
 /// their minions).
-pub(crate) fn minion_view(
+pub fn minion_view(
     api: &Api,
     master_list: Option<&MasterList>,
     ordinal: Ordinal,

@@ -40,7 +40,7 @@ pub mod event;
 pub mod event_history;
 pub mod extract;
 pub mod files;
-pub(crate) mod filter;
+pub mod filter;
 pub mod forecast;
 pub mod freeze;
 mod gateway;
@@ -217,9 +217,9 @@ pub struct Api {
     /// The reports of fault-injection drills that are stored on this master.
     pub(crate) reports: DrillReports,
     /// The recent history of where minions were connected, for the web UI.
-    pub(crate) history: History,
+    pub history: History,
     /// The main figures of each host's newest statistics.
-    pub(crate) summaries: Summaries,
+    pub summaries: Summaries,
     /// The metrics of the streams of live output.
     output: output::OutputMetrics,
     /// The counts of the previews of branches.
@@ -319,7 +319,7 @@ impl Api {
     }
 
     /// Returns the authenticator that identifies callers.
-    pub(crate) fn authenticator(&self) -> &Authenticator {
+    pub fn authenticator(&self) -> &Authenticator {
         &self.authenticator
     }
 
@@ -412,7 +412,7 @@ impl Api {
     ///
     /// Use this for slow reads and for data that is not in the tables. Do not use it for a list
     /// that a client keeps current by following events.
-    pub(crate) async fn read_unpinned<T, F>(self: &Arc<Self>, read: F) -> ApiResult<T>
+    pub async fn read_unpinned<T, F>(self: &Arc<Self>, read: F) -> ApiResult<T>
     where
         T: Send + 'static,
         F: FnOnce(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
@@ -602,7 +602,7 @@ pub fn router(api: Arc<Api>, pages: Option<Pages>) -> Router {
 ///
 /// Step 0 uses `request` itself. Later steps use ids derived from it, which are the same on every
 /// retry.
-pub(crate) fn step_request_id(request: RequestId, step: u32) -> RequestId {
+pub fn step_request_id(request: RequestId, step: u32) -> RequestId {
     if step == 0 {
         return request;
     }

@@ -33,12 +33,12 @@ const SCANNED_MAX: usize = 4 * PAGE_MAX;
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct OrchestrationListQuery {
     /// The maximum number of orchestrations to return, from 1 to 1000. The default is 100.
-    pub(crate) limit: Option<usize>,
+    pub limit: Option<usize>,
     /// Only orchestrations that are older than the one with this id. Use it to get the next page.
-    pub(crate) before: Option<JobId>,
+    pub before: Option<JobId>,
     /// Whether to return only orchestrations that have not ended.
     #[serde(default)]
-    pub(crate) active: bool,
+    pub active: bool,
 }
 
 /// The options for reading one orchestration.

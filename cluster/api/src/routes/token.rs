@@ -154,7 +154,7 @@ pub async fn revoke(
 }
 
 /// Returns the token with the given id or name, or fails if there is none.
-pub(crate) fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, CommandError> {
+pub fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, CommandError> {
     let id = id_or_name.parse::<TokenId>().ok();
     let found = tables
         .tokens()

@@ -70,7 +70,7 @@ pub async fn top(
 ///
 /// Fails if the operator may not read the minion, with `NotFound` if its key is not accepted or it
 /// lacks a requested graph, and if the statistics cannot be read.
-pub(crate) async fn host_statistics(
+pub async fn host_statistics(
     api: &Arc<Api>,
     operator: &Operator,
     id: MinionId,
@@ -105,7 +105,7 @@ pub(crate) async fn host_statistics(
 ///
 /// Fails if the target is invalid or too expensive, with `NotFound` if groups lack a requested
 /// graph, and if the statistics cannot be read.
-pub(crate) async fn group_statistics(
+pub async fn group_statistics(
     api: &Arc<Api>,
     operator: &Operator,
     target: Option<Target>,
@@ -133,7 +133,7 @@ pub(crate) async fn group_statistics(
 /// among all hosts if it is `None`.
 ///
 /// Fails if the target is invalid or too expensive.
-pub(crate) async fn rankings(
+pub async fn rankings(
     api: &Arc<Api>,
     operator: &Operator,
     target: Option<Target>,
@@ -154,7 +154,7 @@ pub(crate) async fn rankings(
 /// operator may read.
 ///
 /// Fails if the statistics cannot be read.
-pub(crate) async fn sparklines(
+pub async fn sparklines(
     api: &Arc<Api>,
     operator: &Operator,
     mut ids: Vec<MinionId>,

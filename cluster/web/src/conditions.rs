@@ -1,0 +1,146 @@
+//! The markup for the health of hosts that several pages share: conditions, their reasons, state
+//! runs, labels and shares in percent.
+
+use crate::components::{Tone, badge, code, minion_path};
+use crate::text::NO_VALUE;
+use maud::{Markup, html};
+use saltern_wire::api::Presence;
+use saltern_wire::api::host::{Condition, HostView, StateRun};
+use saltern_wire::api::statistics::{CheckStatus, DISK_WARNING_PERCENT, FailingCheck};
+use saltern_wire::pillar::Labels;
+use saltern_wire::text::{plural, truncate};
+use saltern_wire::time::human;
+use saltern_wire::{LogicalTime, MinionId};
+
+/// The share, in percent, from which a gauge has the colour of a warning.
+const GAUGE_WARNING_PERCENT: f64 = 80.0;
+
+/// The most characters of an error that a table cell shows.
+const ERROR_CHARS_MAX: usize = 160;
+
+/// Returns the tone in which `condition` is shown.
+pub(super) fn condition_tone(condition: Condition) -> Tone {
+    match condition {
+        Condition::Healthy => Tone::Good,
+        Condition::Failed | Condition::Offline => Tone::Bad,
+        Condition::LowDisk | Condition::Drifted | Condition::Frozen => Tone::Warn,
+    }
+}
+
+/// Renders a badge for each condition of `host`.
+pub(super) fn condition_badges(host: &HostView) -> Markup {
+    html! {
+        @for condition in &host.conditions {
+            (badge(condition_tone(*condition), condition.label())) " "
+        }
+    }
+}
+
+/// Renders the reason why `host` has `condition`, with a link to the details. Renders nothing for
+/// a healthy host.
+pub(super) fn condition_reason(host: &HostView, condition: Condition, now: LogicalTime) -> Markup {
+    html! {
+        @match condition {
+            Condition::Failed => {
+                @if let Some(run) = &host.failed_run {
+                    (code(&run.function)) " " (age(run.time, now)) ": "
+                    (states_link(&host.id, &run.result()))
+                    @if let Some(error) = &run.error { ". " (truncate(error, ERROR_CHARS_MAX)) }
+                }
+            },
+            Condition::Drifted => {
+                @if let Some(drift) = &host.drift {
+                    @let states = plural(u64::from(drift.states), "state");
+                    "A plan found " (states_link(&host.id, &format!("drift in {states}")))
+                    " " (age(drift.checked, now)) "."
+                }
+            },
+            Condition::Offline => {
+                @if host.presence == Presence::Unknown {
+                    "It is not known whether the minion is connected."
+                } @else if let Some(since) = host.since {
+                    "The minion disconnected " (age(since, now)) "."
+                } @else {
+                    "The minion is not connected to any master."
+                }
+            },
+            Condition::LowDisk => {
+                @if let Some(usage) = &host.low_disk { (usage) "." }
+            },
+            Condition::Frozen => { "A freeze stops state runs on this host." },
+            Condition::Healthy => {},
+        }
+    }
+}
+
+/// Renders `text` as a link to the results of the state runs of `minion`.
+fn states_link(minion: &MinionId, text: &str) -> Markup {
+    html! { a href=(minion_path(minion).segment("states")) { (text) } }
+}
+
+/// Renders the result of a state run. Only a run that failed or made changes stands out.
+pub(super) fn run_badge(run: &StateRun) -> Markup {
+    let tone = match (run.success, run.changed) {
+        (false, _) => Tone::Bad,
+        (true, 0) => Tone::Plain,
+        (true, _) => Tone::Good,
+    };
+    badge(tone, run.result())
+}
+
+/// Renders the result and the age of the last state run of `host`, with a link to its details.
+pub(super) fn last_run(host: &HostView, now: LogicalTime) -> Markup {
+    let Some(run) = &host.last_run else {
+        return html! { span class="soft" { "none yet" } };
+    };
+
+    html! {
+        a class=[(!run.success).then_some("failure")]
+            href=(minion_path(&host.id).segment("states")) { (run.result()) }
+        " " span class="ago" { (age(run.time, now)) }
+    }
+}
+
+/// Renders how long before `now` the `time` was. The tooltip shows the time itself.
+pub(super) fn age(time: LogicalTime, now: LogicalTime) -> Markup {
+    html! { time datetime=(time) title=(time) { (human(now.since(time))) " ago" } }
+}
+
+/// Renders the labels of a host, each as `name=value`.
+pub(super) fn label_list(labels: &Labels) -> Markup {
+    html! {
+        @if labels.is_empty() { span class="soft" { (NO_VALUE) } }
+        @for (name, value) in labels { span class="label" { (name) "=" (value) } " " }
+    }
+}
+
+/// Renders a Nagios check that does not report OK.
+pub(super) fn check_badge(check: &FailingCheck) -> Markup {
+    let tone = match check.status {
+        CheckStatus::Critical => Tone::Bad,
+        CheckStatus::Warning | CheckStatus::Unknown => Tone::Warn,
+    };
+    badge(tone, format!("check {}: {}", check.name, check.status.as_str()))
+}
+
+/// Renders a share from 0 to 100 as a bar and as a number.
+pub(super) fn percent_gauge(percent: f64) -> Markup {
+    gauge(percent, &format!("{percent:.0} %"))
+}
+
+/// Renders a bar that is filled to `percent`, followed by `text`. The text must state the figure,
+/// because screen readers skip the bar.
+pub(super) fn gauge(percent: f64, text: &str) -> Markup {
+    let class = if percent >= DISK_WARNING_PERCENT {
+        Some("full")
+    } else {
+        (percent >= GAUGE_WARNING_PERCENT).then_some("high")
+    };
+
+    html! {
+        span class="gauge" {
+            meter class=[class] max="100" value=(format!("{percent:.0}")) aria-hidden="true" {}
+            span class="figure" { (text) }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The page of a host's state runs: what failed, what drifted, what the last run changed, and the
+//! list of earlier runs.
+//!
+//! The summary of a run outlives its job. The results of single states come from the job cache, and
+//! are gone when the job is.
+
+use super::{Host, HostRequest, View};
+use crate::components::{code, job_path, live_section, table, timestamp_with_age};
+use crate::conditions::run_badge;
+use crate::{json, states};
+use axum::response::Response;
+use maud::{Markup, html};
+use saltern_api::http::HttpError;
+use saltern_api::routes::extract::Fresh;
+use saltern_api::routes::host;
+use saltern_wire::api::host::StateRun;
+use saltern_wire::text::plural;
+use saltern_wire::{JobId, LogicalTime, Value};
+
+/// The most state runs that the page lists.
+const RUNS_MAX: usize = 30;
+
+/// The results of one state run or plan.
+pub(crate) struct Results {
+    /// The reason why these results are shown.
+    pub(crate) heading: &'static str,
+    /// The id of the job.
+    pub(crate) jid: JobId,
+    /// The time at which the minion returned.
+    pub(crate) time: LogicalTime,
+    /// The beginning of the first error, which is known even without the job.
+    pub(crate) error: Option<String>,
+    /// The minion's return, or `None` if the job has left the job cache.
+    pub(crate) value: Option<Value>,
+}
+
+/// Serves `GET /ui/minions/{id}/states`. Fails if the state runs cannot be read.
+pub async fn show(request: HostRequest) -> Result<Response, HttpError> {
+    let health = &request.host.health;
+    let of_run = |heading, run: &StateRun| Results {
+        heading,
+        jid: run.jid,
+        time: run.time,
+        error: run.error.clone(),
+        value: None,
+    };
+
+    // A later run of other states does not fix a failure, so both may have to be shown.
+    let mut results = Vec::new();
+    results.extend(health.failed_run.as_ref().map(|run| of_run("Failed state run", run)));
+    if let Some(drift) = health.drift {
+        results.push(Results {
+            heading: "Plan that found drift",
+            jid: drift.jid,
+            time: drift.checked,
+            error: None,
+            value: None,
+        });
+    }
+    if let Some(run) =
+        health.last_run.as_ref().filter(|run| health.failed_run.as_ref() != Some(*run))
+    {
+        results.push(of_run("Last state run", run));
+    }
+    for entry in &mut results {
+        entry.value = request.returned(entry.jid).await?.map(|returned| returned.value);
+    }
+
+    let fresh = Fresh::already_checked();
+    let runs = host::state_runs(request.state(), request.caller(), request.path_part(), fresh);
+    let runs = runs.await?.0.value;
+
+    let content = body(&request.host, &results, &runs);
+    Ok(request.respond(View::States, content))
+}
+
+/// Renders each of `results`, and then the list of `runs`, which are ordered newest first.
+pub(crate) fn body(host: &Host, results: &[Results], runs: &[StateRun]) -> Markup {
+    let content = html! {
+        @for entry in results { (results_section(host, entry)) }
+        @if runs.is_empty() {
+            p class="empty" { "No recent state run is recorded. Plans and dry runs do not count." }
+        } @else {
+            h2 { "History" }
+            (runs_table(host, runs))
+        }
+    };
+    live_section("host-states", content)
+}
+
+fn results_section(host: &Host, results: &Results) -> Markup {
+    html! {
+        h2 { (results.heading) }
+        p class="hint" {
+            (timestamp_with_age(results.time, host.now))
+            @if results.value.is_some() {
+                " · " a href=(job_path(results.jid).segment(host.id())) { "Full result" }
+            }
+        }
+        @if let Some(value) = &results.value {
+            // A run that failed before its first state returns a list of errors instead.
+            (states::notable_results(value).unwrap_or_else(|| html! {
+                div class="change" { (json::preview(value)) }
+            }))
+        } @else {
+            @if let Some(error) = &results.error { div class="change" { pre { (error) } } }
+            p class="empty" {
+                "Job " (results.jid) " has left the job cache, so its results are not available."
+            }
+        }
+    }
+}
+
+fn runs_table(host: &Host, runs: &[StateRun]) -> Markup {
+    let rows = html! {
+        @for run in runs.iter().take(RUNS_MAX) {
+            tr {
+                th scope="row" { (timestamp_with_age(run.time, host.now)) }
+                td class="wide" { (code(&run.function)) }
+                td { (run_badge(run)) }
+                td class="wide" { (run.states) }
+                td class="wide" { a href=(job_path(run.jid).segment(host.id())) { (run.jid) } }
+            }
+        }
+    };
+
+    let shown = runs.len().min(RUNS_MAX);
+    let caption = format!("{shown} of {}, newest first", plural(runs.len(), "recorded run"));
+    table(&caption, &["Time", "~Function", "Result", "~States", "~Job"], rows)
+}

@@ -1,0 +1,466 @@
+//! The list of hosts with its filters, and the export of that list as an inventory.
+
+use crate::chart::sparkline;
+use crate::components::{
+    Tone, badge, compound_target, coverage_warning, glob_field, hidden_field, live_section,
+    minion_link, select_field, table, target_field,
+};
+use crate::conditions::{check_badge, condition_badges, label_list, last_run};
+use crate::html::Path;
+use crate::layout::{Freshness, Page, Tab, all_events};
+use crate::rankings::filesystem_gauge;
+use crate::session::Viewer;
+use crate::text::NO_VALUE;
+use axum::Extension;
+use axum::extract::State;
+use axum::response::Response;
+use maud::{Markup, html};
+use saltern_api::http::{HttpError, Operator, Query};
+use saltern_api::routes::extract::Fresh;
+use saltern_api::routes::host::{self, HostQuery};
+use saltern_api::routes::inventory::{self, InventoryFormat};
+use saltern_api::routes::{Api, minion, statistics};
+use saltern_wire::LogicalTime;
+use saltern_wire::access::Role;
+use saltern_wire::api::host::{Condition, HostOrder, HostPage, HostView};
+use saltern_wire::api::statistics::{HostSummary, Sparklines};
+use saltern_wire::api::{Coverage, MinionView, Presence};
+use saltern_wire::text::plural;
+use serde::de::IntoDeserializer;
+use serde::{Deserialize, Deserializer};
+use std::sync::Arc;
+
+/// The number of hosts on one page of the list. Each row reads an hour of statistics.
+const HOSTS_PER_PAGE: u32 = 50;
+
+/// The orders that the form offers, each with its label.
+const ORDERS: [(HostOrder, &str); 4] = [
+    (HostOrder::Id, "Name"),
+    (HostOrder::Condition, "Condition"),
+    (HostOrder::Os, "Operating system"),
+    (HostOrder::LastRun, "Oldest state run"),
+];
+
+/// The query parameters that select and order hosts. An empty filter matches every host.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Filter {
+    /// The text to search for.
+    #[serde(default)]
+    pub(super) search: String,
+    /// The compound target that the hosts must match. A glob of ids is such a target.
+    #[serde(default, alias = "id")]
+    pub(super) target: String,
+    /// The condition that the hosts must have.
+    #[serde(default, deserialize_with = "empty_as_none")]
+    pub(super) condition: Option<Condition>,
+    /// The connection status that the minions must have.
+    #[serde(default, deserialize_with = "empty_as_none")]
+    pub(super) presence: Option<Presence>,
+    /// The name of the master that the minions must be connected to.
+    #[serde(default)]
+    pub(super) master: String,
+    /// The order of the hosts.
+    #[serde(default)]
+    pub(super) sort: HostOrder,
+}
+
+/// The query parameter that selects a page of the list.
+#[derive(Debug, Deserialize)]
+pub struct Paging {
+    /// The number of hosts on the previous pages.
+    #[serde(default)]
+    offset: u32,
+}
+
+/// The query parameters of the export, apart from the filter.
+#[derive(Debug, Deserialize)]
+pub struct ExportParameters {
+    /// The format of the file. The default is CSV.
+    format: Option<InventoryFormat>,
+    /// The names of the grains to add, separated by commas.
+    #[serde(default)]
+    grains: String,
+}
+
+/// One page of the list.
+pub(super) struct Listing {
+    /// The hosts and their counts.
+    pub(super) page: HostPage,
+    /// The number of hosts on the previous pages.
+    pub(super) offset: u32,
+    /// The details of each host in `page`, in the same order.
+    pub(super) details: Vec<HostDetails>,
+}
+
+/// The data that a row shows in addition to the [`HostView`].
+pub(super) struct HostDetails {
+    /// The state of the minion's connection, with its problems.
+    pub(super) minion: MinionView,
+    /// The figures of the newest sample, if there is one.
+    pub(super) summary: Option<Arc<HostSummary>>,
+    /// The usage during the last hour.
+    pub(super) sparklines: Sparklines,
+}
+
+/// Reads the name of a variant. A form sends a field that the user has left out as empty text.
+fn empty_as_none<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    let name = String::deserialize(deserializer)?;
+    if name.is_empty() {
+        return Ok(None);
+    }
+    T::deserialize(IntoDeserializer::<D::Error>::into_deserializer(name)).map(Some)
+}
+
+/// Returns `text` without surrounding space, or `None` if nothing is left.
+fn given(text: &str) -> Option<String> {
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+impl Filter {
+    /// Returns the API's query for all hosts that pass this filter.
+    fn to_query(&self) -> HostQuery {
+        HostQuery {
+            target: given(&self.target),
+            search: given(&self.search),
+            condition: self.condition,
+            presence: self.presence,
+            master: given(&self.master),
+            sort: Some(self.sort),
+            ..HostQuery::default()
+        }
+    }
+
+    /// Returns the name and the value of each parameter that differs from its default.
+    fn parameters(&self) -> Vec<(&'static str, &str)> {
+        let sort = if self.sort == HostOrder::default() { "" } else { self.sort.as_str() };
+        let mut parameters = vec![
+            ("search", self.search.as_str()),
+            ("target", self.target.as_str()),
+            ("condition", self.condition.map_or("", Condition::as_str)),
+            ("presence", self.presence.map_or("", presence_name)),
+            ("master", self.master.as_str()),
+            ("sort", sort),
+        ];
+        parameters.retain(|(_, value)| !value.is_empty());
+        parameters
+    }
+
+    /// Returns the path of the first page of the hosts that pass this filter.
+    pub(super) fn path(&self) -> Path {
+        let add = |path: Path, (name, value)| path.query(name, value);
+        self.parameters().into_iter().fold(Path::new("/ui/minions"), add)
+    }
+
+    /// Returns a compound target for exactly the hosts that pass this filter. Returns `None` if no
+    /// host does, or if a target could only name them one by one and `page` lacks some of them.
+    fn as_target(&self, page: &HostPage) -> Option<String> {
+        if page.matching == 0 {
+            return None;
+        }
+        if self.parameters().iter().all(|(name, _)| matches!(*name, "target" | "sort")) {
+            let target = compound_target(&self.target);
+            return Some(target.map_or_else(|| "*".to_owned(), |target| target.expression));
+        }
+
+        let ids: Vec<&str> = page.hosts.iter().map(|host| host.id.as_str()).collect();
+        (ids.len() == page.matching as usize).then(|| format!("L@{}", ids.join(",")))
+    }
+}
+
+/// Returns the word for a connection status, as the API spells it.
+pub(super) fn presence_name(presence: Presence) -> &'static str {
+    match presence {
+        Presence::Connected => "connected",
+        Presence::Disconnected => "disconnected",
+        Presence::Unknown => "unknown",
+    }
+}
+
+/// Serves `GET /ui/minions`. An invalid target is explained below the form.
+///
+/// Fails if the API cannot list the hosts.
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    operator: Extension<Operator>,
+    Query(filter): Query<Filter>,
+    Query(Paging { offset }): Query<Paging>,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    let masters = api.master_list().map(|list| list.masters).unwrap_or_default();
+    let master_names: Vec<&str> = masters.iter().map(|master| master.name.as_str()).collect();
+    let form = filter_form(&filter, &master_names);
+    let mut page =
+        Page { title: "Hosts", tab: Tab::Hosts, freshness: None, stream: None, body: form };
+
+    let query =
+        HostQuery { offset: Some(offset), limit: Some(HOSTS_PER_PAGE), ..filter.to_query() };
+    let answer = host::list(State(Arc::clone(&api)), operator.clone(), Query(query), fresh).await;
+    let (freshness, hosts) = match answer {
+        Ok(answer) => Freshness::split(answer),
+        Err(error) => return page.explain_invalid(&api, &viewer, error),
+    };
+
+    let details = read_details(&api, &operator, &hosts.hosts).await;
+    let listing = Listing { page: hosts, offset, details };
+    page.body = html! { (page.body) (results(&viewer, &filter, &listing, freshness.now(&api))) };
+    page.freshness = Some(freshness);
+    page.stream = Some(all_events());
+    Ok(page.respond(&api, &viewer))
+}
+
+/// Reads the details of each of `hosts`. If the statistics cannot be read, the rows have no graphs,
+/// and the page of each host shows the error.
+async fn read_details(api: &Arc<Api>, operator: &Operator, hosts: &[HostView]) -> Vec<HostDetails> {
+    let ids = hosts.iter().map(|host| host.id.clone()).collect();
+    let answer = statistics::sparklines(api, operator, ids).await;
+    let mut sparklines = answer.map(|answer| answer.0.value).unwrap_or_default();
+
+    let master_list = api.master_list();
+    let mut details = Vec::new();
+    for host in hosts {
+        details.push(HostDetails {
+            minion: minion::minion_view(api, master_list.as_ref(), host.ordinal, host.id.clone()),
+            summary: api.summaries.get(host.ordinal),
+            sparklines: sparklines.remove(&host.id).unwrap_or_default(),
+        });
+    }
+    details
+}
+
+/// Serves `GET /ui/inventory`, which downloads all hosts that pass the filter as a file.
+///
+/// Fails if the target or the list of grains is invalid, or if the API cannot list the hosts.
+pub async fn export(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Query(filter): Query<Filter>,
+    Query(export): Query<ExportParameters>,
+    _: Fresh,
+) -> Result<Response, HttpError> {
+    let query = HostQuery { grains: given(&export.grains), ..filter.to_query() };
+    inventory::download(&api, operator, query, export.format.unwrap_or(InventoryFormat::Csv)).await
+}
+
+/// Renders the form that filters and orders the list. It offers the masters in `master_names`.
+pub(super) fn filter_form(filter: &Filter, master_names: &[&str]) -> Markup {
+    let mut masters = vec![("", "any")];
+    masters.extend(master_names.iter().map(|name| (*name, *name)));
+    let orders = ORDERS.map(|(order, label)| (order.as_str(), label));
+    let statuses = [Presence::Connected, Presence::Disconnected, Presence::Unknown];
+    let mut presences = vec![("", "any")];
+    presences.extend(statuses.map(presence_name).map(|name| (name, name)));
+    let presence = filter.presence.map_or("", presence_name);
+
+    html! {
+        form class="row filters" method="get" role="search" action="/ui/minions" {
+            (glob_field("search", "Search", &filter.search, "name, OS, address or label"))
+            (target_field(&filter.target))
+            (select_field("presence", "Connection", &presences, presence))
+            (select_field("master", "Master", &masters, &filter.master))
+            (select_field("sort", "Sort by", &orders, filter.sort.as_str()))
+            @if let Some(condition) = filter.condition {
+                (hidden_field("condition", condition.as_str()))
+            }
+            button { "Filter" }
+        }
+    }
+}
+
+/// Renders the counts by condition, one page of hosts, and what can be done with these hosts.
+pub(super) fn results(
+    viewer: &Viewer,
+    filter: &Filter,
+    listing: &Listing,
+    now: LogicalTime,
+) -> Markup {
+    let page = &listing.page;
+    let last = listing.offset as usize + page.hosts.len();
+    let first = listing.offset as usize + 1;
+    let caption = format!("{first} to {last} of {}", plural(page.matching, "host"));
+
+    // A leading `~` hides the column on narrow screens.
+    let columns = [
+        "Host",
+        "Condition",
+        "~OS",
+        "~Address",
+        "~Labels",
+        "Last state run",
+        "~Processor",
+        "~Memory",
+        "~Disk",
+    ];
+    let rows = html! {
+        @for (host, details) in page.hosts.iter().zip(&listing.details) {
+            (host_row(host, details, now))
+        }
+    };
+
+    let content = html! {
+        (condition_choice(filter, page))
+        (offline_caveat(page.coverage))
+        @if !page.hosts.is_empty() {
+            div class="dense" { (table(&caption, &columns, rows)) }
+        } @else if page.counts.all == 0 && filter.parameters().is_empty() {
+            p class="empty" {
+                "There are no hosts yet. A host appears when its "
+                a href="/ui/keys" { "key" } " is accepted."
+            }
+        } @else {
+            p class="empty" {
+                "No hosts match the filter. " a href="/ui/minions" { "Show all hosts" }
+            }
+        }
+        (page_links(filter, listing))
+        @if let Some(target) = filter.as_target(page) {
+            (action_links(viewer, &target, page.matching))
+        }
+    };
+
+    html! {
+        (live_section("hosts", content))
+        (export_form(filter))
+    }
+}
+
+/// Renders a warning if hosts may count as offline only because their master did not report.
+pub(super) fn offline_caveat(coverage: Coverage) -> Markup {
+    html! {
+        @if let Some(warning) = coverage_warning(Some(coverage)) {
+            p { (warning) " The hosts of the other masters count as offline." }
+        }
+    }
+}
+
+/// Renders a link for each condition, with the number of hosts that have it.
+fn condition_choice(filter: &Filter, page: &HostPage) -> Markup {
+    let link = |condition: Option<Condition>, label: &str, count: u32| {
+        let path = Filter { condition, ..filter.clone() }.path();
+        let aria_current = (condition == filter.condition).then_some("true");
+        html! {
+            li {
+                a href=(path) aria-current=[aria_current] {
+                    (label) " " span class="count" { (count) }
+                }
+            }
+        }
+    };
+
+    html! {
+        ul class="choice tabs" aria-label="Conditions" {
+            (link(None, "all", page.counts.all))
+            @for condition in Condition::ALL {
+                (link(Some(condition), condition.label(), page.counts.of(condition)))
+            }
+        }
+    }
+}
+
+fn host_row(host: &HostView, details: &HostDetails, now: LogicalTime) -> Markup {
+    // The last figures of a silent host would look like its present ones.
+    let summary = details.summary.as_deref().filter(|summary| summary.is_current);
+    let cpu = summary.and_then(|summary| summary.cpu_percent);
+    let memory = summary.and_then(|summary| summary.memory_percent);
+    let fullest = summary.and_then(|summary| summary.fullest.as_ref());
+
+    html! {
+        tr {
+            th scope="row" { (minion_link(&host.id)) }
+            td { (condition_badges(host)) (problem_badges(&details.minion, summary)) }
+            td class="wide" { (host.os.as_deref().unwrap_or(NO_VALUE)) }
+            td class="wide" { (host.address.as_deref().unwrap_or(NO_VALUE)) }
+            td class="wide" { (label_list(&host.labels)) }
+            td { (last_run(host, now)) }
+            td class="wide" { (trend(&details.sparklines.cpu, cpu, "Processor")) }
+            td class="wide" { (trend(&details.sparklines.memory, memory, "Memory")) }
+            td class="wide" {
+                @if let Some(usage) = fullest { (filesystem_gauge(usage)) } @else { (NO_VALUE) }
+            }
+        }
+    }
+}
+
+/// Renders a short badge for a stock minion, and for each problem that is not a condition. The
+/// host's page explains them.
+fn problem_badges(minion: &MinionView, summary: Option<&HostSummary>) -> Markup {
+    let checks = summary.map(|summary| summary.failing_checks.as_slice()).unwrap_or_default();
+
+    html! {
+        @if !minion.kind.is_native() { (badge(Tone::Plain, minion.kind)) " " }
+        @if minion.cloned.is_some() { (badge(Tone::Warn, "cloned")) " " }
+        @if minion.storage_error.is_some() { (badge(Tone::Warn, "storage error")) " " }
+        @if minion.hold.is_some() { (badge(Tone::Warn, "held")) " " }
+        @if let Some(problems) = minion.problems.text() { (badge(Tone::Warn, problems)) " " }
+        @if let Some(worst) = checks.first() { (check_badge(worst)) }
+    }
+}
+
+/// Renders the last hour of a share as a small graph, followed by its `current` value in percent.
+fn trend(values: &[Option<f64>], current: Option<f64>, name: &str) -> Markup {
+    if current.is_none() && values.iter().all(Option::is_none) {
+        return html! { (NO_VALUE) };
+    }
+
+    html! {
+        span class="gauge" {
+            (sparkline(values, Some(100.0), &format!("{name} in the last hour")))
+            span class="figure" {
+                @if let Some(percent) = current { (format!("{percent:.0} %")) } @else { (NO_VALUE) }
+            }
+        }
+    }
+}
+
+fn page_links(filter: &Filter, listing: &Listing) -> Markup {
+    let previous = (listing.offset > 0).then(|| listing.offset.saturating_sub(HOSTS_PER_PAGE));
+    let next = listing.page.next;
+    let path = |offset: u32| filter.path().query("offset", offset);
+
+    html! {
+        @if previous.is_some() || next.is_some() {
+            p class="paging" {
+                @if let Some(offset) = previous {
+                    a rel="prev" href=(path(offset)) { "Previous page" }
+                }
+                @if let Some(offset) = next { a rel="next" href=(path(offset)) { "Next page" } }
+            }
+        }
+    }
+}
+
+/// Renders the links to the pages that show or act on the `count` hosts that `target` selects.
+fn action_links(viewer: &Viewer, target: &str, count: u32) -> Markup {
+    let form = |path| Path::new(path).query("kind", "compound").query("target", target);
+
+    html! {
+        p class="actions" {
+            span class="soft" { "For " (plural(count, "host")) ":" }
+            a class="button quiet" href=(Path::new("/ui/statistics").query("target", target)) {
+                "Show graphs"
+            }
+            @if viewer.has_role(Role::Operator) {
+                a class="button quiet" href=(form("/ui/plan")) { "Plan…" }
+                a class="button quiet" href=(form("/ui/run")) { "Run…" }
+            }
+        }
+    }
+}
+
+/// Renders the form that downloads all hosts that pass `filter`.
+fn export_form(filter: &Filter) -> Markup {
+    html! {
+        h2 { "Export" }
+        p class="hint" { "The inventory has the hosts of all pages of this list." }
+        form class="row filters" method="get" action="/ui/inventory" {
+            @for (name, value) in filter.parameters() { (hidden_field(name, value)) }
+            (glob_field("grains", "Grains to add", "", "kernelrelease,mem_total"))
+            button class="quiet" name="format" value="csv" { "Download CSV" }
+            button class="quiet" name="format" value="json" { "Download JSON" }
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! The pages that make a plan and apply it. A plan is a job, so its job's page is its review.
+//!
+//! **Invariant.** The form that applies a plan carries the plan id of the results on its own page.
+//! A minion that returns later is not part of that id, so no change is applied unseen.
+
+use crate::components::{fact, job_path};
+use crate::forms::{
+    BatchFields, TargetFields, change_fields, checkbox, correctable, invalid, new_request_id,
+    non_empty, parse_checkbox, parse_millis, problem_alert, text_field, with_problem_status,
+};
+use crate::html::Path;
+use crate::layout::{Freshness, Page, Tab};
+use crate::run::{minion_names, start_job};
+use crate::session::{PostedForm, Viewer};
+use crate::states;
+use axum::Extension;
+use axum::extract::State;
+use axum::response::Response;
+use maud::{Markup, html};
+use saltern_api::http::{HttpError, Operator, PathPart, Query};
+use saltern_api::routes::extract::Fresh;
+use saltern_api::routes::{Api, changes};
+use saltern_wire::api::SubmitJobRequest;
+use saltern_wire::api::changes::JobChanges;
+use saltern_wire::function::split_command_line;
+use saltern_wire::plan::PlanId;
+use saltern_wire::target::Target;
+use saltern_wire::text::plural;
+use saltern_wire::{MinionId, RequestId};
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// The fields of the form that makes a plan.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PlanForm {
+    /// The minions to make the plan for.
+    #[serde(flatten)]
+    target: TargetFields,
+    /// The SLS names and options, as on the command line. Without names, the top file applies.
+    sls: String,
+    /// An earlier revision of the state tree.
+    at: String,
+    /// The checkbox that also lists leftovers.
+    leftovers: String,
+}
+
+/// The fields of the form that applies a plan.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ApplyForm {
+    /// The minions of the plan to apply it to.
+    #[serde(flatten)]
+    target: TargetFields,
+    /// The batch options.
+    #[serde(flatten)]
+    batch: BatchFields,
+    /// The time for which the job waits for offline minions, as a duration.
+    queue: String,
+}
+
+impl PlanForm {
+    /// Builds the request. Fails with `Invalid` if a field is malformed.
+    fn to_request(&self) -> Result<SubmitJobRequest, HttpError> {
+        let words = split_command_line(&self.sls).ok_or_else(|| {
+            invalid("the list of states has an unclosed quote; close it as you would in a shell")
+        })?;
+        let leftovers = parse_checkbox("leftovers", &self.leftovers)?;
+        Ok(SubmitJobRequest::plan(self.target.parse()?, words, leftovers, non_empty(&self.at)))
+    }
+}
+
+impl ApplyForm {
+    /// Returns the form that applies a plan to all of its minions at once.
+    pub(super) fn for_all() -> Self {
+        Self { target: TargetFields::of(&Target::glob("*")), ..Self::default() }
+    }
+
+    /// Builds the request that applies `plan`. Fails with `Invalid` if a field is malformed.
+    fn to_request(&self, plan: PlanId) -> Result<SubmitJobRequest, HttpError> {
+        Ok(SubmitJobRequest {
+            batch: self.batch.parse()?,
+            ttl_ms: parse_millis(&self.queue)?,
+            ..SubmitJobRequest::apply_plan(self.target.parse()?, plan)
+        })
+    }
+}
+
+/// Serves `GET /ui/plan`, which shows the form that makes a plan.
+pub async fn show(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    Query(form): Query<PlanForm>,
+) -> Response {
+    form_page(&api, &viewer, &form, None)
+}
+
+/// Serves `POST /ui/plan` by starting the plan and redirecting to its job. A rejected form is shown
+/// again with the reason.
+///
+/// Fails if the cluster cannot take the job now.
+pub async fn make(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    Extension(operator): Extension<Operator>,
+    Extension(posted): Extension<PostedForm>,
+) -> Result<Response, HttpError> {
+    let form = posted.parse::<PlanForm>()?;
+    let started = match form.to_request() {
+        Ok(job) => start_job(&api, operator, &posted, job).await,
+        Err(error) => Err(error),
+    };
+    started.or_else(|error| Ok(form_page(&api, &viewer, &form, Some(&correctable(error)?))))
+}
+
+/// Serves `GET /ui/plans/{jid}/apply`, which shows the plan and asks for confirmation.
+///
+/// Fails if there is no such plan that the user may read, or if it would change nothing.
+pub async fn confirm(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    operator: Extension<Operator>,
+    id: PathPart,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    let answer = changes::show(State(Arc::clone(&api)), operator, id, fresh).await?;
+    let (freshness, report) = Freshness::split(answer);
+    let body = confirm_body(&viewer, &report, &ApplyForm::for_all(), new_request_id(&api))?;
+
+    let freshness = Some(freshness);
+    let page = Page { title: "Apply this plan?", tab: Tab::Plan, freshness, stream: None, body };
+    Ok(page.respond(&api, &viewer))
+}
+
+/// Serves `POST /ui/plans/{jid}/apply` by applying the plan and redirecting to that job.
+///
+/// Fails if the form is invalid, or if the API rejects the job.
+pub async fn apply(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    Extension(posted): Extension<PostedForm>,
+) -> Result<Response, HttpError> {
+    let plan = id.parse::<PlanId>().map_err(invalid)?;
+    let job = posted.parse::<ApplyForm>()?.to_request(plan)?;
+    start_job(&api, operator, &posted, job).await
+}
+
+/// Returns the path of the page for `action`, which is `apply` or `rollout`, on `plan`.
+pub(super) fn plan_path(plan: PlanId, action: &'static str) -> Path {
+    Path::new("/ui/plans").segment(plan).segment(action)
+}
+
+/// Renders the links that apply a plan or roll it out, if `report` is a plan with changes.
+pub(super) fn action_links(report: &JobChanges) -> Markup {
+    html! {
+        @if let Some(plan) = report.plan_with_changes() {
+            a id="apply" class="button" href=(plan_path(plan, "apply")) { "Apply…" }
+            " "
+            a id="roll-out" class="button quiet" href=(plan_path(plan, "rollout")) { "Roll out…" }
+            " "
+        }
+    }
+}
+
+/// Renders the form that makes a plan.
+pub(super) fn form_body(viewer: &Viewer, form: &PlanForm, request_id: RequestId) -> Markup {
+    html! {
+        p {
+            "A plan is a dry run that shows what the states would change. "
+            "You can review it, and then apply it or roll it out in waves."
+        }
+        form class="column" method="post" action="/ui/plan" {
+            (change_fields(viewer, request_id))
+            (form.target.controls())
+            (text_field("sls", "States", &form.sls, "all states in the top file"))
+            p class="hint" {
+                "Separate SLS names and options with spaces, as in "
+                code { "nginx saltenv=dev" } "."
+            }
+            (text_field("at", "Revision of the state tree", &form.at, "the current one"))
+            (checkbox("leftovers", "Also list what the states no longer mention", &form.leftovers))
+            p class="actions" { button id="do" { "Make a plan" } }
+        }
+    }
+}
+
+/// Renders the form that applies the plan in `report`, followed by the plan's changes.
+///
+/// Fails with `Invalid` unless `report` is a plan with changes.
+pub(super) fn confirm_body(
+    viewer: &Viewer,
+    report: &JobChanges,
+    form: &ApplyForm,
+    request_id: RequestId,
+) -> Result<Markup, HttpError> {
+    let plan = report.plan_with_changes().ok_or_else(|| {
+        invalid(format!("job {} is not a plan with changes; make a new plan first", report.jid))
+    })?;
+    let missing: Vec<MinionId> =
+        report.missing.iter().map(|missing| missing.minion.clone()).collect();
+    let has_failures = !report.errors.is_empty()
+        || report.changes.iter().any(|change| change.state.status.is_failure());
+
+    Ok(html! {
+        dl class="facts" {
+            (fact("Plan", html! { a href=(job_path(plan.jid)) { (plan) } }))
+            (fact("With changes", plural(report.changed_minions().len(), "minion")))
+            (fact("Without changes", plural(report.unchanged.len(), "minion")))
+        }
+        @if has_failures {
+            p class="alert bad" { "The plan has failures. Read them below before you apply it." }
+        }
+        @if !missing.is_empty() {
+            p class="alert warn" {
+                "These minions have not returned for the plan, and will not be changed: "
+                (minion_names(&missing))
+            }
+        }
+        p { "A minion refuses to apply a state that has changed since the plan was made." }
+        form class="column" method="post" action=(plan_path(plan, "apply")) {
+            (change_fields(viewer, request_id))
+            details class="more" {
+                summary id="options" { "Apply to some minions only, or in batches" }
+                (form.target.controls())
+                (form.batch.controls())
+                (text_field("queue", "Wait for offline minions, such as 7d", &form.queue, "no"))
+            }
+            p class="actions" {
+                button id="do" { "Apply plan" }
+                " "
+                a class="button quiet" href=(job_path(plan.jid)) { "Cancel" }
+            }
+        }
+        (states::distinct_changes(report))
+    })
+}
+
+fn form_page(api: &Api, viewer: &Viewer, form: &PlanForm, problem: Option<&HttpError>) -> Response {
+    let body = html! {
+        (problem_alert(problem))
+        (form_body(viewer, form, new_request_id(api)))
+    };
+    let page = Page { title: "Plan", tab: Tab::Plan, freshness: None, stream: None, body };
+    with_problem_status(page.respond(api, viewer), problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_states_of_a_plan_are_split_as_in_a_shell() {
+        let form = |sls: &str| -> PlanForm {
+            let fields = json!({"target": "web-*", "sls": sls, "at": " 3 ", "leftovers": "true"});
+            serde_json::from_value(fields).expect("a form")
+        };
+
+        let request = form("nginx 'pillar={a: b}' vpn").to_request().expect("a request");
+        assert_eq!(request.raw_arguments, ["pillar={a: b}", "nginx,vpn", "leftovers=True", "at=3"]);
+
+        let HttpError(error) = form("'nginx").to_request().expect_err("an open quote");
+        assert!(error.message.contains("the list of states has an unclosed quote"), "{error:?}");
+    }
+
+    #[test]
+    fn a_plan_is_applied_with_its_cutoff_and_the_options_of_the_form() {
+        let plan = "20261123000630290107-1500";
+        let fields = json!({"target": "web-1", "batch": "2", "queue": "1h"});
+        let form: ApplyForm = serde_json::from_value(fields).expect("a form");
+
+        let request = form.to_request(plan.parse().expect("a plan")).expect("a request");
+
+        assert_eq!(request.raw_arguments, [plan]);
+        assert_eq!(request.target, Target::glob("web-1"));
+        assert_eq!(request.batch.map(|batch| batch.to_string()), Some("2 at a time".into()));
+        assert_eq!(request.ttl_ms, Some(3_600_000));
+    }
+}

@@ -1,0 +1,325 @@
+//! Rendering of state results with their diffs: for one minion, for a whole job, and as drift.
+
+use crate::components::{
+    Tone, badge, code, fact, hidden_field, job_path, result_link, timestamp_with_age,
+};
+use crate::forms::{change_fields, checkbox, new_request_id, required_field};
+use crate::layout::{Freshness, Page, Tab};
+use crate::session::Viewer;
+use axum::Extension;
+use axum::extract::State;
+use axum::response::Response;
+use maud::{Markup, html};
+use saltern_api::http::{HttpError, Operator};
+use saltern_api::routes::extract::Fresh;
+use saltern_api::routes::{Api, changes};
+use saltern_wire::access::Role;
+use saltern_wire::api::changes::{Drift, JobChanges, Leftover, StateStatus, StateSummary};
+use saltern_wire::api::grouping::parse_state_results;
+use saltern_wire::catalog::{self, Flag};
+use saltern_wire::text::{plural, truncate};
+use saltern_wire::{JobId, LEFT_OUT, LogicalTime, MinionId, RequestId, Value};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+// The following limits keep a page small enough that the browser does not stall.
+
+/// The maximum number of entries in a page's main list, such as the Salt states of one run.
+const ENTRIES_MAX: usize = 500;
+
+/// The most items in a list inside an entry, such as the minions that share a change.
+const NESTED_ITEMS_MAX: usize = 50;
+
+/// The most lines that are shown of one state's details.
+const LINES_MAX: usize = 400;
+
+/// The most characters that are shown of one line.
+const LINE_CHARS_MAX: usize = 500;
+
+/// Serves `GET /ui/drift`, which shows what has changed on hosts since their Salt states were
+/// applied. Fails if the API cannot report that.
+pub async fn drift(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    operator: Extension<Operator>,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    let answer = changes::drift(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, checks) = Freshness::split(answer);
+    let now = freshness.now(&api);
+    let body = html! {
+        @if viewer.has_role(Role::Operator) {
+            (check_form(&viewer, new_request_id(&api)))
+        }
+        (drift_body(&checks, now))
+    };
+
+    let page =
+        Page { title: "Drift", tab: Tab::Drift, freshness: Some(freshness), stream: None, body };
+    Ok(page.respond(&api, &viewer))
+}
+
+/// Renders the form of the page Drift, which checks minions by making a plan for them.
+pub(super) fn check_form(viewer: &Viewer, request_id: RequestId) -> Markup {
+    html! {
+        form class="row" method="post" action="/ui/plan" {
+            (change_fields(viewer, request_id))
+            (hidden_field("kind", "compound"))
+            (required_field("target", "Target", "*", "web-* and G@os:Debian"))
+            (checkbox("leftovers", "Also find leftovers", ""))
+            button id="check" { "Check now" }
+        }
+    }
+}
+
+/// Returns whether the execution function `function` returns the results of states.
+pub(super) fn returns_state_results(function: &str) -> bool {
+    catalog::has(function, Flag::ReturnsStates)
+}
+
+/// Renders the results of a job with one entry for each distinct change, and the minions that
+/// share it.
+pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
+    // A plan is a dry run whose changes can be applied later. Offer it only if it changes
+    // something.
+    let plan = job.plan_with_changes();
+
+    html! {
+        @for notice in &job.notices { p class="alert warn" { (notice) } }
+        h2 { (plural(job.changes.len(), "distinct change")) }
+        dl class="facts small" {
+            (fact("Revisions", code(job.format_revisions())))
+            @if let Some(plan) = plan {
+                (fact("On the command line", html! { code { "saltern apply " (plan) } }))
+            }
+        }
+
+        @for stale in &job.stale {
+            p { (badge(Tone::Warn, "stale")) " " (stale.to_string()) }
+        }
+
+        (render_first(ENTRIES_MAX, job.errors.iter(), |(error, minions)| html! {
+            article class="change" {
+                @if error.starts_with(LEFT_OUT) {
+                    h3 { (badge(Tone::Warn, "left out")) }
+                } @else {
+                    h3 { (badge(Tone::Bad, "no state ran")) }
+                }
+                (minion_links(job.jid, minions))
+                pre { (error) }
+            }
+        }))
+        (render_first(ENTRIES_MAX, job.changes.iter(), |change| {
+            state_entry(&change.state, Some(minion_links(job.jid, &change.minions)))
+        }))
+
+        @if !job.leftovers.is_empty() {
+            h2 { (plural(job.leftovers.len(), "leftover")) }
+            (render_first(ENTRIES_MAX, job.leftovers.iter(), |group| {
+                leftover_entry(&group.leftover, Some(minion_links(job.jid, &group.minions)))
+            }))
+        }
+        @if !job.unchanged.is_empty() {
+            h2 { "No changes needed" }
+            (minion_links(job.jid, &job.unchanged))
+        }
+        @if !job.applied_before.is_empty() {
+            h2 { "Applied before, and not checked again" }
+            (minion_links(job.jid, &job.applied_before))
+        }
+        @if !job.commands.is_empty() {
+            h2 { "Commands run during the dry run" }
+            (render_first(ENTRIES_MAX, job.commands.keys(), |command| html! {
+                pre { (truncate(command, LINE_CHARS_MAX)) }
+            }))
+        }
+    }
+}
+
+/// Renders one minion's return as a list of states. Returns `None` if it holds no state results.
+pub(super) fn state_results(value: &Value) -> Option<Markup> {
+    let states = parse_state_results(value).filter(|states| !states.is_empty())?;
+    let entries = value.as_object()?.values();
+    let revisions: BTreeSet<_> =
+        entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
+
+    Some(html! {
+        (render_first(NESTED_ITEMS_MAX, revisions.iter(), |revision| html! {
+            p class="hint names" { "Revision " code { (truncate(revision, LINE_CHARS_MAX)) } }
+        }))
+        (render_first(ENTRIES_MAX, states.iter(), |state| state_entry(state, None)))
+    })
+}
+
+/// Renders the states of one minion's return that failed, then those that changed or would change,
+/// and counts the rest. Returns `None` if the return holds no state results.
+pub(super) fn notable_results(value: &Value) -> Option<Markup> {
+    let mut states = parse_state_results(value).filter(|states| !states.is_empty())?;
+    let total = states.len();
+    states.retain(|state| state.status != StateStatus::Unchanged);
+    states.sort_by_key(|state| !state.status.is_failure());
+
+    Some(html! {
+        (render_first(NESTED_ITEMS_MAX, states.iter(), |state| state_entry(state, None)))
+        @if states.len() < total {
+            p class="empty" { (plural(total - states.len(), "state")) " needed no change." }
+        }
+    })
+}
+
+/// Renders a summary of the latest drift checks, and a section for each check that found drift.
+fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
+    let drifted: Vec<&Drift> = checks.iter().filter(|check| check.has_drift()).collect();
+    let with_leftovers: Vec<&Drift> =
+        checks.iter().filter(|check| !check.leftovers.is_empty()).collect();
+    let with_findings: Vec<&Drift> =
+        checks.iter().filter(|check| check.has_drift() || !check.leftovers.is_empty()).collect();
+    let oldest_check = checks.iter().map(|check| check.checked).min();
+    let stale: BTreeSet<String> =
+        checks.iter().flat_map(|check| &check.stale).map(ToString::to_string).collect();
+
+    html! {
+        p {
+            "Drift is a change made on a host after its states were applied. This page shows the \
+             latest check of each minion. "
+            "On the command line, check again with " code { "saltern drift '*'" } ". "
+            "Add " code { "--leftovers" } " to find what the state tree no longer mentions."
+        }
+        dl class="facts" {
+            (fact("Checked", count_minions(checks)))
+            (fact("Drifted", count_minions(drifted.iter().copied())))
+            @if !with_leftovers.is_empty() {
+                (fact("With leftovers", count_minions(with_leftovers.iter().copied())))
+            }
+            @if let Some(oldest_check) = oldest_check {
+                (fact("Oldest check", timestamp_with_age(oldest_check, now)))
+            }
+        }
+        @for problem in stale.iter().take(NESTED_ITEMS_MAX) {
+            p { (badge(Tone::Warn, "checked against stale files")) " " (problem) }
+        }
+        (render_first(ENTRIES_MAX, with_findings.iter(), |drift| drift_section(drift, now)))
+    }
+}
+
+fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
+    html! {
+        section {
+            h2 { (drift.minion) }
+            p class="hint" {
+                a href=(job_path(drift.jid).segment(&drift.minion)) { "Plan" }
+                " from " (timestamp_with_age(drift.checked, now))
+            }
+            (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
+            @if drift.unlisted > 0 {
+                p {
+                    (badge(Tone::Warn, "drift")) " " (plural(drift.unlisted, "state"))
+                    " not listed, because the plan has expired or is very long. Check again to \
+                     see the changes."
+                }
+            }
+            (render_first(NESTED_ITEMS_MAX, drift.leftovers.iter(), |leftover| {
+                leftover_entry(leftover, None)
+            }))
+        }
+    }
+}
+
+/// Formats the number of distinct minions in `checks`, such as "3 minions".
+fn count_minions<'a>(checks: impl IntoIterator<Item = &'a Drift>) -> String {
+    let minions: BTreeSet<_> = checks.into_iter().map(|check| &check.minion).collect();
+    plural(minions.len(), "minion")
+}
+
+/// Renders the result of one state. `minions` is shown between the heading and the details.
+fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
+    let tone = match state.status {
+        _ if state.is_drift() => Tone::Warn,
+        StateStatus::Failed | StateStatus::Refused => Tone::Bad,
+        StateStatus::Changed => Tone::Good,
+        StateStatus::WouldChange => Tone::Busy,
+        StateStatus::Unchanged | StateStatus::MayRun => Tone::Plain,
+    };
+
+    let heading = format!("{} {}", state.function, state.name);
+
+    html! {
+        article class="change" {
+            h3 {
+                (badge(tone, state.label()))
+                code { (truncate(&heading, LINE_CHARS_MAX)) }
+                span class="hint" { (truncate(&state.source, LINE_CHARS_MAX)) }
+            }
+            @if let Some(minions) = minions { (minions) }
+            (state_details(state))
+        }
+    }
+}
+
+/// Renders one leftover. `minions` is shown below its heading.
+fn leftover_entry(leftover: &Leftover, minions: Option<Markup>) -> Markup {
+    let heading = format!("{} {}", leftover.kind.as_str(), leftover.name);
+
+    html! {
+        article class="change" {
+            h3 {
+                (badge(Tone::Warn, "leftover"))
+                code { (truncate(&heading, LINE_CHARS_MAX)) }
+                span class="hint" { "was in " (truncate(&leftover.sls, LINE_CHARS_MAX)) }
+            }
+            @if let Some(minions) = minions { (minions) }
+        }
+    }
+}
+
+/// Renders the details of a state's result, with added and removed lines in colour.
+fn state_details(state: &StateSummary) -> Markup {
+    // Ask for one line too many. If that line exists, it becomes the note that there is more.
+    let mut lines = state.details(LINES_MAX + 1);
+    if let Some(last) = lines.get_mut(LINES_MAX) {
+        *last = "… run `saltern job show` to see the rest".into();
+    }
+
+    html! {
+        pre {
+            @for line in &lines {
+                span class=[diff_class(line)] { (truncate(line, LINE_CHARS_MAX)) "\n" }
+            }
+        }
+    }
+}
+
+/// Returns the CSS class for an added or removed line of a diff, and `None` for any other line.
+fn diff_class(line: &str) -> Option<&'static str> {
+    match line.chars().next()? {
+        '+' => Some("good"),
+        '-' => Some("bad"),
+        _ => None,
+    }
+}
+
+/// Renders the number of `minions`, followed by links to their results in the job `jid`.
+fn minion_links(jid: JobId, minions: &[MinionId]) -> Markup {
+    html! {
+        p class="names" {
+            (plural(minions.len(), "minion")) ":"
+            (render_first(NESTED_ITEMS_MAX, minions.iter(), |minion| html! {
+                " " (result_link(jid, minion))
+            }))
+        }
+    }
+}
+
+/// Renders the first `limit` of `items`, followed by the number of omitted items if there are any.
+fn render_first<T>(
+    limit: usize,
+    items: impl ExactSizeIterator<Item = T>,
+    render: impl Fn(T) -> Markup,
+) -> Markup {
+    let omitted = items.len().saturating_sub(limit);
+
+    html! {
+        @for item in items.take(limit) { (render(item)) }
+        @if omitted > 0 { " … and " (omitted) " more" }
+    }
+}
