@@ -12,6 +12,7 @@ mod tidy {
     mod locks;
     pub mod manifest;
     mod opaque;
+    mod pages;
     mod paths;
     pub mod source;
     mod structure;
