@@ -38,6 +38,9 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 
 /// The search settings for each deliberately planted bug that the simulation should catch: the bug,
 /// the kind of faults, and the number of faults per run.
+///
+/// The plan `reactor` always ends with two faults that are aimed at the middle of a reaction. The
+/// bugs that those expose need no random faults.
 pub const HUNTS: [Hunt; 35] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
@@ -56,11 +59,11 @@ pub const HUNTS: [Hunt; 35] = [
     hunt(Planted::OldCopyVotes, Nemesis::Rollback, 4),
     hunt(Planted::AnnounceBeforeMajority, Nemesis::Files, 4),
     hunt(Planted::StartBeforeSlotConfirmed, Nemesis::Batches, 12),
-    hunt(Planted::StepVersionNotChecked, Nemesis::Reactor, 12),
-    hunt(Planted::CursorInOwnEntry, Nemesis::Reactor, 8),
+    hunt(Planted::StepVersionNotChecked, Nemesis::Reactor, 0),
+    hunt(Planted::CursorInOwnEntry, Nemesis::Reactor, 0),
     hunt(Planted::EventsFromMemory, Nemesis::Reactor, 8),
     hunt(Planted::EventNumberNotChecked, Nemesis::Reactor, 8),
-    hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 12),
+    hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 0),
     hunt(Planted::NewLeaderRestartsSchedule, Nemesis::Schedules, 2),
     hunt(Planted::ScheduleByLeaderClock, Nemesis::Schedules, 10),
     hunt(Planted::DueTimeNotJournalled, Nemesis::Schedules, 6),

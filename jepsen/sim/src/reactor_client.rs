@@ -54,6 +54,8 @@ pub struct ReactorClient {
     next_at: Duration,
     /// The rule that is paused, or will be once all tasks are done.
     paused: Option<AutomationId>,
+    /// Whether the operator still pauses rules.
+    may_pause: bool,
     events_sent: u64,
 }
 
@@ -68,6 +70,7 @@ impl ReactorClient {
             attempt: None,
             next_at: Duration::ZERO,
             paused: None,
+            may_pause: true,
             events_sent: 0,
         }
     }
@@ -79,6 +82,11 @@ impl ReactorClient {
         for request in [OperatorRequest::PushReactions, push_rules] {
             self.tasks.push_back(Task { request, event: None });
         }
+    }
+
+    /// Makes the operator resume the paused rule with its next request, and pause no more rules.
+    pub fn stop_pausing(&mut self) {
+        self.may_pause = false;
     }
 
     /// Returns whether every request has succeeded and no rule is paused.
@@ -137,7 +145,8 @@ impl ReactorClient {
 
         let request = RequestId::from_bytes(self.rng.random());
         let toggles = if self.paused.is_some() { RESUME_PROBABILITY } else { PAUSE_PROBABILITY };
-        if !is_active || self.rng.random_bool(toggles) {
+        let must_resume = self.paused.is_some() && !(is_active && self.may_pause);
+        if must_resume || (self.may_pause && self.rng.random_bool(toggles)) {
             let (rule, paused) = match self.paused.take() {
                 Some(rule) => (rule, false),
                 None => (AutomationId((*rules::RULES.choose(&mut self.rng)?).into()), true),

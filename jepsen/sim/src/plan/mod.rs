@@ -186,6 +186,16 @@ impl FromStr for Nemesis {
     }
 }
 
+/// A moment in a reaction at which the leader has applied one log entry and is about to propose the
+/// next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Moment {
+    /// The leader has applied an event. The steps of the rules are next.
+    Event,
+    /// The leader has applied a step that asks for an outside call. The call's claim is next.
+    Call,
+}
+
 /// One action of the nemesis: a fault, the healing of a fault, or an operator's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NemesisAction {
@@ -216,6 +226,9 @@ pub enum NemesisAction {
     /// Holds back all messages between the current leader and the other masters for this many
     /// milliseconds, and then delivers them.
     StallLeader(u16),
+    /// Waits for this moment of a reaction, and then holds back the leader's messages until a
+    /// successor has reacted. Later actions wait for that. See `crate::world::reaction_trap`.
+    StallLeaderAt(Moment),
     /// Cuts off the leader, and then cuts the power of the master that votes for a successor. See
     /// `crate::world::vote_trap`.
     VoteTrap,
@@ -285,6 +298,8 @@ impl fmt::Display for NemesisAction {
             Self::KillVoter(host, ms) => write!(f, "kill-voter {host} {ms} ms"),
             Self::CutLeader(ms) => write!(f, "cut-leader {ms} ms"),
             Self::StallLeader(ms) => write!(f, "stall-leader {ms} ms"),
+            Self::StallLeaderAt(Moment::Event) => write!(f, "stall-leader at an event"),
+            Self::StallLeaderAt(Moment::Call) => write!(f, "stall-leader at a call"),
             Self::VoteTrap => write!(f, "trigger"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),

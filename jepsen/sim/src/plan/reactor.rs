@@ -1,6 +1,6 @@
 //! The plan `reactor`: faults that change the leader while rules react to events.
 
-use super::{FaultTarget, Host, NemesisAction, PlanBuilder};
+use super::{FaultTarget, Host, Moment, NemesisAction, PlanBuilder};
 use rand::RngExt;
 use std::ops::Range;
 use std::time::Duration;
@@ -13,7 +13,8 @@ const LAG_MS: Range<u64> = 2_500..4_000;
 
 impl PlanBuilder {
     /// Schedules `faults` faults of masters, one after another. Every other one overlaps with a
-    /// fault of a minion or of its links.
+    /// fault of a minion or of its links. Two more faults follow, which depose the leader in the
+    /// middle of a reaction.
     pub(super) fn reactor(&mut self, faults: usize) {
         for number in 0..faults {
             self.wait(600..1_500);
@@ -23,6 +24,11 @@ impl PlanBuilder {
 
             self.fail_master();
         }
+
+        // These come last, because their duration is not known in advance.
+        self.wait(600..1_500);
+        self.push(self.now, NemesisAction::StallLeaderAt(Moment::Event));
+        self.push(self.now, NemesisAction::StallLeaderAt(Moment::Call));
     }
 
     /// Schedules one random fault of the leader, of another master or of all masters, and waits
@@ -31,7 +37,6 @@ impl PlanBuilder {
         match self.rng.random_range(0..12_u8) {
             0..=2 => self.fail_leader(NemesisAction::KillLeader),
             3..=4 => self.fail_leader(NemesisAction::CutLeader),
-            // The leader's steps arrive after a successor has made its own.
             5..=6 => self.fail_leader(NemesisAction::StallLeader),
             7 => self.push(self.now, NemesisAction::HandOver),
             8..=10 => self.lag_until_snapshot(),

@@ -71,6 +71,7 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             | NemesisAction::KillVoter(..)
             | NemesisAction::CutLeader(_)
             | NemesisAction::StallLeader(_)
+            | NemesisAction::StallLeaderAt(_)
             | NemesisAction::VoteTrap
             | NemesisAction::CopyDisk(_)
             | NemesisAction::LoseFiles(_)

@@ -26,7 +26,7 @@ const JOB_RULES: [&str; 3] = ["direct", "chained", PHASED_RULE];
 const PHASED_RULE: &str = "phased";
 
 /// The rule that makes an outside call.
-const CALL_RULE: &str = "outside";
+pub const CALL_RULE: &str = "outside";
 
 /// The name of the server that gets the outside calls.
 pub const SERVER: &str = "server";
@@ -49,6 +49,11 @@ const REACTIONS_MAX: usize = 1_000_000;
 /// Returns the tag with which `event` is sent, so that its jobs run on `minion`.
 pub fn tag(event: &str, minion: Host) -> String {
     format!("sim/sent/{event}/{minion}")
+}
+
+/// Returns whether `tag` is one that [`tag()`] returns.
+pub fn is_sent(tag: &str) -> bool {
+    tag.starts_with("sim/sent/")
 }
 
 /// Returns the reactions that `event` must cause, if its tag names `minion`.

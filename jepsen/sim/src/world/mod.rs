@@ -14,6 +14,7 @@ mod error;
 pub(crate) mod faults;
 mod files;
 mod machines;
+mod reaction_trap;
 mod reactor;
 mod schedules;
 mod scripts;

@@ -21,8 +21,18 @@ const REACTION_IS_DOUBLED: &[&str] = &[" started 2 times"];
 /// Switches on the deliberate `bug`, and asserts that the simulation catches it with a violation
 /// that contains one of the `expected` texts.
 fn assert_caught(bug: Planted, expected: &[&str]) {
+    assert_caught_within(SEEDS_MAX, bug, expected);
+}
+
+/// Does the same as [`assert_caught`] for a bug at which the plan aims a fault. The first seed must
+/// catch it, so that the test fails if the fault misses its aim.
+fn assert_caught_at_once(bug: Planted, expected: &[&str]) {
+    assert_caught_within(1, bug, expected);
+}
+
+fn assert_caught_within(seeds_max: u64, bug: Planted, expected: &[&str]) {
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-sim"));
-    let hunt = Hunt::for_bug(bug).run(program, 1, SEEDS_MAX).expect("every run has an outcome");
+    let hunt = Hunt::for_bug(bug).run(program, 1, seeds_max).expect("every run has an outcome");
     assert!(hunt.is_caught(), "{hunt}");
 
     let is_expected = |violation: &String| expected.iter().any(|text| violation.contains(text));
@@ -82,12 +92,12 @@ fn a_minion_that_starts_before_its_slot_is_confirmed_is_caught() {
 
 #[test]
 fn a_step_from_an_outdated_row_is_caught() {
-    assert_caught(Planted::StepVersionNotChecked, REACTION_IS_DOUBLED);
+    assert_caught_at_once(Planted::StepVersionNotChecked, REACTION_IS_DOUBLED);
 }
 
 #[test]
 fn a_cursor_that_moves_in_its_own_entry_is_caught() {
-    assert_caught(Planted::CursorInOwnEntry, REACTION_IS_DOUBLED);
+    assert_caught_at_once(Planted::CursorInOwnEntry, REACTION_IS_DOUBLED);
 }
 
 #[test]
@@ -102,7 +112,7 @@ fn a_minion_event_that_is_accepted_twice_is_caught() {
 
 #[test]
 fn an_outside_call_before_its_claim_is_caught() {
-    assert_caught(Planted::CallBeforeClaim, &["on server started"]);
+    assert_caught_at_once(Planted::CallBeforeClaim, &["on server started"]);
 }
 
 #[test]
