@@ -16,6 +16,7 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::handle::Consensus;
 use saltern_repository::Repository;
+use saltern_wire::LogIndex;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::majority;
@@ -78,6 +79,8 @@ pub struct Pusher {
     results: PushResults,
     /// The revisions that have been current on some master.
     seen: BTreeSet<ObjectId>,
+    /// The boot and the applied log index at which each master's revision was last read.
+    last_read: BTreeMap<Host, (u64, LogIndex)>,
     /// The time at which each master last lost its stored revisions.
     emptied: BTreeMap<Host, Duration>,
     /// The violations found so far.
@@ -95,6 +98,7 @@ impl Pusher {
             in_flight: Vec::new(),
             results: PushResults::default(),
             seen: BTreeSet::new(),
+            last_read: BTreeMap::new(),
             emptied: BTreeMap::new(),
             violations: BTreeSet::new(),
         }
@@ -200,6 +204,13 @@ impl Pusher {
         }
 
         for master in masters {
+            // Reading the revision is expensive, and only a log entry can change it.
+            let Some(applied) = consensus(master).map(|handle| handle.revision()) else { continue };
+            let position = (master.boots.get(), applied);
+            if self.last_read.insert(master.host, position) == Some(position) {
+                continue;
+            }
+
             // Check each revision only when it first becomes current.
             let Some(commit) = current_revision(master) else { continue };
             if !self.seen.insert(commit) {

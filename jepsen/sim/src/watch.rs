@@ -22,6 +22,7 @@ use crate::plan::Host;
 use crate::thief::Thief;
 use roaring::RoaringBitmap;
 use saltern_consensus::handle::Consensus;
+use saltern_consensus::raft::LeaderSummary;
 use saltern_wire::session::KeyStatus;
 use saltern_wire::{JobId, LogIndex, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,21 +144,20 @@ impl InvariantChecker {
         let running = master.running.borrow();
         let Some((_, consensus)) = running.as_ref() else { return };
         let host = master.host;
-        let name = master.host.name();
-        self.check_leader_completeness(consensus, &name);
+        let leading = consensus.group().leading();
+        self.check_leader_completeness(consensus, leading, host);
 
         // A master must not admit minions before its first contact with a majority. A leader has
         // had that contact, because it was elected since it started. Do not read a leader's time of
         // last contact: it is an instant of the simulated clock, but the real clock runs out here,
         // so the run would depend on the host's speed.
-        let has_quorum_contact = consensus.group().leading().is_self || consensus.quorum().fresh;
-
-        // Remember the boot in which the master last had that contact.
-        if self.quorum_contact_boot.get(&host) != Some(&master.boots.get()) && has_quorum_contact {
-            self.quorum_contact_boot.insert(host, master.boots.get());
-        }
-        if self.quorum_contact_boot.get(&host) != Some(&master.boots.get()) {
-            self.check_no_sessions(master);
+        let boot = master.boots.get();
+        if self.quorum_contact_boot.get(&host) != Some(&boot) {
+            if leading.is_self || consensus.quorum().fresh {
+                self.quorum_contact_boot.insert(host, boot);
+            } else {
+                self.check_no_sessions(master);
+            }
         }
 
         self.check_feature_level(master, consensus);
@@ -170,6 +170,7 @@ impl InvariantChecker {
         }
 
         // All masters must have the same hash at the same index.
+        let name = host.name();
         match self.hashes.get(&index) {
             Some((known, first_master)) if *known != hash => {
                 let masters = BTreeSet::from([first_master.clone(), name.clone()]);
@@ -244,23 +245,25 @@ impl InvariantChecker {
     ///
     /// In this Raft a vote is a pair of a term and a master, and the larger pair wins. One term may
     /// therefore have two leaders in a row, and only the first one seen is checked.
-    fn check_leader_completeness(&mut self, consensus: &Consensus, name: &str) {
-        let group = consensus.group();
+    fn check_leader_completeness(
+        &mut self,
+        consensus: &Consensus,
+        leader: LeaderSummary,
+        host: Host,
+    ) {
         let applied = consensus.tables().applied_index();
-
-        // Most masters are not leaders, and this test is cheaper than reading the leader state.
-        if !group.leading().is_self {
+        if !leader.is_self {
             self.newest_applied = self.newest_applied.max(applied);
             return;
         }
 
-        let leader = group.leader_state();
+        // The full leader state is expensive to build, so it is read only once in each term.
         if leader.term > self.newest_checked_term && leader.term >= self.newest_term {
             self.newest_checked_term = leader.term;
-            if leader.last_log < self.newest_applied {
-                let master = name.to_owned();
+            let last = consensus.group().leader_state().last_log;
+            if last < self.newest_applied {
+                let master = host.name();
                 let term = leader.term;
-                let last = leader.last_log;
                 let applied = self.newest_applied;
                 self.violations.insert(Violation::IncompleteLeader { master, term, last, applied });
             }

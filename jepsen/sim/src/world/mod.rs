@@ -750,11 +750,7 @@ impl Simulation {
         for master in &self.masters {
             let running = master.running.borrow();
             let Some((_, consensus)) = running.as_ref() else { continue };
-            if !consensus.group().leading().is_self {
-                continue;
-            }
-
-            let state = consensus.group().leader_state();
+            let state = consensus.group().leading();
 
             // Ignore a deposed leader that has not noticed the newer term yet.
             if state.is_self && self.newest_term < state.term {

@@ -13,12 +13,14 @@ impl Simulation {
     /// Sends the next push of files or pillar to a random master, if this run applies states and a
     /// push is due. A failed push is not retried.
     pub(super) fn publish_trees(&mut self) {
+        if !self.shape.applies_states || !self.submitting.get() {
+            return;
+        }
+
         // A push is due if the last step crossed a multiple of the interval.
         let [before, number] = [self.now().saturating_sub(self.shape.step()), self.now()]
             .map(|at| at.as_millis() / PUSH_EVERY_MS);
-        if self.shape.applies_states
-            && self.submitting.get()
-            && number > before
+        if number > before
             && let Some((requests, _)) = self
                 .masters
                 .choose(&mut self.rng)
