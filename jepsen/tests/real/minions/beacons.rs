@@ -102,15 +102,7 @@ async fn a_rule_repairs_a_watched_file_and_the_repair_causes_no_event() -> anyho
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> anyhow::Result<()> {
-    let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
-    let installed = std::process::Command::new(setup).output()?;
-    ensure!(installed.status.success(), "{}", describe_output(&installed));
-    let python = String::from_utf8(installed.stdout)?;
-    let settings = format!(
-        "salt_bridge: true\nsalt_bridge_timeout_seconds: 15\nsalt_python: {}\n",
-        python.trim()
-    );
-    let mut scenario = Scenario::start(settings, &PYTHON_FILES).await?;
+    let mut scenario = Scenario::with_python_beacon().await?;
 
     // A module checks its own configuration.
     for (module, expected) in [
@@ -127,25 +119,8 @@ async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> an
     scenario.shell.check_output(refresh, 0, &["Salt cannot load the beacon module 'absent'"])?;
     scenario.run(&format!("sed -i /absent/d pillar/beacons.sls; {push_pillar}"))?;
 
-    // The process stays alive between checks.
-    scenario.run("salt '*' saltutil.refresh_pillar")?;
-    scenario.order("first")?;
-    scenario.order("second")?;
-    scenario.wait_for_event("orders/second", "2 red v1")?;
-
-    scenario.order("die")?;
-    scenario.wait_for_event("_error/orders", "exited without responding")?;
-    scenario.order("hang")?;
-    scenario.wait_for("salt '*' beacons.status | grep 'the check did not finish within 15 s'")?;
-    scenario.order("third")?;
-    scenario.wait_for_event("orders/third", "1 red v1")?;
-
-    scenario.run("sed -i s/v1/v2/ tree/_beacons/orders.py; saltern files push tree")?;
-    scenario.run("salt '*' saltutil.sync_beacons")?;
-    scenario.wait_for(
-        "test -e order || { echo new > next; mv next order; }; \
-                       saltern event list --tag '*/orders/new' | grep 'red v2'",
-    )?;
+    scenario.check_python_stays_alive()?;
+    scenario.update_module()?;
 
     // A minion that starts without a master has the module, but no pillar.
     scenario.test_cluster.kill_master(0)?;
@@ -154,14 +129,32 @@ async fn python_beacons_outlast_crashes_hangs_and_the_loss_of_the_master() -> an
     let fleet = &mut scenario.test_cluster.cluster.fleet;
     fleet.minions[0].process.take().context("the minion is running")?.kill();
     fleet.start_minion(0)?;
+
+    // The minion first waits a minute for its master. A hang takes as long, so check it meanwhile.
+    check_crash_and_hang().await?;
     scenario.order("restarted")?;
 
     scenario.test_cluster.start_master(0)?;
     scenario.wait_for_event("orders/cut-off", "red v2")?;
     scenario.wait_for_event("orders/restarted", "1 None v2")?;
+    scenario.check_closes_when_disabled()
+}
 
-    scenario.run("test ! -e order.closed && salt '*' beacons.disable")?;
-    scenario.wait_for("test -e order.closed").map(drop)
+/// Checks, on a cluster of its own, that a Python beacon works again after its process has exited,
+/// and after a check has hung.
+async fn check_crash_and_hang() -> anyhow::Result<()> {
+    let scenario = Scenario::with_python_beacon().await?;
+    scenario.check_python_stays_alive()?;
+
+    scenario.order("die")?;
+    scenario.wait_for_event("_error/orders", "exited without responding")?;
+    scenario.order("hang")?;
+    scenario.wait_for("salt '*' beacons.status | grep 'the check did not finish within 15 s'")?;
+    scenario.order("third")?;
+    scenario.wait_for_event("orders/third", "1 red v1")?;
+
+    scenario.update_module()?;
+    scenario.check_closes_when_disabled()
 }
 
 impl Scenario {
@@ -183,6 +176,44 @@ impl Scenario {
         scenario.wait_for("saltern files push tree")?;
         scenario.run("saltern files push pillar --pillar")?;
         Ok(scenario)
+    }
+
+    /// Starts a cluster with [`PYTHON_FILES`], whose minion has the Salt bridge.
+    async fn with_python_beacon() -> anyhow::Result<Self> {
+        let setup = concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup");
+        let installed = std::process::Command::new(setup).output()?;
+        ensure!(installed.status.success(), "{}", describe_output(&installed));
+
+        let python = String::from_utf8(installed.stdout)?;
+        let settings = format!(
+            "salt_bridge: true\nsalt_bridge_timeout_seconds: 15\nsalt_python: {}\n",
+            python.trim()
+        );
+        Self::start(settings, &PYTHON_FILES).await
+    }
+
+    /// Starts the Python beacon, and checks that its process stays alive between two checks.
+    fn check_python_stays_alive(&self) -> anyhow::Result<()> {
+        self.run("salt '*' saltutil.refresh_pillar")?;
+        self.order("first")?;
+        self.order("second")?;
+        self.wait_for_event("orders/second", "2 red v1")
+    }
+
+    /// Pushes version 2 of the Python beacon's module, and waits until the beacon uses it.
+    fn update_module(&self) -> anyhow::Result<()> {
+        self.run("sed -i s/v1/v2/ tree/_beacons/orders.py; saltern files push tree")?;
+        self.run("salt '*' saltutil.sync_beacons")?;
+
+        let has_new_event = "test -e order || { echo new > next; mv next order; }; \
+                             saltern event list --tag '*/orders/new' | grep 'red v2'";
+        self.wait_for(has_new_event).map(drop)
+    }
+
+    /// Checks that the Python beacon is closed when beacons are disabled, and not before.
+    fn check_closes_when_disabled(&self) -> anyhow::Result<()> {
+        self.run("test ! -e order.closed && salt '*' beacons.disable")?;
+        self.wait_for("test -e order.closed").map(drop)
     }
 
     /// Gives the Python beacon an order, and waits until it has taken it.
