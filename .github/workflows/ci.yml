@@ -20,9 +20,6 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-        with:
-          # jepsen/select-tests reads the recent history.
-          fetch-depth: 0
 
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -43,15 +40,9 @@ jobs:
       - name: Run the lints and the tests
         run: .ci/run
 
-      - name: Run the optimised simulation, with the seeds that once found a bug
+      - name: Lint the code of the tests, and run the seeds that once found a bug
         if: ${{ !cancelled() }}
-        run: .ci/run --sim
-
-      - name: Lint the code of the tests, which ops/test does only with --all
-        if: ${{ !cancelled() }}
-        run: >-
-          cargo clippy --locked --workspace --all-targets --target-dir ~/.cache/saltern/target
-          -- -D warnings
+        run: .ci/run clippy seeds
 
       # This needs the internet and can fail without a change to the code, so ops/test omits it.
       - name: Check the dependencies for security advisories

@@ -122,7 +122,7 @@ jobs:
         run: |
           mkdir target/dist
           tar --extract --file target/dist.tar --directory target/dist
-          SALTERN_RELEASE=target/dist ops/test --profile packaged
+          SALTERN_RELEASE=target/dist ops/test release
 
       - name: Check the dependencies for security advisories
         run: cargo deny --locked --all-features check advisories

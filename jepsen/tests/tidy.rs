@@ -16,7 +16,6 @@ mod tidy {
     mod paths;
     pub mod source;
     mod structure;
-    mod test_selection;
     mod wording;
 }
 
@@ -658,9 +657,7 @@ fn non_executable_scripts(files: &[File]) -> Vec<String> {
 fn every_script_is_executable() {
     let files = repository();
     assert_clean(non_executable_scripts(&files));
-    for script in
-        ["ops/setup", "ops/demo", "ops/test", "ops/bench", "jepsen/select-tests", ".ci/run"]
-    {
+    for script in ["ops/setup", "ops/demo", "ops/test", "ops/bench", ".ci/run"] {
         assert!(files.iter().any(|file| file.path == script), "{script} is gone");
     }
     assert_one_complaint(

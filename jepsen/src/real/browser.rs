@@ -80,8 +80,8 @@ impl Browser {
     ///
     /// Fails if no browser is installed, or if it does not start or respond.
     pub fn start() -> anyhow::Result<Self> {
-        let program =
-            program().context("there is no chromium: run ops/setup --tests, which installs it")?;
+        let program = program()
+            .context("there is no chromium: run ops/setup --services, which installs it")?;
         let home = tempfile::Builder::new().prefix("saltern-browser-").tempdir()?;
 
         // Chromium expects the DevTools pipe on descriptors 3 and 4, so a shell moves stdin and

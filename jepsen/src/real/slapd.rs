@@ -1,4 +1,4 @@
-//! A real OpenLDAP server on loopback, with TLS. `ops/setup --tests` unpacks it into the cache.
+//! A real OpenLDAP server on loopback, with TLS. `ops/setup --services` unpacks it into the cache.
 
 use super::describe_output;
 use anyhow::{bail, ensure};
@@ -97,7 +97,7 @@ impl Slapd {
     pub fn start_with(users: &[(&str, &[&str])], ldif: &str) -> anyhow::Result<Self> {
         let root = saltern_lab::ssh::cache_dir()?.join("slapd");
         let program = root.join("usr/sbin/slapd");
-        ensure!(program.exists(), "slapd is missing; run ops/setup --tests");
+        ensure!(program.exists(), "slapd is missing; run ops/setup --services");
         let libraries = format!("{}/usr/lib/{}-linux-gnu", root.display(), std::env::consts::ARCH);
         let environment = Environment::from([("LD_LIBRARY_PATH".into(), libraries)]);
         let [ldaps, ldap, uncertified] = free_addresses()?;

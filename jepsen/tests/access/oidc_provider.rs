@@ -35,7 +35,7 @@ impl OidcProvider {
         let made = Command::new("openssl").args(arguments.split(' ')).current_dir(&dir).output()?;
         check_command_output("openssl req", &made, 0, &[])?;
 
-        let missing = "cannot start oidc-provider; run ops/setup --tests";
+        let missing = "cannot start oidc-provider; run ops/setup --services";
         let mut process = Command::new("node")
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/oidc_provider.mjs"))
             .arg(saltern_lab::ssh::cache_dir()?.join("oidc-provider"))

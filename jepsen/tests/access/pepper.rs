@@ -1,4 +1,4 @@
-//! Runs the real pepper, which `ops/setup --tests` installs, against three masters over TLS.
+//! Runs the real pepper, which `ops/setup --services` installs, against three masters over TLS.
 
 use crate::clients::PORT;
 use crate::fixture::Fixture;
@@ -101,7 +101,7 @@ async fn jobs_run_once_although_the_leader_is_killed(fixture: &mut Fixture) -> a
 /// Builds a pepper command for one master. It uses the stored login, and has a wrong password.
 fn pepper(fixture: &Fixture, master: usize, arguments: &[&str]) -> anyhow::Result<Command> {
     let program = cache_dir()?.join("clients/bin/pepper");
-    ensure!(program.exists(), "pepper is not installed; run `ops/setup --tests`");
+    ensure!(program.exists(), "pepper is not installed; run `ops/setup --services`");
 
     let mut command = Command::new(program);
     command.args(["--ignore-ssl-errors", "--make-token"]).args(arguments);

@@ -1,7 +1,7 @@
 //! Tests of whole clusters of real processes, with one directory for each subject.
 //!
-//! `ops/test` runs only some of the slow ones (`jepsen/optional-tests.txt`). The module `long`
-//! holds tests at full size, which only `ops/test --all` runs.
+//! `jepsen/runner/stages.py` assigns each directory to a stage, and lists the tests that plain
+//! `ops/test` runs. The module `long` holds tests at full size.
 
 mod cli;
 mod consensus;

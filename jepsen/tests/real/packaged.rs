@@ -1,4 +1,4 @@
-//! Installs a real release as the documentation describes. Only the profile `packaged` runs this.
+//! Installs a real release as the documentation describes. Only the stage `release` runs this.
 
 use crate::support::machine::REPOSITORY;
 use anyhow::ensure;

@@ -1,5 +1,5 @@
 //! Runs the programs of a release with the loader and the libraries of glibc 2.28, as RHEL 8 has
-//! them. Only the nextest profile `packaged` runs this test.
+//! them. Only the stage `release` runs this test.
 
 use crate::fleet::StockFleet;
 use crate::shell::check_command_output;

@@ -1,7 +1,7 @@
 //! Simulates clusters of every shape. The tests run sixty fixed seeds, twenty random ones, and the
 //! seeds that once found a bug. They also run some seeds twice to check determinism.
 //!
-//! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty, and plain `ops/test` asks for four.
+//! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty.
 //! A random seed that fails is added to `jepsen/seeds.txt`. Commit that file with the fix.
 
 use saltern_sim::parallel::{SimOutcome, check_determinism, run_all};
@@ -47,6 +47,12 @@ fn assert_all_pass(outcomes: &[SimOutcome]) {
         outcomes.iter().all(|outcome| outcome.operations > 20),
         "a run without operations shows nothing"
     );
+}
+
+/// These few are cheap enough for plain `ops/test`, which does not optimise the simulation.
+#[test]
+fn four_seeds_keep_every_promise() {
+    assert_all_pass(&run_all(&full_nemesis_runs(61, 4), |_| ()));
 }
 
 #[test]

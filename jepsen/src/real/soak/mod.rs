@@ -64,7 +64,7 @@ impl Soak {
     /// Starts PostgreSQL, OpenLDAP, an attached SSH host and a stock minion, and prepares the
     /// features. Slows the clients down, and adds the features' definitions to `automation`.
     ///
-    /// Fails if a program from `ops/setup --tests` is missing, or if anything does not come up.
+    /// Fails if a program from `ops/setup --services` is missing, or if anything does not come up.
     pub(super) async fn set_up(
         testbed: &mut Testbed,
         automation: &mut Map,

@@ -45,7 +45,7 @@ impl Drop for KillOnDropChild {
     }
 }
 
-/// Returns the path at which `ops/setup --tests` installs Schemathesis, the API fuzzer. Returns
+/// Returns the path at which `ops/setup --services` installs Schemathesis, the API fuzzer. Returns
 /// `None` if `HOME` is not set.
 fn schemathesis() -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from)?;

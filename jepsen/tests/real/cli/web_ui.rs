@@ -243,7 +243,7 @@ impl WebUiVisit {
 /// browser reports for a page.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> anyhow::Result<()> {
-    ensure!(program().is_some(), "there is no chromium: run ops/setup --tests, which installs it");
+    ensure!(program().is_some(), "there is no chromium; run ops/setup --services");
     let minion_extra = "mine_functions:\n  network.ip_addrs: []\n".to_owned();
     let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,

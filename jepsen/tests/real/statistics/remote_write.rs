@@ -92,7 +92,7 @@ impl Server {
         let program = Path::new(self.program);
         let dir = self.dir.path();
         Process::start(self.program, program, &self.arguments, dir, &Default::default())
-            .with_context(|| format!("`ops/setup --tests` installs {}", self.program))
+            .with_context(|| format!("`ops/setup --services` installs {}", self.program))
     }
 
     /// Starts a cluster with one minion whose masters write to `path` on this server.

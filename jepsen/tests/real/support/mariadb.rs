@@ -61,7 +61,7 @@ impl MariaDb {
             .arg(format!("--datadir={}", dir.path().display()))
             .stderr(File::create(dir.path().join("log"))?)
             .spawn()
-            .context("MariaDB is not installed; run `ops/setup --tests`")?;
+            .context("MariaDB is not installed; run `ops/setup --services`")?;
         let mariadb = Self { port, server, dir };
 
         let created = eventually(async || mariadb.run("CREATE DATABASE salt")).await;

@@ -44,5 +44,5 @@ pub fn start_prometheus(
     ];
     let started =
         Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
-    started.context("`ops/setup --tests` installs Prometheus")
+    started.context("`ops/setup --services` installs Prometheus")
 }

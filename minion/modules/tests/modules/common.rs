@@ -66,7 +66,9 @@ pub fn may_mount() -> bool {
 
     saltern_skip::unless_probe("its own mounts", "unshare -Urm mount -t tmpfs none /tmp");
     let output = rerun_current_test("unshare -Urm", "");
-    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+
+    // nextest's events end a test's output at the child's verdict, so the errors come first.
+    let printed = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
     println!("{printed}");
     assert!(printed.contains("ok. 1 passed"));
     false

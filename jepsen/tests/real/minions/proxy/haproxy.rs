@@ -325,7 +325,7 @@ fn start_haproxy(config: &str, dir: &Path) -> anyhow::Result<Process> {
     let search_path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default());
     let is_installed =
         std::env::split_paths(&search_path).any(|directory| directory.join("haproxy").is_file());
-    ensure!(is_installed, "haproxy is missing; ops/setup --tests installs it");
+    ensure!(is_installed, "haproxy is missing; ops/setup --services installs it");
 
     let arguments = ["--net=/run/netns/swarm", "haproxy", "-db", "-f", &path.display().to_string()]
         .map(str::to_owned);

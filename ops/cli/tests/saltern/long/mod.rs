@@ -1,5 +1,4 @@
-//! Slow tests that need stock Salt or a throwaway machine. `ops/test --all` runs all of them. Plain
-//! `ops/test` runs a selection of those listed in `jepsen/optional-tests.txt`.
+//! Slow tests that need stock Salt or a throwaway machine. Only `ops/test --all` runs them.
 
 mod bridge;
 mod installations;

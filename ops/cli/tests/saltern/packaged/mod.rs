@@ -1,6 +1,6 @@
 //! Tests of a release, with the real package managers and in temporary root directories.
 //!
-//! They need root and a release build, so only the nextest profile `packaged` runs them. The tests
+//! They need root and a release build, so only the stage `release` of `ops/test` runs them. Tests
 //! in `jepsen` have modules of the same name, which run clusters of the released programs.
 
 mod apt;

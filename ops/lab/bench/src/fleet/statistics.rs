@@ -259,7 +259,7 @@ impl NodeExporter {
         let arguments = [format!("--web.listen-address={address}")];
         let program = Path::new(NODE_EXPORTER);
         let process = Process::start(NODE_EXPORTER, program, &arguments, dir, &Default::default())
-            .context("run `ops/setup --tests` to install node_exporter")?;
+            .context("run `ops/setup --services` to install node_exporter")?;
         Ok(Self { process, address })
     }
 

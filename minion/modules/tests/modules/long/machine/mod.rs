@@ -38,7 +38,7 @@ fn run_salt_tool(program: &str, arguments: &[String]) -> String {
         .expect("started");
     let [stdout, stderr] =
         [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    assert!(output.status.success(), "{stdout:.3000}\n{stderr}");
+    assert!(output.status.success(), "{stderr}\n{stdout:.3000}");
     stdout + &stderr
 }
 
