@@ -5,6 +5,7 @@
 
 mod cli;
 mod consensus;
+mod everything;
 mod files;
 mod jobs;
 mod long;

@@ -1,0 +1,171 @@
+//! The client with which a workload uses the cluster.
+
+use super::fleet::Fleet;
+use super::hosts;
+use anyhow::Context;
+use rand_chacha::ChaCha8Rng;
+use saltern_jepsen::real::client_context::{ClientContext, WriteOutcome};
+use saltern_lab::fleet::jobs;
+use saltern_pubsub::clock::SystemClock;
+use saltern_wire::JobId;
+use saltern_wire::api::{JobState, JobView, SubmitJobRequest, SubmittedJob};
+use saltern_wire::io::Clock;
+use saltern_wire::target::TargetKind;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+/// The time in which minions may accept a job, in seconds. No fault lasts that long, so a job that
+/// expires is lost.
+pub const TTL_SECONDS: u64 = 600;
+
+/// The time after which a wait for the end of some work fails. Some timeouts of a stock minion last
+/// a minute.
+pub const END_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The time for which a client waits for a job before it goes on without the result.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The pause between two reads while a client waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The random stream that chooses masters for those reads. Their number depends on timing, so they
+/// must not use up a workload's stream.
+const POLL_STREAM: u64 = 3;
+
+/// What a client knows about one of its writes.
+#[derive(Debug, Clone)]
+pub enum Outcome<T> {
+    /// The cluster has acknowledged the write, with this response.
+    Acknowledged(T),
+    /// The write has not happened, and never will.
+    Refused,
+    /// The write may have happened, or may happen later.
+    Unknown,
+}
+
+impl<T> Outcome<T> {
+    /// Returns how many times the write may take effect.
+    pub fn times(&self) -> RangeInclusive<usize> {
+        match self {
+            Self::Acknowledged(_) => 1..=1,
+            Self::Refused => 0..=0,
+            Self::Unknown => 0..=1,
+        }
+    }
+
+    /// Converts the response, if there is one.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Outcome<U> {
+        match self {
+            Self::Acknowledged(response) => Outcome::Acknowledged(convert(response)),
+            Self::Refused => Outcome::Refused,
+            Self::Unknown => Outcome::Unknown,
+        }
+    }
+}
+
+/// The client of one workload.
+pub struct Operator {
+    /// The masters' sockets, the test's directory and the signal to stop.
+    pub context: ClientContext,
+    /// The workload's own stream of random numbers.
+    pub rng: ChaCha8Rng,
+    /// The path of the script that all jobs run ([`hosts::mark`]).
+    pub mark: String,
+    cli: PathBuf,
+    servers: String,
+}
+
+/// Returns the time of the machine, in Unix milliseconds.
+pub fn now_ms() -> u64 {
+    SystemClock::new().wall_unix_micros() / 1_000
+}
+
+/// Builds a request to call `function` with one argument on `minions`.
+pub fn job(minions: &[&str], function: &str, argument: &str) -> SubmitJobRequest {
+    let mut job = jobs::job(TargetKind::List, &minions.join(","), function, &[argument.into()]);
+    job.ttl_ms = Some(TTL_SECONDS * 1_000);
+    job
+}
+
+impl Operator {
+    /// Creates a client of `fleet` that draws from the random stream `stream`.
+    pub fn new(fleet: &Fleet, stream: u64) -> Self {
+        let testbed = &fleet.testbed;
+        Self {
+            context: testbed.context.clone(),
+            rng: testbed.context.rng(stream),
+            mark: hosts::mark(&testbed.dir),
+            cli: testbed.cluster.fleet.binaries().cli.clone(),
+            servers: testbed.cluster.fleet.server_list(),
+        }
+    }
+
+    /// Posts `body` to `path`, and repeats it under one request id to learn the outcome.
+    pub async fn write<B, T>(&mut self, path: &str, body: &B) -> Outcome<T>
+    where
+        B: Serialize + Sync,
+        T: DeserializeOwned + Send,
+    {
+        match self.context.write::<B, T>(&mut self.rng, path, body).await {
+            WriteOutcome::Done(response) => Outcome::Acknowledged(response.value),
+            WriteOutcome::Refused => Outcome::Refused,
+            WriteOutcome::Denied => {
+                tracing::warn!("denied: {path} {}", serde_json::json!(body));
+                Outcome::Refused
+            }
+            WriteOutcome::Unknown => Outcome::Unknown,
+        }
+    }
+
+    /// Submits `job`.
+    pub async fn submit(&mut self, job: &SubmitJobRequest) -> Outcome<JobId> {
+        self.write::<_, SubmittedJob>("/v1/jobs", job).await.map(|submitted| submitted.jid)
+    }
+
+    /// Submits `job`, and waits briefly for its end, so that few jobs pile up during a fault.
+    pub async fn submit_and_linger(&mut self, job: &SubmitJobRequest) -> Outcome<JobId> {
+        let outcome = self.submit(job).await;
+        if let Outcome::Acknowledged(jid) = outcome {
+            // The checks find a job that never ends.
+            let _ = tokio::time::timeout(PATIENCE, self.wait_for_job(jid)).await;
+        }
+        outcome
+    }
+
+    /// Waits until the job `jid` is done, and returns it.
+    pub async fn wait_for_job(&mut self, jid: JobId) -> anyhow::Result<JobView> {
+        let is_done = |view: &JobView| view.summary.state == JobState::Done;
+        self.wait_for(&format!("/v1/jobs/{jid}"), is_done).await
+    }
+
+    /// Reads `path` from any master until the response meets `condition`, and returns it.
+    ///
+    /// Fails with the last response after [`END_TIMEOUT`].
+    pub async fn wait_for<T: DeserializeOwned + std::fmt::Debug>(
+        &mut self,
+        path: &str,
+        condition: impl Fn(&T) -> bool,
+    ) -> anyhow::Result<T> {
+        let mut rng = self.context.rng(POLL_STREAM);
+        let deadline = self.context.now() + END_TIMEOUT;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let mut client = self.context.client(&mut rng, None);
+            match self.context.read(client.get::<T>(path, "")).await.map(|answer| answer.value) {
+                Some(response) if condition(&response) => return Ok(response),
+                last => anyhow::ensure!(self.context.now() < deadline, "{path} is stuck: {last:?}"),
+            }
+        }
+    }
+
+    /// Runs `saltern` with `arguments`, and returns its output whatever its exit code is.
+    pub async fn saltern(&self, arguments: &[&str]) -> anyhow::Result<Output> {
+        let mut command = tokio::process::Command::new(&self.cli);
+        command.args(arguments).env("SALTERN_SERVER", &self.servers).stdin(Stdio::null());
+        command.kill_on_drop(true).output().await.context("cannot run saltern")
+    }
+}

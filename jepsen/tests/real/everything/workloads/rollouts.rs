@@ -1,0 +1,212 @@
+//! Rollouts of good and of bad changes. The second wave follows the first, and a minion starts only
+//! while the failed and the unfinished ones are fewer than the budget (P14).
+//!
+//! Stock minions have no plans, so they take no part.
+
+use super::{Definitions, Workload};
+use crate::everything::evidence::{Evidence, assert_violation};
+use crate::everything::fleet::{Kind, MINIONS, NATIVES};
+use crate::everything::hosts::Run;
+use crate::everything::operator::{END_TIMEOUT, Operator, Outcome};
+use anyhow::ensure;
+use async_trait::async_trait;
+use rand::RngExt;
+use saltern_jepsen::real::{describe_output, eventually_within};
+use saltern_wire::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The change that is rolled out.
+const CHANGE: &str = "change: {cmd.run: [name: 'MARK {{ pillar.token }} 1 {{ pillar.note }}']}\n";
+
+/// The note with which the change fails.
+const BAD: &str = "fail";
+
+/// The workload that plans and rolls out one change after the other. Every third change is bad.
+#[derive(Default)]
+pub struct Rollouts {
+    started: Vec<Rollout>,
+}
+
+struct Rollout {
+    token: String,
+    budget: usize,
+    /// The masters' final report about each minion in the waves, by id.
+    outcome: Outcome<BTreeMap<String, Report>>,
+}
+
+struct Report {
+    state: MinionState,
+    /// The jobs that fail the minion if they are cut short: the plan, and its last job.
+    jids: Vec<String>,
+}
+
+#[async_trait(?Send)]
+impl Workload for Rollouts {
+    fn name(&self) -> &'static str {
+        "rollouts"
+    }
+
+    fn kinds(&self) -> &'static [Kind] {
+        &[Kind::Zeromq, Kind::Quic]
+    }
+
+    fn define(&self, definitions: &mut Definitions) {
+        definitions.files.push(("change.sls", CHANGE.replace("MARK", &definitions.mark)));
+    }
+
+    async fn operate(&mut self, operator: &mut Operator, round: usize) -> anyhow::Result<()> {
+        let token = self.token(round);
+        let budget: usize = operator.rng.random_range(1..=2);
+        let note = if round % 3 == 1 { BAD } else { "good" };
+
+        let pillar = format!("pillar={}", json!({"token": token, "note": note}));
+        let arguments = ["plan", "minion-*", "change", &pillar, "--timeout", "30", "-o", "json"];
+        let output = operator.saltern(&arguments).await?;
+        let printed: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+
+        let mut outcome = Outcome::Refused;
+        if let Some(plan) = printed["plan"].as_str() {
+            let body = json!({"plan": plan, "waves": ["1", "100%"], "budget": budget.to_string()});
+            outcome = operator.write::<_, RolloutView>("/v1/rollouts", &body).await;
+        } else {
+            tracing::info!("{token} has no plan: {:.300}", describe_output(&output));
+        }
+
+        if let Outcome::Acknowledged(view) = &mut outcome {
+            *view = finish(operator, view).await?;
+        }
+        self.started.push(Rollout { token, budget, outcome: outcome.map(reports_of) });
+        Ok(())
+    }
+
+    fn check(&self, evidence: &Evidence) -> Vec<String> {
+        let mut violations = Vec::new();
+        for rollout in &self.started {
+            violations.extend(rollout.check_pace(&evidence.runs_of(&rollout.token)));
+            violations.extend(rollout.check_minions(evidence));
+        }
+        violations
+    }
+}
+
+/// Waits for the end of the rollout `started`, releases its minions, and returns its final view.
+async fn finish(operator: &mut Operator, started: &RolloutView) -> anyhow::Result<RolloutView> {
+    let path = format!("/v1/rollouts/{}", started.summary.id);
+    let has_ended = |view: &RolloutView| view.summary.status.has_ended();
+    let view = operator.wait_for(&path, has_ended).await?;
+
+    if view.summary.status != RolloutStatus::Succeeded {
+        eventually_within(END_TIMEOUT, async || {
+            let outcome = operator.write::<_, Value>(&format!("{path}/dismiss"), &json!({})).await;
+            ensure!(matches!(outcome, Outcome::Acknowledged(_)), "the dismissal is {outcome:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(view)
+}
+
+fn reports_of(view: RolloutView) -> BTreeMap<String, Report> {
+    let mut reports = BTreeMap::new();
+    for member in view.waves.into_iter().flat_map(|wave| wave.minions) {
+        let jids = member.jid.into_iter().chain([view.summary.plan.jid]);
+        let report =
+            Report { state: member.state, jids: jids.map(|jid| jid.to_string()).collect() };
+        reports.insert(member.minion.to_string(), report);
+    }
+    reports
+}
+
+impl Rollout {
+    /// Checks that each of the rollout's `runs` had room in the budget, and that none started
+    /// during the first wave, which has one minion.
+    fn check_pace(&self, runs: &[&Run]) -> Vec<String> {
+        let mut violations = Vec::new();
+        for (position, run) in runs.iter().enumerate().skip(1) {
+            let has_passed = |earlier: &Run| earlier.ended_before(run) && earlier.note != BAD;
+            let taken = runs[..position].iter().filter(|earlier| !has_passed(earlier)).count();
+            if taken >= self.budget {
+                violations.push(format!("{} started on {} over budget", run.token, run.minion));
+            } else if runs[0].end.is_some() && !runs[0].ended_before(run) {
+                violations.push(format!("{} started on {} a wave early", run.token, run.minion));
+            }
+        }
+        violations
+    }
+
+    /// Checks that each minion was changed once, unless the masters give a true reason.
+    fn check_minions(&self, evidence: &Evidence) -> Vec<String> {
+        let token = &self.token;
+        let Outcome::Acknowledged(reports) = &self.outcome else {
+            return evidence.check_runs(token, &NATIVES, &self.outcome.times());
+        };
+        let runs = evidence.runs_of(token);
+        let has_failure = reports.values().any(|report| report.state == MinionState::Failed);
+
+        let mut violations = Vec::new();
+        for minion in MINIONS {
+            let Some(Report { state, jids }) = reports.get(minion) else {
+                violations.extend(evidence.check_runs_on(token, minion, &(0..=0)));
+                continue;
+            };
+
+            let is_bad = runs.iter().any(|run| run.minion == minion && run.note == BAD);
+            let is_cut_short = jids.iter().any(|jid| evidence.is_job_cut_short(jid, minion));
+            let times = match state {
+                MinionState::Healthy if !is_bad => 1..=1,
+                MinionState::Failed if is_bad || is_cut_short => 0..=1,
+                MinionState::Pending if has_failure => 0..=0,
+                MinionState::Absent => 0..=0,
+                MinionState::Healthy
+                | MinionState::Failed
+                | MinionState::Pending
+                | MinionState::Applying
+                | MinionState::Lost
+                | MinionState::Frozen
+                | MinionState::RollingBack
+                | MinionState::RolledBack
+                | MinionState::NotRolledBack => {
+                    violations
+                        .push(format!("{token} left {minion} {state:?} in the jobs {jids:?}"));
+                    continue;
+                }
+            };
+            violations.extend(evidence.check_runs_on(token, minion, &times));
+        }
+        violations
+    }
+}
+
+#[test]
+fn starts_over_budget_or_in_the_first_wave_are_found() {
+    let check = |budget: usize, log: &[&str]| {
+        let rollout = Rollout { token: "a".into(), budget, outcome: Outcome::Unknown };
+        Rollouts { started: vec![rollout] }.check(&Evidence::made_up(log))
+    };
+    let good = ["start minion-1 a", "end minion-1 a", "start minion-2 a", "start minion-3 a"];
+    let bad = ["start minion-1 a fail", "end minion-1 a", "start minion-2 a fail"];
+
+    assert!(check(2, &good).is_empty() && check(2, &bad).is_empty());
+    assert_violation(&check(1, &good), "minion-3 over budget");
+    assert_violation(&check(1, &bad), "minion-2 over budget");
+    assert_violation(&check(2, &[good[0], good[2], good[1]]), "a wave early");
+}
+
+#[test]
+fn untrue_reports_about_minions_are_found() {
+    let check = |state: MinionState, log: &[&str]| {
+        let reports = BTreeMap::from([("minion-1".to_owned(), Report { state, jids: Vec::new() })]);
+        let rollout =
+            Rollout { token: "a".into(), budget: 1, outcome: Outcome::Acknowledged(reports) };
+        rollout.check_minions(&Evidence::made_up(log))
+    };
+    let changed = ["start minion-1 a", "end minion-1 a"];
+
+    assert!(check(MinionState::Healthy, &changed).is_empty());
+    assert_violation(&check(MinionState::Healthy, &[]), "lost");
+    assert_violation(&check(MinionState::Healthy, &["start minion-1 a fail"]), "Healthy");
+    assert_violation(&check(MinionState::Failed, &changed), "Failed");
+    assert_violation(&check(MinionState::Pending, &[]), "Pending");
+    assert_violation(&check(MinionState::Absent, &changed), "started 1 times");
+}

@@ -1,0 +1,141 @@
+//! Reactor rules. An acknowledged event is committed once, and each committed event causes one run
+//! (P14).
+//!
+//! A stock minion may drop an event or send it twice, so only the second half holds for its events.
+
+use super::{Definitions, Workload};
+use crate::everything::evidence::{Evidence, JobResult, assert_violation};
+use crate::everything::fleet::{Kind, MINIONS, STOCK};
+use crate::everything::operator::{Operator, Outcome, TTL_SECONDS, job};
+use async_trait::async_trait;
+use saltern_wire::job::Progress;
+use serde_json::{Value, json};
+use std::ops::RangeInclusive;
+
+/// The reaction to the event `everything/NUMBER/TARGET`.
+const REACTION: &str = "
+mark:
+  local.cmd.run:
+    - tgt: {{ tag.split('/')[2] }}
+    - arg: [\"MARK rules-{{ tag.split('/')[1] }} 0\"]
+    - timeout: TTL
+";
+
+/// The workload in which the minions and an operator take turns to send events.
+#[derive(Default)]
+pub struct Rules {
+    events: Vec<Event>,
+}
+
+struct Event {
+    tag: String,
+    token: String,
+    target: &'static str,
+    sending: Sending,
+}
+
+/// The way in which an event was sent.
+enum Sending {
+    /// An operator has posted it.
+    Posted(Outcome<()>),
+    /// This minion was to send it, in a job with this id.
+    Job(&'static str, Outcome<String>),
+}
+
+impl Sending {
+    /// Returns how many times the event may be committed.
+    fn times(&self, evidence: &Evidence) -> RangeInclusive<usize> {
+        match self {
+            Self::Posted(outcome) => outcome.times(),
+            Self::Job(_, Outcome::Refused) => 0..=0,
+            Self::Job(STOCK, _) => 0..=usize::MAX,
+            Self::Job(minion, Outcome::Acknowledged(jid)) => {
+                usize::from(!evidence.is_job_cut_short(jid, minion))..=1
+            }
+            Self::Job(_, Outcome::Unknown) => 0..=1,
+        }
+    }
+}
+
+#[async_trait(?Send)]
+impl Workload for Rules {
+    fn name(&self) -> &'static str {
+        "rules"
+    }
+
+    fn define(&self, definitions: &mut Definitions) {
+        let reaction = REACTION.replace("TTL", &TTL_SECONDS.to_string());
+        definitions.files.push(("reaction.sls", reaction.replace("MARK", &definitions.mark)));
+
+        let rules = json!([{"everything/*": {"name": "mark", "files": ["salt://reaction.sls"]}}]);
+        definitions.automation.insert("reactor".into(), rules);
+    }
+
+    async fn operate(&mut self, operator: &mut Operator, round: usize) -> anyhow::Result<()> {
+        // There is one more sender than there are targets, so all pairs occur.
+        let target = MINIONS[round % MINIONS.len()];
+        let tag = format!("everything/{round:06}/{target}");
+        let sending = match MINIONS.get(round % (MINIONS.len() + 1)) {
+            Some(&sender) => {
+                let outcome = operator.submit_and_linger(&job(&[sender], "event.send", &tag)).await;
+                Sending::Job(sender, outcome.map(|jid| jid.to_string()))
+            }
+            None => {
+                let event = json!({"tag": tag, "data": {}});
+                Sending::Posted(operator.write::<_, Value>("/v1/events", &event).await.map(drop))
+            }
+        };
+
+        let token = self.token(round);
+        self.events.push(Event { tag, token, target, sending });
+        Ok(())
+    }
+
+    fn check(&self, evidence: &Evidence) -> Vec<String> {
+        let mut violations = check_events(&self.events, evidence);
+        for kind in Kind::ALL {
+            let is_from_kind = |event: &Event| {
+                matches!(event.sending, Sending::Job(sender, _) if Kind::of(sender) == kind)
+                    && evidence.events.contains_key(&event.tag)
+            };
+            if !self.events.iter().any(is_from_kind) {
+                violations.push(format!("no event has come from {kind:?}"));
+            }
+        }
+        violations
+    }
+}
+
+fn check_events(events: &[Event], evidence: &Evidence) -> Vec<String> {
+    let mut violations = Vec::new();
+    for Event { tag, token, target, sending } in events {
+        let rows = evidence.events.get(tag).copied().unwrap_or_default();
+        let times = sending.times(evidence);
+        if !times.contains(&rows) {
+            violations.push(format!("the event {tag} has {rows} rows, not {times:?}"));
+        }
+        violations.extend(evidence.check_runs(token, &[*target], &(rows..=rows)));
+    }
+    violations
+}
+
+#[test]
+fn lost_and_doubled_events_and_reactions_are_found() {
+    let check = |sender: &'static str, rows: usize, runs: usize| {
+        let mut evidence = Evidence::made_up(&["start minion-3 a", "end minion-3 a"].repeat(runs));
+        evidence.events.insert("tag".into(), rows);
+        evidence.results.push(JobResult::made_up(sender, "event.send", Progress::Returned));
+
+        let sending = Sending::Job(sender, Outcome::Acknowledged("1".into()));
+        let event = Event { tag: "tag".into(), token: "a".into(), target: "minion-3", sending };
+        check_events(&[event], &evidence)
+    };
+
+    assert!(check("minion-1", 1, 1).is_empty());
+    assert_violation(&check("minion-1", 0, 0), "has 0 rows");
+    assert_violation(&check("minion-1", 2, 2), "has 2 rows");
+    assert_violation(&check("minion-1", 1, 0), "lost");
+    assert!(check(STOCK, 0, 0).is_empty() && check(STOCK, 2, 2).is_empty());
+    assert_violation(&check(STOCK, 1, 2), "started 2 times");
+    assert_eq!(Rules::default().check(&Evidence::default()).len(), Kind::ALL.len());
+}
