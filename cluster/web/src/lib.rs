@@ -69,7 +69,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use futures::future::BoxFuture;
 use html::Path;
 use layout::{Page, Tab};
@@ -78,6 +77,7 @@ use saltern_api::http::authorise::{authorise, require_role};
 use saltern_api::http::panic::isolate_request;
 use saltern_api::http::request_context::enforce_deadline;
 use saltern_api::http::{DeadlineState, HttpError};
+use saltern_api::routes::erased::{get, post};
 use saltern_api::routes::{Api, Pages, event, job, output};
 use saltern_wire::Decoder;
 use saltern_wire::access::Role;
@@ -164,26 +164,38 @@ fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
 
     // A confirmation page needs the same role as the action that it confirms.
     let operator_pages = Router::new()
-        .route("/ui/run", get(run::show).post(run::submit))
-        .route("/ui/plan", get(plans::show).post(plans::make))
-        .route("/ui/plans/{jid}/apply", get(plans::confirm).post(plans::apply))
-        .route("/ui/plans/{jid}/rollout", get(rollout_start::show).post(rollout_start::advance))
+        .route("/ui/run", get(run::show).merge(post(run::submit)))
+        .route("/ui/plan", get(plans::show).merge(post(plans::make)))
+        .route("/ui/plans/{jid}/apply", get(plans::confirm).merge(post(plans::apply)))
+        .route(
+            "/ui/plans/{jid}/rollout",
+            get(rollout_start::show).merge(post(rollout_start::advance)),
+        )
         .route(
             "/ui/orchestrations/{jid}/change",
-            get(orchestrations::confirm).post(orchestrations::change),
+            get(orchestrations::confirm).merge(post(orchestrations::change)),
         )
-        .route("/ui/rollouts/{jid}/change", get(rollouts::confirm).post(rollouts::change))
+        .route("/ui/rollouts/{jid}/change", get(rollouts::confirm).merge(post(rollouts::change)))
         .route("/ui/freezes/change", post(freezes::change))
-        .route("/ui/machines/change", get(machines::change::confirm).post(machines::change::start))
-        .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
+        .route(
+            "/ui/machines/change",
+            get(machines::change::confirm).merge(post(machines::change::start)),
+        )
+        .route("/ui/jobs/{jid}/change", get(jobs::confirm).merge(post(jobs::change)));
     let admin_pages = Router::new()
         .route("/ui/minions/{id}/pillar", get(host::data::pillar))
         .route("/ui/commands", post(commands::save))
-        .route("/ui/commands/{name}/delete", get(commands::confirm_deletion).post(commands::delete))
-        .route("/ui/tokens", get(tokens::list).post(tokens::create))
-        .route("/ui/tokens/{id}/revoke", get(tokens::confirm_revocation).post(tokens::revoke))
+        .route(
+            "/ui/commands/{name}/delete",
+            get(commands::confirm_deletion).merge(post(commands::delete)),
+        )
+        .route("/ui/tokens", get(tokens::list).merge(post(tokens::create)))
+        .route(
+            "/ui/tokens/{id}/revoke",
+            get(tokens::confirm_revocation).merge(post(tokens::revoke)),
+        )
         .route("/ui/secrets", get(secrets::list))
-        .route("/ui/keys/decide", get(keys::confirm).post(keys::decide))
+        .route("/ui/keys/decide", get(keys::confirm).merge(post(keys::decide)))
         .route("/ui/automations/{id}/change", post(reactor::change));
 
     let require_role = |role: Role| from_fn_with_state((role, api.consensus.clone()), require_role);

@@ -3,6 +3,7 @@
 //! types.
 
 use super::Api;
+use super::erased::{ErasedHandler, HandlerFuture};
 use super::event::MaySendEvents;
 use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
@@ -72,11 +73,11 @@ macro_rules! methods {
             summary: &'static str,
         ) -> Self
         where
-            H: Handler<T, Arc<Api>> + Signature<A>,
+            H: Handler<T, Arc<Api>, Future = HandlerFuture> + Signature<A>,
         {
             Self {
                 path,
-                handler: axum::routing::$method(handler),
+                handler: axum::routing::$method(ErasedHandler::new(handler)),
                 role: Some(Role::Admin),
                 stream: None,
                 method: stringify!($method),
