@@ -3,6 +3,8 @@
 //! Rust's test harness cannot skip a test that has started, and a test that returns early counts as
 //! passed. [`skip`] therefore fails the test with a marked line, and `ops/test` reports a failure
 //! with that line as skipped. Other test runners report it as failed, but never as passed.
+//!
+//! A test that must not run as root calls [`rerun_if_root`], so that root does not have to skip it.
 
 use std::fmt::Display;
 use std::process::{Command, Stdio};
@@ -28,12 +30,37 @@ pub fn unless_root() {
     }
 }
 
-/// Skips the current test if it runs as root.
+/// Reruns the current test as the user `daemon` if it runs as root, and asserts that it passed.
+/// Skips the test if root cannot change its user.
+///
+/// Returns `true` if the test was rerun. The caller must then return.
+///
+/// The user keeps root's access to files, because the test and the programs that it starts may be
+/// in a private directory such as `/root`. Do not use this function to test file permissions.
+#[must_use]
 #[track_caller]
-pub fn if_root() {
-    if rustix::process::geteuid().is_root() {
-        skip("it needs a user other than root");
+pub fn rerun_if_root() -> bool {
+    if !rustix::process::geteuid().is_root() {
+        return false;
     }
+
+    let options = "--reuid daemon --regid daemon --clear-groups \
+                   --inh-caps +dac_override --ambient-caps +dac_override";
+    unless_probe("a user other than root", &format!("setpriv {options} true"));
+
+    // The test harness names each thread after its test.
+    let thread = std::thread::current();
+    let output = Command::new("setpriv")
+        .args(options.split_whitespace())
+        .arg(std::env::current_exe().expect("the test's program has a path"))
+        .args(["--nocapture", "--exact", thread.name().expect("the test's thread has a name")])
+        .output()
+        .expect("setpriv starts");
+
+    // nextest's events end a test's output at the child's verdict, so the errors come first.
+    let printed = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    assert!(output.status.success() && printed.contains("ok. 1 passed"), "as daemon:\n{printed}");
+    true
 }
 
 /// Skips the current test unless the shell script `probe` succeeds. `need` names what the probe

@@ -143,7 +143,10 @@ async fn a_command_gets_the_login_environment_of_another_user() -> anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_that_is_not_root_runs_no_command_as_another_user() -> anyhow::Result<()> {
-    saltern_skip::if_root();
+    if saltern_skip::rerun_if_root() {
+        return Ok(());
+    }
+
     check_runas(1, "runuser").await
 }
 

@@ -27,7 +27,10 @@ async fn plugins_run_as_nobody_unless_their_settings_say_otherwise() {
 
 #[tokio::test]
 async fn a_minion_that_is_not_root_runs_plugins_only_as_its_own_user() {
-    saltern_skip::if_root();
+    if saltern_skip::rerun_if_root() {
+        return;
+    }
+
     let sources = plugins_that_report_their_account();
 
     let sample = collectors(sources.config()).sample_completely().await;
