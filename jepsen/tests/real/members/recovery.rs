@@ -14,6 +14,8 @@ use saltern_wire::api::{ClusterStatus, KeyView};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
 
 /// The injected faults (`POINT=abort@N` aborts the Nth time that the code passes `POINT`) that make
 /// `recover apply` crash: once before it starts to write, and before and after each of its two
@@ -96,6 +98,28 @@ fn check_apply_survives_crash(
     Ok(std::fs::remove_dir_all(&twin)?)
 }
 
+/// Sends the head of a PUT request for `path`, and returns the connection once the master asks for
+/// the body of `body_len` bytes. By then the master has caught up with the majority, so it appends
+/// the write to its log even if it loses that majority now.
+async fn begin_write(
+    socket: &Path,
+    path: &str,
+    body_len: usize,
+) -> anyhow::Result<BufReader<UnixStream>> {
+    let mut connection = BufReader::new(UnixStream::connect(socket).await?);
+    let head = format!(
+        "PUT {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n\
+         content-length: {body_len}\r\nexpect: 100-continue\r\n\r\n"
+    );
+    connection.write_all(head.as_bytes()).await?;
+
+    let mut response = String::new();
+    connection.read_line(&mut response).await?;
+    connection.read_line(&mut response).await?;
+    ensure!(response == "HTTP/1.1 100 Continue\r\n\r\n", "{response}");
+    Ok(connection)
+}
+
 /// Loses two of three masters for good, and rebuilds the cluster from the survivor with
 /// `recover plan` and `recover apply`. Recovery starts a new generation of the cluster, which shuts
 /// out the lost masters.
@@ -115,19 +139,20 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     // Make one more write that reaches only the survivor's disk. The client never learns its
     // outcome.
+    let unacknowledged_value = serde_json::json!(99_999);
+    let body = unacknowledged_value.to_string();
+    let socket = test_cluster.cluster.fleet.masters[survivor].socket();
+    let mut request = begin_write(&socket, "/v1/config/job_ttl_ms", body.len()).await?;
     for number in &lost {
         let process =
             test_cluster.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
         ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not stop");
     }
 
-    let unacknowledged_value = serde_json::json!(99_999);
-    let mut client = test_cluster.cluster.client(survivor);
-    let unanswered = client.put::<_, Value>("/v1/config/job_ttl_ms", &unacknowledged_value);
-    ensure!(
-        !matches!(tokio::time::timeout(Duration::from_secs(3), unanswered).await, Ok(Ok(_))),
-        "it was acknowledged"
-    );
+    request.write_all(body.as_bytes()).await?;
+    let mut status = String::new();
+    _ = tokio::time::timeout(Duration::from_secs(3), request.read_line(&mut status)).await;
+    ensure!(!status.contains("200"), "it was acknowledged");
 
     for number in &lost {
         test_cluster.kill_master(*number)?;
