@@ -3,9 +3,11 @@
 import contextlib
 import dataclasses
 import os
+import subprocess
 import tempfile
 import textwrap
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import process
 from nextest import Build, NextestError
@@ -45,7 +47,8 @@ class StageRun:
             for command in commands:
                 if not command.in_background:
                     start = time.monotonic()
-                    self.report_command(command, process.run(command.arguments), start, "")
+                    exit_code = process.run(command.arguments)
+                    self.report_command(command, exit_code, time.monotonic() - start, "")
 
             if tests := [name for name in remaining if name in self.build.tests]:
                 self.run_tests(tests)
@@ -54,13 +57,14 @@ class StageRun:
     def in_background(self, command: Command):
         """Runs the command during a `with` block, and reports its result after that block."""
         start = time.monotonic()
-        with tempfile.TemporaryFile("w+", errors="replace") as output:
-            arguments = ("nice", "-n", "19", *command.arguments)
+        arguments = ("nice", "-n", "19", *command.arguments)
+        with tempfile.TemporaryFile("w+", errors="replace") as output, ThreadPoolExecutor() as pool:
             with process.running(arguments, stdout=output, stderr=output) as program:
+                seconds = pool.submit(seconds_until_exit, program, start)
                 yield
 
             output.seek(0)
-            self.report_command(command, program.returncode, start, output.read())
+            self.report_command(command, program.returncode, seconds.result(), output.read())
 
     def run_tests(self, tests: list[str]) -> None:
         # Tests of real processes often wait, but a simulation uses every core.
@@ -77,8 +81,7 @@ class StageRun:
         if any(name not in self.record.results for name in tests):
             raise NextestError(f"nextest has ended before its tests; see {log}")
 
-    def report_command(self, command: Command, exit_code: int, start: float, output: str) -> None:
-        seconds = time.monotonic() - start
+    def report_command(self, command: Command, exit_code: int, seconds: float, output: str) -> None:
         if exit_code == UNAVAILABLE and command.unavailable:
             self.report(Result(command.name, SKIPPED, seconds, command.unavailable), output)
         else:
@@ -99,3 +102,9 @@ class StageRun:
         print(f"{progress:>10} {outcome:7} {result.seconds:6.1f} s  {result.name}{reason}")
         if result.outcome == FAILED and output:
             print(textwrap.indent(output.rstrip(), "    "), end="\n\n")
+
+
+def seconds_until_exit(program: subprocess.Popen, start: float) -> float:
+    """Waits for the program, and returns the time since the monotonic time `start`."""
+    program.wait()
+    return time.monotonic() - start
