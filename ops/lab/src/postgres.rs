@@ -76,7 +76,7 @@ impl Postgres {
     /// Fails with the server's log if it does not start.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         self.kill();
-        let log = self.dir.path().join("log");
+        let log = self.log_path();
         for _ in 0..POLLS_MAX {
             // The server exits for as long as a killed process still holds its shared memory.
             let is_running = |server: &mut Child| matches!(server.try_wait(), Ok(None));
@@ -84,7 +84,8 @@ impl Postgres {
                 let mut command = self.as_owner("postgres");
                 command.args(["-D", "data", "-h", "127.0.0.1", "-p", &self.port.to_string()]);
                 command.arg("-k").arg(self.dir.path());
-                command.stdout(Stdio::null()).stderr(File::create(&log)?);
+                let file = File::options().create(true).append(true).open(&log)?;
+                command.stdout(Stdio::null()).stderr(file);
                 self.server = Some(command.spawn()?);
             }
 
@@ -94,6 +95,11 @@ impl Postgres {
             }
         }
         bail!("PostgreSQL is not ready: {}", std::fs::read_to_string(log)?)
+    }
+
+    /// Returns the path of the server's log, which covers all its starts.
+    pub fn log_path(&self) -> PathBuf {
+        self.dir.path().join("log")
     }
 
     /// Kills the server and all its processes with SIGKILL. Does nothing if it is not running.

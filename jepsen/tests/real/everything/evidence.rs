@@ -75,6 +75,8 @@ pub struct Row {
 pub struct Crash {
     /// The id of the minion.
     pub minion: &'static str,
+    /// Whether the jobs were killed too, and not only the agent.
+    pub with_jobs: bool,
     /// The period in which the minion was killed and started again, in Unix milliseconds.
     pub during_ms: RangeInclusive<u64>,
 }
@@ -106,7 +108,8 @@ impl Evidence {
     pub fn summary(&self) -> String {
         let cut_short = self.results.iter().filter(|result| self.is_cut_short(result));
         let minions: Vec<&String> = cut_short.map(|result| &result.minion).collect();
-        format!("{} runs, {} rows; cut short on {minions:?}", self.runs.len(), self.rows.len())
+        let runs = hosts::tally(&self.runs);
+        format!("finished runs: {runs:?}; {} rows; cut short on {minions:?}", self.rows.len())
     }
 
     /// Returns the runs with `token`, in the order of their starts.
@@ -120,7 +123,18 @@ impl Evidence {
     }
 
     /// Returns whether the promises allow the job of `result` to have run in part or not at all.
+    ///
+    /// An agent that dies before it has handed a job to its supervisor reports that job as
+    /// interrupted. The returner's check finds such a report about a job that had begun.
     pub fn is_cut_short(&self, result: &JobResult) -> bool {
+        // `event.send` fails if the agent dies before it responds, because it is not repeatable.
+        let may_need_agent = result.state == Progress::Interrupted
+            || (result.state == Progress::Failed && result.call.starts_with("event.send"));
+        self.may_have_died(result) || (may_need_agent && self.crashes_in(result).next().is_some())
+    }
+
+    /// Returns whether the promises allow the job of `result` to have died after it had begun.
+    pub fn may_have_died(&self, result: &JobResult) -> bool {
         let is_interrupted = result.state == Progress::Interrupted;
         let has_failed = result.state == Progress::Failed;
 
@@ -130,13 +144,17 @@ impl Evidence {
         }
 
         // A job fails if its command dies just before its supervisor does.
-        (is_interrupted || has_failed)
-            && self.crashes.iter().any(|crash| {
-                let open_ms = self.open_ms(result);
-                crash.minion == result.minion
-                    && crash.during_ms.start() <= open_ms.end()
-                    && open_ms.start() <= crash.during_ms.end()
-            })
+        (is_interrupted || has_failed) && self.crashes_in(result).any(|crash| crash.with_jobs)
+    }
+
+    /// Returns the kills of the minion of `result` while its job was open.
+    fn crashes_in(&self, result: &JobResult) -> impl Iterator<Item = &Crash> {
+        let open_ms = self.open_ms(result);
+        self.crashes.iter().filter(move |crash| {
+            crash.minion == result.minion
+                && crash.during_ms.start() <= open_ms.end()
+                && open_ms.start() <= crash.during_ms.end()
+        })
     }
 
     /// Returns whether the job `jid` was cut short on `minion`.
@@ -285,7 +303,7 @@ fn only_a_crash_during_the_job_excuses_a_native_minion() {
     let row =
         Row { jid: "1".into(), minion: "minion-1".into(), returned_ms: 20_000, output: "".into() };
     let is_excused_by = |minion: &'static str, at_ms: u64| {
-        let crashes = vec![Crash { minion, during_ms: at_ms..=at_ms }];
+        let crashes = vec![Crash { minion, with_jobs: true, during_ms: at_ms..=at_ms }];
         let evidence = Evidence { crashes, rows: vec![row.clone()], ..Evidence::default() };
         evidence.is_cut_short(&interrupted("minion-1"))
     };
@@ -295,6 +313,21 @@ fn only_a_crash_during_the_job_excuses_a_native_minion() {
     assert!(!is_excused_by("minion-1", 25_000));
     assert!(!is_excused_by("minion-3", 15_000));
     assert!(Evidence::default().is_cut_short(&interrupted(STOCK)));
+}
+
+#[test]
+fn the_death_of_only_the_agent_excuses_no_failed_command() {
+    let after_kill = |with_jobs: bool| {
+        let crashes = vec![Crash { minion: "minion-1", with_jobs, during_ms: 0..=0 }];
+        Evidence { crashes, ..Evidence::default() }
+    };
+    let failed = JobResult::made_up("minion-1", "cmd.run", Progress::Failed);
+    let interrupted = JobResult::made_up("minion-1", "cmd.run", Progress::Interrupted);
+
+    assert!(after_kill(true).is_cut_short(&failed));
+    assert!(!after_kill(false).is_cut_short(&failed));
+    assert!(after_kill(false).is_cut_short(&interrupted));
+    assert!(!after_kill(false).may_have_died(&interrupted));
 }
 
 #[test]

@@ -83,6 +83,7 @@ impl Faults {
             .await?;
 
         let nemesis = self.nemeses[turn].as_mut();
+        let with_jobs = nemesis.name() == KillMinion::new(/* with_jobs */ true).name();
         let agents_before = agents(testbed);
         let from_ms = now_ms();
         if !run_fault(nemesis, testbed).await? {
@@ -91,7 +92,8 @@ impl Faults {
 
         for (number, agent) in agents(testbed).into_iter().enumerate() {
             if agent != agents_before[number] {
-                self.crashes.push(Crash { minion: NATIVES[number], during_ms: from_ms..=now_ms() });
+                let during_ms = from_ms..=now_ms();
+                self.crashes.push(Crash { minion: NATIVES[number], with_jobs, during_ms });
             }
         }
         Ok(())

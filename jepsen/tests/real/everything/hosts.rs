@@ -6,7 +6,7 @@
 //!
 //! Each piece of work has a *token*, which begins with the name of its workload and a hyphen.
 
-use super::fleet::Kind;
+use super::fleet::{Kind, MINIONS};
 use anyhow::{Context, bail};
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use std::collections::BTreeMap;
@@ -18,6 +18,17 @@ const LOG: &str = "runs";
 
 /// The number of runs that each workload must finish on each kind of minion while faults go on.
 const RUNS_MIN: usize = 4;
+
+/// The number of those runs that each single minion of such a kind must finish.
+const RUNS_PER_MINION_MIN: usize = 2;
+
+/// A sort of run without which a check would prove nothing. One has to finish while faults go on.
+pub struct Essential {
+    /// The description of such a run.
+    pub description: &'static str,
+    /// Returns whether a run is of this sort.
+    pub matches: fn(&Run) -> bool,
+}
 
 /// One run of the script `mark` on one minion.
 #[derive(Debug, Clone)]
@@ -116,7 +127,7 @@ pub fn tally(runs: &[Run]) -> BTreeMap<(&str, Kind), usize> {
 }
 
 /// Returns a violation for each workload in `demands` that has too few `runs` on one of its kinds
-/// of minion.
+/// of minion, or on one minion of such a kind.
 pub fn shortfalls(runs: &[Run], demands: &[(&str, &[Kind])]) -> Vec<String> {
     let counts = tally(runs);
     let mut violations = Vec::new();
@@ -125,7 +136,28 @@ pub fn shortfalls(runs: &[Run], demands: &[(&str, &[Kind])]) -> Vec<String> {
             let count = counts.get(&(workload, kind)).copied().unwrap_or_default();
             if count < RUNS_MIN {
                 violations.push(format!("{workload}: only {count} runs on {kind:?} under faults"));
+                continue;
             }
+
+            for minion in MINIONS.into_iter().filter(|minion| Kind::of(minion) == kind) {
+                let own =
+                    runs.iter().filter(|run| run.workload() == workload && run.minion == minion);
+                let count = own.filter(|run| run.end.is_some()).count();
+                if count < RUNS_PER_MINION_MIN {
+                    violations.push(format!("{workload}: only {count} runs on {minion}"));
+                }
+            }
+        }
+    }
+    violations
+}
+
+/// Returns a violation for each of `essentials` that has no finished run among `runs`.
+pub fn missing(runs: &[Run], essentials: &[Essential]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for Essential { description, matches } in essentials {
+        if !runs.iter().any(|run| run.end.is_some() && matches(run)) {
+            violations.push(format!("no {description} has finished under faults"));
         }
     }
     violations
@@ -138,6 +170,9 @@ fn unfinished_runs_and_those_of_other_minions_do_not_count_as_enough() -> anyhow
 
     let violations = shortfalls(&parse(&log)?, &[("jobs", &[Kind::Zeromq, Kind::Stock])]);
 
-    assert_eq!(violations, ["jobs: only 0 runs on Stock under faults"]);
+    assert_eq!(
+        violations,
+        ["jobs: only 0 runs on minion-3", "jobs: only 0 runs on Stock under faults"]
+    );
     Ok(())
 }

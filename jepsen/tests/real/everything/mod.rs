@@ -21,8 +21,10 @@ use evidence::Evidence;
 use faults::Faults;
 use fleet::{Fleet, Kind};
 use futures::future::try_join_all;
+use hosts::Essential;
 use operator::{Operator, now_ms};
 use saltern_jepsen::real::{namespaces, settle};
+use saltern_lab::stock::Daemon;
 use std::path::Path;
 use std::time::Duration;
 use workloads::{Definitions, Workload};
@@ -74,27 +76,38 @@ fn setting(name: &str, default: u64) -> anyhow::Result<u64> {
 /// Runs all workloads in `dir`, with faults for at least `time`. Fails with the violations.
 async fn run(dir: &Path, seed: u64, time: Duration) -> anyhow::Result<()> {
     let (mut fleet, stock) = Fleet::start(dir, seed).await?;
-    let mut faults = Faults::new(&fleet, stock);
+    let result = exercise(&mut fleet, stock, time).await;
+
+    // The database's own directory is deleted with it.
+    let log = fleet.postgres.lock().await.log_path();
+    let copied = std::fs::copy(log, dir.join("postgres.log"));
+    result.and(copied.map(drop).context("cannot keep the log of PostgreSQL"))
+}
+
+/// Does the work of [`run`] on the started `fleet` and its `stock` minion.
+async fn exercise(fleet: &mut Fleet, stock: Daemon, time: Duration) -> anyhow::Result<()> {
+    let mut faults = Faults::new(fleet, stock);
     let mut workloads = workloads::all();
 
-    let mut definitions = Definitions::new(&fleet).await?;
+    let mut definitions = Definitions::new(fleet).await?;
     for workload in &workloads {
         workload.define(&mut definitions);
     }
-    definitions.push(&fleet).await?;
+    definitions.push(fleet).await?;
 
     let mut clients = Vec::new();
     let demands: Vec<_> = workloads.iter().map(|each| (each.name(), each.kinds())).collect();
+    let essentials: Vec<_> = workloads.iter().flat_map(|each| each.essentials()).collect();
     for (stream, workload) in (FIRST_STREAM..).zip(&mut workloads) {
-        let mut operator = Operator::new(&fleet, stream);
+        let mut operator = Operator::new(fleet, stream);
         workload.begin(&mut operator).await.context(workload.name())?;
         clients.push(drive(workload.as_mut(), operator));
     }
 
-    let attack = attack(&mut fleet, &mut faults, &demands, time);
+    let attack = attack(fleet, &mut faults, &demands, &essentials, time);
     let (_, mut violations) = tokio::try_join!(try_join_all(clients), attack)?;
 
-    violations.extend(judge(&fleet, &faults, &workloads).await?);
+    violations.extend(judge(fleet, &faults, &workloads).await?);
     violations.extend(fleet.process_failures().await?);
     let shown = violations[..violations.len().min(VIOLATIONS_SHOWN)].join("\n");
     ensure!(violations.is_empty(), "{} violations:\n{shown}", violations.len());
@@ -112,14 +125,15 @@ async fn drive(workload: &mut dyn Workload, mut operator: Operator) -> anyhow::R
     workload.end(&mut operator).await.context(workload.name())
 }
 
-/// Injects faults until each kind has had its turn, `time` has passed, and each workload in
-/// `demands` has done enough meanwhile. Then stops the workloads.
+/// Injects faults until each kind has had its turn, `time` has passed, and the runs meanwhile meet
+/// `demands` and `essentials`. Then stops the workloads.
 ///
 /// Returns the reasons why the run proves too little.
 async fn attack(
     fleet: &mut Fleet,
     faults: &mut Faults,
     demands: &[(&str, &[Kind])],
+    essentials: &[Essential],
     time: Duration,
 ) -> anyhow::Result<Vec<String>> {
     let context = fleet.testbed.context.clone();
@@ -134,7 +148,8 @@ async fn attack(
 
         let mut runs = hosts::read_runs(&context.dir)?;
         runs.retain(|run| run.started_ms >= from_ms);
-        let shortfalls = hosts::shortfalls(&runs, demands);
+        let mut shortfalls = hosts::shortfalls(&runs, demands);
+        shortfalls.extend(hosts::missing(&runs, essentials));
         if shortfalls.is_empty() || context.now() > end + OVERTIME_MAX {
             tracing::info!("runs under faults: {:?}", hosts::tally(&runs));
             context.stop.cancel();

@@ -57,6 +57,12 @@ impl<T> Outcome<T> {
         }
     }
 
+    /// Returns the same as [`Self::times`], given whether any minion `has_run` the work. A run
+    /// proves that a write with an unknown outcome has happened, and so binds all its targets.
+    pub fn times_given(&self, has_run: bool) -> RangeInclusive<usize> {
+        if has_run && matches!(self, Self::Unknown) { 1..=1 } else { self.times() }
+    }
+
     /// Converts the response, if there is one.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Outcome<U> {
         match self {
@@ -118,6 +124,23 @@ impl Operator {
                 Outcome::Refused
             }
             WriteOutcome::Unknown => Outcome::Unknown,
+        }
+    }
+
+    /// Does the same as [`Self::write`], but tries again after a refusal, which has no effect, for
+    /// up to [`END_TIMEOUT`].
+    pub async fn insist<B, T>(&mut self, path: &str, body: &B) -> Outcome<T>
+    where
+        B: Serialize + Sync,
+        T: DeserializeOwned + Send,
+    {
+        let deadline = self.context.now() + END_TIMEOUT;
+        loop {
+            let outcome = self.write::<B, T>(path, body).await;
+            if !matches!(outcome, Outcome::Refused) || self.context.now() > deadline {
+                return outcome;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::Workload;
 use crate::everything::evidence::{Evidence, assert_violation};
-use crate::everything::fleet::{MINIONS, minions_of};
+use crate::everything::fleet::{STOCK, minions_of};
 use crate::everything::operator::{Operator, Outcome, job};
 use async_trait::async_trait;
 use rand::RngExt;
@@ -49,7 +49,8 @@ impl Workload for Batches {
     fn check(&self, evidence: &Evidence) -> Vec<String> {
         let mut violations = Vec::new();
         for Submission { token, targets, size, outcome } in &self.submissions {
-            violations.extend(evidence.check_runs(token, targets, &outcome.times()));
+            let times = outcome.times_given(!evidence.runs_of(token).is_empty());
+            violations.extend(evidence.check_runs(token, targets, &times));
 
             let executions = evidence.runs_of(token).into_iter().map(|run| Execution {
                 minion: run.minion.clone(),
@@ -67,10 +68,15 @@ impl Workload for Batches {
 
 #[test]
 fn a_batch_that_is_too_wide_is_found() {
-    let evidence = Evidence::made_up(&["start minion-1 a", "start stock-1 a", "end minion-1 a"]);
+    let evidence = Evidence::made_up(&[
+        "start minion-1 a",
+        "start stock-1 a",
+        "end minion-1 a",
+        "end stock-1 a",
+    ]);
     let check = |size: u32| {
-        let submission =
-            Submission { token: "a".into(), targets: &MINIONS, size, outcome: Outcome::Unknown };
+        let targets = &["minion-1", STOCK];
+        let submission = Submission { token: "a".into(), targets, size, outcome: Outcome::Unknown };
         Batches { submissions: vec![submission] }.check(&evidence)
     };
 

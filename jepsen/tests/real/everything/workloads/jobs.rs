@@ -46,7 +46,8 @@ impl Workload for Jobs {
     fn check(&self, evidence: &Evidence) -> Vec<String> {
         let mut violations = Vec::new();
         for Submission { token, targets, outcome } in &self.submissions {
-            violations.extend(evidence.check_runs(token, targets, &outcome.times()));
+            let times = outcome.times_given(!evidence.runs_of(token).is_empty());
+            violations.extend(evidence.check_runs(token, targets, &times));
         }
         violations
     }
@@ -61,7 +62,7 @@ fn lost_doubled_refused_and_stray_jobs_are_found() {
     let acknowledged = || Outcome::Acknowledged(());
     let once = Evidence::made_up(&["start stock-1 a", "end stock-1 a"]);
     let twice = Evidence::made_up(&["start stock-1 a", "start stock-1 a"]);
-    let stray = Evidence::made_up(&["start minion-1 a"]);
+    let stray = Evidence::made_up(&["start minion-1 a", "start stock-1 a", "end stock-1 a"]);
     let mut unfinished = Evidence::made_up(&["start stock-1 a"]);
 
     assert!(check(acknowledged(), &once).is_empty());
@@ -74,4 +75,15 @@ fn lost_doubled_refused_and_stray_jobs_are_found() {
 
     unfinished.results.push(JobResult::made_up(STOCK, "cmd.run a", Progress::Interrupted));
     assert!(check(acknowledged(), &unfinished).is_empty());
+}
+
+#[test]
+fn a_job_with_an_unknown_outcome_runs_on_all_its_minions_or_on_none() {
+    let targets = vec!["minion-1", "minion-3"];
+    let submission = Submission { token: "a".into(), targets, outcome: Outcome::Unknown };
+    let evidence = Evidence::made_up(&["start minion-1 a", "end minion-1 a"]);
+
+    let violations = Jobs { submissions: vec![submission] }.check(&evidence);
+
+    assert_violation(&violations, "lost on minion-3");
 }

@@ -13,7 +13,7 @@ mod schedules;
 
 use super::evidence::Evidence;
 use super::fleet::{Fleet, Kind};
-use super::hosts;
+use super::hosts::{self, Essential};
 use super::operator::Operator;
 use async_trait::async_trait;
 use saltern_jepsen::real::workload::pushes::push_directory;
@@ -29,6 +29,11 @@ pub trait Workload {
     /// Returns the kinds of minion on which the workload has to finish runs while faults go on.
     fn kinds(&self) -> &'static [Kind] {
         &Kind::ALL
+    }
+
+    /// Returns the sorts of run that the workload's check needs.
+    fn essentials(&self) -> Vec<Essential> {
+        Vec::new()
     }
 
     /// Adds the files and the automations that the workload needs.

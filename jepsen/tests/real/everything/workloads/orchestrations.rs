@@ -94,7 +94,8 @@ impl Workload for Orchestrations {
 impl Orchestration {
     fn check(&self, evidence: &Evidence) -> Vec<String> {
         let mut violations = Vec::new();
-        let mut times = self.outcome.times();
+        let has_run = self.steps.iter().any(|step| !evidence.runs_of(&step.token).is_empty());
+        let mut times = self.outcome.times_given(has_run);
         for Step { token, targets } in &self.steps {
             violations.extend(evidence.check_runs(token, targets, &times));
 

@@ -6,7 +6,8 @@
 
 use super::Workload;
 use crate::everything::evidence::{Evidence, assert_violation};
-use crate::everything::fleet::{STOCK, minions_of};
+use crate::everything::fleet::{Kind, STOCK, minions_of};
+use crate::everything::hosts::{self, Essential, Run};
 use crate::everything::operator::{Operator, Outcome, job};
 use async_trait::async_trait;
 use rand::RngExt;
@@ -51,6 +52,23 @@ impl Workload for Pushes {
         "pushes"
     }
 
+    fn essentials(&self) -> Vec<Essential> {
+        vec![
+            Essential {
+                description: "pushed script over ZeroMQ",
+                matches: |run| is_script_on(run, Kind::Zeromq),
+            },
+            Essential {
+                description: "pushed script over QUIC",
+                matches: |run| is_script_on(run, Kind::Quic),
+            },
+            Essential {
+                description: "pushed script on the stock minion",
+                matches: |run| is_script_on(run, Kind::Stock),
+            },
+        ]
+    }
+
     async fn operate(&mut self, operator: &mut Operator, round: usize) -> anyhow::Result<()> {
         let Some(number) = self.push(operator).await? else { return Ok(()) };
         let mut current = self.unknown.clone();
@@ -84,6 +102,11 @@ impl Workload for Pushes {
     }
 }
 
+/// Returns whether `run` comes from the pushed script, on a minion of this `kind`.
+fn is_script_on(run: &Run, kind: Kind) -> bool {
+    run.token.ends_with("-script") && Kind::of(&run.minion) == kind
+}
+
 impl Pushes {
     /// Pushes the next revision through a random master. Returns its number if it is acknowledged.
     async fn push(&mut self, operator: &mut Operator) -> anyhow::Result<Option<String>> {
@@ -108,9 +131,14 @@ impl Application {
     fn check(&self, evidence: &Evidence, minion: &str) -> Vec<String> {
         let Self { token, current, outcome, .. } = self;
         let is_acknowledged = matches!(outcome, Outcome::Acknowledged(_));
-        let is_cut_short =
-            matches!(outcome, Outcome::Acknowledged(jid) if evidence.is_job_cut_short(jid, minion));
-        let times = if is_cut_short { 0..=1 } else { outcome.times() };
+        let is_cut_short = match outcome {
+            Outcome::Acknowledged(jid) => evidence.is_job_cut_short(jid, minion),
+            Outcome::Refused => false,
+            // Without its id, the job may be any state run.
+            Outcome::Unknown => minion == STOCK || evidence.count_cut_short("state.", minion) > 0,
+        };
+        let has_run = evidence.runs.iter().any(|run| run.token.starts_with(token.as_str()));
+        let times = if is_cut_short { 0..=1 } else { outcome.times_given(has_run) };
 
         let mut violations = Vec::new();
         let mut used = BTreeSet::new();
@@ -149,4 +177,21 @@ fn wrong_and_mixed_revisions_are_found() {
     assert_violation(&check(acknowledged(), 1, 1), "used {\"1\"}");
     assert_violation(&check(acknowledged(), 3, 3), "used {\"3\"}");
     assert_violation(&check(Outcome::Unknown, 2, 3), "used {\"2\", \"3\"}");
+}
+
+#[test]
+fn each_kind_of_minion_has_to_finish_a_script() {
+    let evidence = Evidence::made_up(&[
+        "start minion-1 a-script",
+        "end minion-1 a-script",
+        "start minion-2 a-script",
+        "end minion-2 a-script",
+        "start stock-1 a-sls",
+        "end stock-1 a-sls",
+        "start stock-1 a-script",
+    ]);
+
+    let violations = hosts::missing(&evidence.runs, &Pushes::default().essentials());
+
+    assert_violation(&violations, "on the stock minion");
 }

@@ -4,15 +4,16 @@
 //! Stock minions have no plans, so they take no part.
 
 use super::{Definitions, Workload};
-use crate::everything::evidence::{Evidence, assert_violation};
+use crate::everything::evidence::{Evidence, JobResult, assert_violation};
 use crate::everything::fleet::{Kind, MINIONS, NATIVES};
-use crate::everything::hosts::Run;
+use crate::everything::hosts::{Essential, Run};
 use crate::everything::operator::{END_TIMEOUT, Operator, Outcome};
 use anyhow::ensure;
 use async_trait::async_trait;
 use rand::RngExt;
 use saltern_jepsen::real::{describe_output, eventually_within};
 use saltern_wire::automation::rollout::{MinionState, RolloutStatus, RolloutView};
+use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -49,6 +50,10 @@ impl Workload for Rollouts {
 
     fn kinds(&self) -> &'static [Kind] {
         &[Kind::Zeromq, Kind::Quic]
+    }
+
+    fn essentials(&self) -> Vec<Essential> {
+        vec![Essential { description: "bad change", matches: |run| run.note == BAD }]
     }
 
     fn define(&self, definitions: &mut Definitions) {
@@ -135,6 +140,17 @@ impl Rollout {
         violations
     }
 
+    /// Returns whether the failures in `reports` stop the rollout: they use up its budget, or one
+    /// of them was found late, by the check after a wave.
+    fn may_stop(&self, reports: &BTreeMap<String, Report>, evidence: &Evidence) -> bool {
+        let failed = || reports.iter().filter(|(_, report)| report.state == MinionState::Failed);
+        let is_late = failed().any(|(minion, report)| {
+            let mut results = report.jids.iter().filter_map(|jid| evidence.result(jid, minion));
+            results.any(|result| result.call.starts_with("state.check"))
+        });
+        is_late || failed().count() >= self.budget
+    }
+
     /// Checks that each minion was changed once, unless the masters give a true reason.
     fn check_minions(&self, evidence: &Evidence) -> Vec<String> {
         let token = &self.token;
@@ -142,7 +158,7 @@ impl Rollout {
             return evidence.check_runs(token, &NATIVES, &self.outcome.times());
         };
         let runs = evidence.runs_of(token);
-        let has_failure = reports.values().any(|report| report.state == MinionState::Failed);
+        let may_stop = self.may_stop(reports, evidence);
 
         let mut violations = Vec::new();
         for minion in MINIONS {
@@ -156,7 +172,7 @@ impl Rollout {
             let times = match state {
                 MinionState::Healthy if !is_bad => 1..=1,
                 MinionState::Failed if is_bad || is_cut_short => 0..=1,
-                MinionState::Pending if has_failure => 0..=0,
+                MinionState::Pending if may_stop => 0..=0,
                 MinionState::Absent => 0..=0,
                 MinionState::Healthy
                 | MinionState::Failed
@@ -209,4 +225,23 @@ fn untrue_reports_about_minions_are_found() {
     assert_violation(&check(MinionState::Failed, &changed), "Failed");
     assert_violation(&check(MinionState::Pending, &[]), "Pending");
     assert_violation(&check(MinionState::Absent, &changed), "started 1 times");
+}
+
+#[test]
+fn a_rollout_stops_within_its_budget_only_after_a_late_failure() {
+    let check = |budget: usize, function: &str| {
+        let mut evidence = Evidence::made_up(&["start minion-1 a fail", "end minion-1 a"]);
+        evidence.results.push(JobResult::made_up("minion-1", function, Progress::Failed));
+
+        let report = |state: MinionState| Report { state, jids: vec!["1".into()] };
+        let reports = BTreeMap::from([
+            ("minion-1".to_owned(), report(MinionState::Failed)),
+            ("minion-3".to_owned(), report(MinionState::Pending)),
+        ]);
+        let outcome = Outcome::Acknowledged(reports);
+        Rollout { token: "a".into(), budget, outcome }.check_minions(&evidence)
+    };
+
+    assert!(check(1, "state.apply_plan").is_empty() && check(2, "state.check").is_empty());
+    assert_violation(&check(2, "state.apply_plan"), "minion-3 Pending");
 }

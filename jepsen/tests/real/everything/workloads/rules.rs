@@ -6,11 +6,12 @@
 use super::{Definitions, Workload};
 use crate::everything::evidence::{Evidence, JobResult, assert_violation};
 use crate::everything::fleet::{Kind, MINIONS, STOCK};
-use crate::everything::operator::{Operator, Outcome, TTL_SECONDS, job};
+use crate::everything::operator::{END_TIMEOUT, Operator, Outcome, TTL_SECONDS, job};
 use async_trait::async_trait;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// The reaction to the event `everything/NUMBER/TARGET`.
 const REACTION: &str = "
@@ -91,19 +92,44 @@ impl Workload for Rules {
         Ok(())
     }
 
-    fn check(&self, evidence: &Evidence) -> Vec<String> {
-        let mut violations = check_events(&self.events, evidence);
-        for kind in Kind::ALL {
-            let is_from_kind = |event: &Event| {
-                matches!(event.sending, Sending::Job(sender, _) if Kind::of(sender) == kind)
-                    && evidence.events.contains_key(&event.tag)
-            };
-            if !self.events.iter().any(is_from_kind) {
-                violations.push(format!("no event has come from {kind:?}"));
-            }
+    /// Goes on if the faults have kept all events of the operator from being acknowledged.
+    async fn end(&mut self, operator: &mut Operator) -> anyhow::Result<()> {
+        let deadline = operator.context.now() + END_TIMEOUT;
+        while !has_acknowledged_post(&self.events) && operator.context.now() < deadline {
+            let round = self.events.len();
+            self.operate(operator, round).await?;
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        violations
+        Ok(())
     }
+
+    fn check(&self, evidence: &Evidence) -> Vec<String> {
+        [check_events(&self.events, evidence), check_senders(&self.events, evidence)].concat()
+    }
+}
+
+fn has_acknowledged_post(events: &[Event]) -> bool {
+    events.iter().any(|event| matches!(event.sending, Sending::Posted(Outcome::Acknowledged(()))))
+}
+
+/// Checks that the operator and each kind of minion have sent an event that was committed once. A
+/// stock minion sends a copy to each master, so this shows that the cluster recognizes the copies.
+fn check_senders(events: &[Event], evidence: &Evidence) -> Vec<String> {
+    let mut violations = Vec::new();
+    for kind in Kind::ALL {
+        let is_from_kind = |event: &Event| {
+            matches!(event.sending, Sending::Job(sender, _) if Kind::of(sender) == kind)
+                && evidence.events.get(&event.tag) == Some(&1)
+        };
+        if !events.iter().any(is_from_kind) {
+            violations.push(format!("no event from {kind:?} has exactly one row"));
+        }
+    }
+
+    if !has_acknowledged_post(events) {
+        violations.push("no event of the operator was acknowledged".into());
+    }
+    violations
 }
 
 fn check_events(events: &[Event], evidence: &Evidence) -> Vec<String> {
@@ -137,5 +163,25 @@ fn lost_and_doubled_events_and_reactions_are_found() {
     assert_violation(&check("minion-1", 1, 0), "lost");
     assert!(check(STOCK, 0, 0).is_empty() && check(STOCK, 2, 2).is_empty());
     assert_violation(&check(STOCK, 1, 2), "started 2 times");
-    assert_eq!(Rules::default().check(&Evidence::default()).len(), Kind::ALL.len());
+}
+
+#[test]
+fn each_sender_needs_an_event_with_one_row() {
+    let event = |tag: &str, sending: Sending| Event {
+        tag: tag.into(),
+        token: "a".into(),
+        target: STOCK,
+        sending,
+    };
+    let sent = MINIONS.map(|minion| event(minion, Sending::Job(minion, Outcome::Unknown)));
+    let mut events = Vec::from(sent);
+    let rows = MINIONS.map(|minion| (minion.to_owned(), 1));
+    let mut evidence = Evidence { events: rows.into(), ..Evidence::default() };
+    assert_violation(&check_senders(&events, &evidence), "operator");
+
+    events.push(event("posted", Sending::Posted(Outcome::Acknowledged(()))));
+    assert!(check_senders(&events, &evidence).is_empty());
+
+    evidence.events.insert(STOCK.into(), 3);
+    assert_violation(&check_senders(&events, &evidence), "Stock");
 }

@@ -14,6 +14,7 @@ use saltern_history::occurrences::{
     CLOCK_ERROR_MS, DueTimes, Fact, Ledger, Occurrence, Skipping, Timetable,
 };
 use saltern_jepsen::real::eventually_within;
+use saltern_wire::api::SubmittedJob;
 use saltern_wire::job::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -74,7 +75,7 @@ impl Workload for ClusterSchedule {
         self.active.until_ms = catch_up(operator, OF_CLUSTER, &MINIONS).await?;
 
         let path = format!("/v1/automations/{OF_CLUSTER}/pause");
-        let outcome = operator.write::<_, Value>(&path, &json!({})).await;
+        let outcome = operator.insist::<_, Value>(&path, &json!({})).await;
         ensure!(matches!(outcome, Outcome::Acknowledged(_)), "the pause is {outcome:?}");
         Ok(())
     }
@@ -131,7 +132,8 @@ async fn change_schedule(
 ) -> anyhow::Result<()> {
     let mut job = job(minions, function, OF_MINION);
     job.keywords = serde_json::from_value(keywords.clone())?;
-    let Outcome::Acknowledged(jid) = operator.submit(&job).await else {
+    let outcome = operator.insist::<_, SubmittedJob>("/v1/jobs", &job).await;
+    let Outcome::Acknowledged(SubmittedJob { jid, .. }) = outcome else {
         bail!("{function} was not acknowledged");
     };
 
