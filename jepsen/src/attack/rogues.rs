@@ -3,6 +3,7 @@
 
 use super::strangers::{frame, hello, send_and_stall};
 use super::testbed::{AttackRng, MasterAddresses, StrikeOutcome, Testbed};
+use anyhow::Context;
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
@@ -78,6 +79,27 @@ fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<
         minion: MinionId::new(name)?,
         expectation: MasterRequirements { ca: testbed.ca, cluster: None, generation_min: 0 },
     })
+}
+
+/// Makes `call` in `session`, and sends pings until its answer arrives.
+///
+/// Fails if the session breaks.
+async fn call_and_wait(
+    session: &mut Session,
+    sequence: u64,
+    call: Call,
+) -> anyhow::Result<Result<CallResponse, CallError>> {
+    session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call }).await?;
+    loop {
+        let Ok(message) = tokio::time::timeout(REPLY_TIMEOUT / 2, session.receiver.recv()).await
+        else {
+            session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await?;
+            continue;
+        };
+        if let ToMinion::Reply { result, .. } = message? {
+            return Ok(result);
+        }
+    }
 }
 
 impl Rogues {
@@ -196,22 +218,15 @@ impl Rogues {
         target: MasterAddresses,
         calls: Vec<Call>,
     ) -> anyhow::Result<Vec<Result<CallResponse, CallError>>> {
-        let (mut session, _) =
-            self.attach_with_grant(target, &*self.accepted[number].lock().await).await?;
+        let (mut session, _) = self
+            .attach_with_grant(target, &*self.accepted[number].lock().await)
+            .await
+            .with_context(|| format!("attaching as rogue-{number}"))?;
+
         let mut answers = Vec::new();
         for (sequence, call) in (0..).zip(calls) {
-            session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call }).await?;
-            answers.push(loop {
-                let Ok(message) =
-                    tokio::time::timeout(REPLY_TIMEOUT / 2, session.receiver.recv()).await
-                else {
-                    session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await?;
-                    continue;
-                };
-                if let ToMinion::Reply { result, .. } = message? {
-                    break result;
-                }
-            });
+            let answer = call_and_wait(&mut session, sequence, call).await;
+            answers.push(answer.with_context(|| format!("call {sequence} of rogue-{number}"))?);
         }
 
         Ok(answers)

@@ -343,6 +343,12 @@ impl<T: Encoded> MessageReceiver<T> {
 }
 
 impl MessageReceiver<ToMaster> {
+    /// Tells the link that the minion's key is accepted. The link admits large frames once it has
+    /// sent its next message, so call this before the minion is told of the acceptance.
+    pub fn mark_accepted(&mut self) {
+        self.link.set_stranger(false);
+    }
+
     /// Waits for the next message of a minion whose key is not known to be accepted. Cancel safe.
     ///
     /// Fails like [`Self::recv`]. Also fails if the message is not a [`StrangerMessage`], or as

@@ -332,6 +332,12 @@ impl Reader<'_> {
         self.check_key_status();
 
         loop {
+            // An accepted minion may answer its key status with a large message. The link must know
+            // that before the writer runs, even if reading is paused.
+            if matches!(self.reported_status, Some(KeyStatus::Accepted { .. })) {
+                receiver.mark_accepted();
+            }
+
             tokio::select! {
                 biased;
                 () = self.context.send_queue.ended() => return,

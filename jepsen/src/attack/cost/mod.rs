@@ -36,6 +36,9 @@ pub const ATTACKED: &[ExpensiveInput] =
 /// The number of minions on which the legitimate user's jobs run.
 const MINIONS: usize = 2;
 
+/// The number of lines of each master's log that are printed if an input could not be sent.
+const LOG_LINES: usize = 40;
+
 /// The classification of a master's answer to an expensive input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -152,6 +155,10 @@ pub async fn run(inputs: &'static [ExpensiveInput]) -> anyhow::Result<Report> {
     let job_task =
         tokio::spawn(fleet::run_jobs_until_cancelled(clients, MINIONS, testbed.over.clone()));
     let error = attack.send_all(inputs).await.err().map(|error| format!("{error:#}"));
+    if error.is_some() {
+        print_master_logs(&real_cluster);
+    }
+
     testbed.over.cancel();
     let jobs = job_task.await.context("the other user's jobs")?;
 
@@ -162,6 +169,18 @@ pub async fn run(inputs: &'static [ExpensiveInput]) -> anyhow::Result<Report> {
     let peaks_kib = processes.map(|process| peak_kib(process.id()).unwrap_or(0)).collect();
     let dead = real_cluster.cluster.fleet.first_dead();
     Ok(Report { inputs, attempts, jobs, peaks_kib, dead, error })
+}
+
+/// Prints the end of each master's log, which is deleted with the cluster.
+fn print_master_logs(real_cluster: &RealCluster) {
+    for (number, master) in (1..).zip(&real_cluster.cluster.fleet.masters) {
+        let Some(process) = &master.process else { continue };
+        let log = process.read_log();
+        let skipped = log.lines().count().saturating_sub(LOG_LINES);
+        for line in log.lines().skip(skipped) {
+            println!("master {number}: {line}");
+        }
+    }
 }
 
 /// Returns the peak resident memory of a process in KiB, or `None` if it cannot be read.

@@ -7,7 +7,7 @@
 use super::Verdict::{self, Accepted, Refused};
 use super::entrances::ExpensiveInput;
 use super::{Attempt, CostAttack};
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use futures::future::join_all;
 use saltern_lab::fleet::jobs;
 use saltern_wire::access::{CallPattern, Grant, PATTERNS_MAX, Role};
@@ -406,6 +406,6 @@ async fn call(
     expected: Verdict,
     call: Call,
 ) -> anyhow::Result<()> {
-    let answer = attack.call_as(0, call.clone()).await?;
+    let answer = attack.call_as(0, call.clone()).await.with_context(|| description.to_owned())?;
     attack.record_call(ExpensiveInput::Target, &call, description, expected, &answer)
 }
