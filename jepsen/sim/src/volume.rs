@@ -2,7 +2,7 @@
 
 use crate::check::occurrences_of;
 use crate::history::rollouts::{self, Ending};
-use crate::history::{Op, Operation, machines, orchestrations};
+use crate::history::{Op, Operation, Trap, machines, orchestrations};
 use saltern_wire::cloud::OrphanKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -20,6 +20,10 @@ pub struct Volume {
     pub snapshots: usize,
     /// The number of reactions that started.
     pub reactions: usize,
+    /// The number of times that [`Trap::Event`] fired.
+    pub event_traps: usize,
+    /// The number of times that [`Trap::Call`] fired.
+    pub call_traps: usize,
     /// The number of occurrences of schedules that ran, counted for each minion.
     pub occurrences: usize,
     /// The number of occurrences that were skipped, counted for each minion.
@@ -84,6 +88,8 @@ impl Volume {
             partitions: partitions.len(),
             snapshots: count(|op| matches!(op, Op::InstallSnapshot { .. })),
             reactions: count(|op| matches!(op, Op::React { .. })),
+            event_traps: count(|op| matches!(op, Op::TrapFired { trap: Trap::Event })),
+            call_traps: count(|op| matches!(op, Op::TrapFired { trap: Trap::Call })),
             occurrences: tally.ran,
             skips: tally.skipped,
             clock_jumps: count(
@@ -155,6 +161,8 @@ impl AddAssign for Volume {
         self.partitions += other.partitions;
         self.snapshots += other.snapshots;
         self.reactions += other.reactions;
+        self.event_traps += other.event_traps;
+        self.call_traps += other.call_traps;
         self.occurrences += other.occurrences;
         self.skips += other.skips;
         self.clock_jumps += other.clock_jumps;
@@ -183,6 +191,11 @@ impl fmt::Display for Volume {
             "{leader_changes} leader changes, {partitions} partitions, \
              {snapshots} installed snapshots, {reactions} reactions"
         )?;
+
+        let Self { event_traps, call_traps, .. } = self;
+        if event_traps + call_traps > 0 {
+            write!(f, ", {event_traps} traps at an event, {call_traps} at a call")?;
+        }
 
         let Self { occurrences, skips, clock_jumps, deliveries, dropped, .. } = self;
         if *occurrences > 0 {

@@ -327,7 +327,8 @@ impl<'a> HistoryIndex<'a> {
                 | Op::Store { .. }
                 | Op::Arrive { .. }
                 | Op::Dropped { .. }
-                | Op::InstallSnapshot { .. } => {}
+                | Op::InstallSnapshot { .. }
+                | Op::TrapFired { .. } => {}
                 Op::Submit { request, minions, jid } => {
                     index.submits.push((operation, request, minions, jid.as_ref()));
                 }

@@ -27,6 +27,16 @@ pub fn simulated_now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
+/// A fault that waits for a certain state of the reactor, and so may fail to happen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Trap {
+    /// The leader is stalled right after an event, until a successor has reacted.
+    Event,
+    /// The leader is stalled right before it claims an outside call, until a successor has reacted.
+    Call,
+}
+
 /// The kind and the data of an operation in a simulation's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "snake_case")]
@@ -194,6 +204,12 @@ pub enum Op {
         /// A description of the fault.
         #[serde(rename = "k")]
         fault: String,
+    },
+    /// A fault that waits for a certain state of the reactor found that state, and had its effect.
+    TrapFired {
+        /// The kind of fault.
+        #[serde(rename = "k")]
+        trap: Trap,
     },
     /// A master became the leader. The line's `ver` field holds the term.
     Lead {

@@ -9,9 +9,11 @@
 //! Only a few milliseconds lie between an entry and the proposal that follows it, so a fault at a
 //! random time rarely hits them.
 //!
-//! **Invariant.** The fault heals every link that it stalls, even if no successor acts in time.
+//! **Invariants.** The fault heals every link that it stalls, even if no successor acts in time. It
+//! records [`Op::TrapFired`] only if the moment came and a successor acted.
 
 use super::{RunError, Simulation};
+use crate::history::{Op, Trap};
 use crate::plan::{Host, Moment, NemesisAction};
 use crate::reactor::rules::{self, CALL_RULE};
 use crate::reactor_client::ReactorClient;
@@ -51,9 +53,15 @@ impl Simulation {
 
         // The successor's steps must come first, or those of the old leader would still be valid.
         let stalled_version = self.call_rule_version(leader);
-        self.run_until(WAIT_MAX, |simulation| {
+        let has_successor_acted = self.run_until(WAIT_MAX, |simulation| {
             others.iter().any(|other| simulation.call_rule_version(*other) > stalled_version)
         })?;
+        if has_successor_acted {
+            self.record_trap(match moment {
+                Moment::Event => Trap::Event,
+                Moment::Call => Trap::Call,
+            });
+        }
         self.run_for(COMMIT_TIME)?;
 
         for other in others {
@@ -80,6 +88,11 @@ impl Simulation {
         };
 
         self.run_until(WAIT_MAX, |simulation| simulation.read(leader, has_come) == Some(true))
+    }
+
+    /// Records in the history that `trap` has fired.
+    fn record_trap(&self, trap: Trap) {
+        self.history.note("nemesis", Op::TrapFired { trap }, 0, self.now());
     }
 
     /// Returns the version of the row of [`CALL_RULE`] on `host`, or `None` if `host` is down.

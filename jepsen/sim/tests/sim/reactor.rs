@@ -14,6 +14,10 @@ fn no_reaction_is_lost_or_doubled() {
             && volume.reactions > 500,
         "{volume}"
     );
+
+    // A trap does nothing if its moment does not come, and the run then passes without it.
+    assert!(volume.event_traps > 0, "no leader was deposed at an event: {volume}");
+    assert!(volume.call_traps > 0, "no leader was deposed at a call: {volume}");
 }
 
 #[test]
