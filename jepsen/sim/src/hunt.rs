@@ -39,7 +39,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 /// The search settings for each deliberately planted bug that the simulation should catch: the bug,
 /// the kind of faults, and the number of faults per run.
 ///
-/// The plan `reactor` always ends with two faults that are aimed at the middle of a reaction. The
+/// The plan `reactor` always ends with three faults that are aimed at reactions in progress. The
 /// bugs that those expose need no random faults.
 pub const HUNTS: [Hunt; 35] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
@@ -61,7 +61,7 @@ pub const HUNTS: [Hunt; 35] = [
     hunt(Planted::StartBeforeSlotConfirmed, Nemesis::Batches, 12),
     hunt(Planted::StepVersionNotChecked, Nemesis::Reactor, 0),
     hunt(Planted::CursorInOwnEntry, Nemesis::Reactor, 0),
-    hunt(Planted::EventsFromMemory, Nemesis::Reactor, 8),
+    hunt(Planted::EventsFromMemory, Nemesis::Reactor, 0),
     hunt(Planted::EventNumberNotChecked, Nemesis::Reactor, 8),
     hunt(Planted::CallBeforeClaim, Nemesis::Reactor, 0),
     hunt(Planted::NewLeaderRestartsSchedule, Nemesis::Schedules, 2),

@@ -89,7 +89,14 @@ impl ReactorClient {
         self.may_pause = false;
     }
 
-    /// Returns whether every request has succeeded and no rule is paused.
+    /// Queues a request that pauses or resumes `rule`. The operator does not undo it by itself.
+    pub fn set_paused(&mut self, rule: AutomationId, paused: bool) {
+        let request = RequestId::from_bytes(self.rng.random());
+        let request = OperatorRequest::SetPaused { rule, paused, request };
+        self.tasks.push_back(Task { request, event: None });
+    }
+
+    /// Returns whether every request has succeeded and the operator has no rule left to resume.
     pub fn is_idle(&self) -> bool {
         self.tasks.is_empty() && self.paused.is_none()
     }

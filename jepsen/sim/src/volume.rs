@@ -24,6 +24,8 @@ pub struct Volume {
     pub event_traps: usize,
     /// The number of times that [`Trap::Call`] fired.
     pub call_traps: usize,
+    /// The number of times that [`Trap::Backlog`] fired.
+    pub backlog_traps: usize,
     /// The number of occurrences of schedules that ran, counted for each minion.
     pub occurrences: usize,
     /// The number of occurrences that were skipped, counted for each minion.
@@ -90,6 +92,7 @@ impl Volume {
             reactions: count(|op| matches!(op, Op::React { .. })),
             event_traps: count(|op| matches!(op, Op::TrapFired { trap: Trap::Event })),
             call_traps: count(|op| matches!(op, Op::TrapFired { trap: Trap::Call })),
+            backlog_traps: count(|op| matches!(op, Op::TrapFired { trap: Trap::Backlog })),
             occurrences: tally.ran,
             skips: tally.skipped,
             clock_jumps: count(
@@ -163,6 +166,7 @@ impl AddAssign for Volume {
         self.reactions += other.reactions;
         self.event_traps += other.event_traps;
         self.call_traps += other.call_traps;
+        self.backlog_traps += other.backlog_traps;
         self.occurrences += other.occurrences;
         self.skips += other.skips;
         self.clock_jumps += other.clock_jumps;
@@ -192,9 +196,13 @@ impl fmt::Display for Volume {
              {snapshots} installed snapshots, {reactions} reactions"
         )?;
 
-        let Self { event_traps, call_traps, .. } = self;
-        if event_traps + call_traps > 0 {
-            write!(f, ", {event_traps} traps at an event, {call_traps} at a call")?;
+        let Self { event_traps, call_traps, backlog_traps, .. } = self;
+        if event_traps + call_traps + backlog_traps > 0 {
+            write!(
+                f,
+                ", {event_traps} traps at an event, {call_traps} at a call and {backlog_traps} at \
+                 a backlog"
+            )?;
         }
 
         let Self { occurrences, skips, clock_jumps, deliveries, dropped, .. } = self;

@@ -35,6 +35,8 @@ pub enum Trap {
     Event,
     /// The leader is stalled right before it claims an outside call, until a successor has reacted.
     Call,
+    /// All masters restart while a paused rule has events to catch up on.
+    Backlog,
 }
 
 /// The kind and the data of an operation in a simulation's history.

@@ -11,8 +11,8 @@
 //! plan. Do not change which random numbers an existing kind of plan draws, or their order. Put new
 //! faults into a new kind of plan, or into the newest kind while none of its seeds is stored.
 //!
-//! **Invariants.** At most one master is down at a time, except when all lose power together. A
-//! link has at most one fault at a time. Every fault is healed by the end of the plan.
+//! **Invariants.** At most one master is down at a time, except when all lose power or restart
+//! together. A link has at most one fault at a time. Every fault is healed by the end of the plan.
 
 mod batches;
 mod choreography;
@@ -229,6 +229,9 @@ pub enum NemesisAction {
     /// Waits for this moment of a reaction, and then holds back the leader's messages until a
     /// successor has reacted. Later actions wait for that. See `crate::world::reaction_trap`.
     StallLeaderAt(Moment),
+    /// Pauses a rule until it has fallen behind, restarts all masters, and resumes the rule. Later
+    /// actions wait for that. See `crate::world::reaction_trap`.
+    RestartWithBacklog,
     /// Cuts off the leader, and then cuts the power of the master that votes for a successor. See
     /// `crate::world::vote_trap`.
     VoteTrap,
@@ -300,6 +303,7 @@ impl fmt::Display for NemesisAction {
             Self::StallLeader(ms) => write!(f, "stall-leader {ms} ms"),
             Self::StallLeaderAt(Moment::Event) => write!(f, "stall-leader at an event"),
             Self::StallLeaderAt(Moment::Call) => write!(f, "stall-leader at a call"),
+            Self::RestartWithBacklog => write!(f, "restart-masters with a backlog"),
             Self::VoteTrap => write!(f, "trigger"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),

@@ -13,8 +13,8 @@ const LAG_MS: Range<u64> = 2_500..4_000;
 
 impl PlanBuilder {
     /// Schedules `faults` faults of masters, one after another. Every other one overlaps with a
-    /// fault of a minion or of its links. Two more faults follow, which depose the leader in the
-    /// middle of a reaction.
+    /// fault of a minion or of its links. Three more faults follow. Two depose the leader in the
+    /// middle of a reaction, and the last restarts all masters while a rule is behind.
     pub(super) fn reactor(&mut self, faults: usize) {
         for number in 0..faults {
             self.wait(600..1_500);
@@ -29,6 +29,7 @@ impl PlanBuilder {
         self.wait(600..1_500);
         self.push(self.now, NemesisAction::StallLeaderAt(Moment::Event));
         self.push(self.now, NemesisAction::StallLeaderAt(Moment::Call));
+        self.push(self.now, NemesisAction::RestartWithBacklog);
     }
 
     /// Schedules one random fault of the leader, of another master or of all masters, and waits

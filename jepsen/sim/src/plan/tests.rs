@@ -72,6 +72,7 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
             | NemesisAction::CutLeader(_)
             | NemesisAction::StallLeader(_)
             | NemesisAction::StallLeaderAt(_)
+            | NemesisAction::RestartWithBacklog
             | NemesisAction::VoteTrap
             | NemesisAction::CopyDisk(_)
             | NemesisAction::LoseFiles(_)

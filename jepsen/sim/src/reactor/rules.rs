@@ -17,10 +17,13 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The names of all rules.
-pub const RULES: [&str; 5] = ["direct", "relay", "chained", CALL_RULE, PHASED_RULE];
+pub const RULES: [&str; 5] = [DIRECT_RULE, "relay", "chained", CALL_RULE, PHASED_RULE];
 
 /// The rules that open jobs.
-const JOB_RULES: [&str; 3] = ["direct", "chained", PHASED_RULE];
+const JOB_RULES: [&str; 3] = [DIRECT_RULE, "chained", PHASED_RULE];
+
+/// The rule without phases that opens a job for each event that is sent.
+pub const DIRECT_RULE: &str = "direct";
 
 /// The rule with phases. Every event moves it to its other phase.
 const PHASED_RULE: &str = "phased";

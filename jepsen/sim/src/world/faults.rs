@@ -67,6 +67,7 @@ impl Simulation {
             NemesisAction::CutLeader(ms) => self.isolate_leader(ms, NemesisAction::Cut),
             NemesisAction::StallLeader(ms) => self.isolate_leader(ms, NemesisAction::Stall),
             NemesisAction::StallLeaderAt(moment) => self.stall_leader_at(moment)?,
+            NemesisAction::RestartWithBacklog => self.restart_with_backlog()?,
             // Begin a sequence of faults that cuts a master's power right after its vote.
             NemesisAction::VoteTrap => self.start_vote_trap(),
             // Rot corrupts stored data, and a wipe erases the disk.

@@ -1,4 +1,6 @@
-//! A fault that deposes the leader in the middle of a reaction:
+//! Faults that wait for a certain state of the reactor, which random faults rarely meet.
+//!
+//! The first deposes the leader in the middle of a reaction:
 //!
 //! 1. The leader applies the log entry that it is about to act on. See [`Moment`].
 //! 2. Its links to the other masters stall at once, so its next proposal stays in its own log.
@@ -9,13 +11,17 @@
 //! Only a few milliseconds lie between an entry and the proposal that follows it, so a fault at a
 //! random time rarely hits them.
 //!
-//! **Invariants.** The fault heals every link that it stalls, even if no successor acts in time. It
-//! records [`Op::TrapFired`] only if the moment came and a successor acted.
+//! The second makes a rule react to events that no master has applied since its start. It pauses
+//! the rule, lets events arrive, restarts all masters, and resumes the rule. Whichever master then
+//! leads must read those events from its tables.
+//!
+//! **Invariants.** Every stalled link is healed and the paused rule is resumed, even if a wait
+//! times out. A fault records [`Op::TrapFired`] only if it has reached the state that it aims at.
 
 use super::{RunError, Simulation};
 use crate::history::{Op, Trap};
 use crate::plan::{Host, Moment, NemesisAction};
-use crate::reactor::rules::{self, CALL_RULE};
+use crate::reactor::rules::{self, CALL_RULE, DIRECT_RULE};
 use crate::reactor_client::ReactorClient;
 use saltern_store::Tables;
 use saltern_wire::automation::AutomationId;
@@ -23,7 +29,7 @@ use saltern_wire::event::Cursor;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The time limit for each wait of the fault. It is well below the timeout of a proposal, so that
+/// The time limit for each wait of a fault. It is well below the timeout of a proposal, so that
 /// the old leader still retries its step when the links heal.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -68,6 +74,69 @@ impl Simulation {
             self.heal(leader, other);
         }
         self.run_for(COMMIT_TIME)
+    }
+
+    /// Pauses [`DIRECT_RULE`] until it has a backlog of events, restarts all masters, and has the
+    /// operator resume the rule. The simulation advances meanwhile. Restarts no master if there is
+    /// no backlog in time.
+    ///
+    /// Fails if a machine's software fails.
+    pub(super) fn restart_with_backlog(&mut self) -> Result<(), RunError> {
+        let rule = AutomationId(DIRECT_RULE.into());
+        if let Some(operator) = &mut self.reactor {
+            operator.set_paused(rule.clone(), /* paused */ true);
+        }
+
+        if self.wait_for_backlog(&rule)? {
+            let masters: Vec<Host> = self.shape.masters().collect();
+            for master in &masters {
+                self.perform(NemesisAction::Kill(*master))?;
+            }
+            for master in masters {
+                self.perform(NemesisAction::Start(master))?;
+            }
+            self.record_trap(Trap::Backlog);
+        }
+
+        if let Some(operator) = &mut self.reactor {
+            operator.set_paused(rule, /* paused */ false);
+        }
+        Ok(())
+    }
+
+    /// Advances until `rule` is paused, and the durable tables of every master have an event that
+    /// was sent during the pause. Returns `false` if that does not happen in time.
+    fn wait_for_backlog(&mut self, rule: &AutomationId) -> Result<bool, RunError> {
+        let is_paused =
+            |tables: &Tables| tables.automation(rule).is_some_and(|row| row.paused.is_some());
+        if !self.wait_for_tables(is_paused)? {
+            return Ok(false);
+        }
+
+        let paused_index = self.highest_applied_index();
+        if !self.wait_for_tables(|tables| has_sent_event_after(tables, paused_index))? {
+            return Ok(false);
+        }
+
+        // After a restart, a master applies the entries since its last snapshot again. Two
+        // intervals leave it the time to finish a snapshot that contains the event.
+        let durable_index = self.highest_applied_index() + 2 * self.shape.snapshot_entries;
+        self.wait_for_tables(|tables| tables.applied_index() >= durable_index)
+    }
+
+    /// Advances until `holds` is true for the tables of every master. Returns `false` if that does
+    /// not happen in time.
+    fn wait_for_tables(&mut self, holds: impl Fn(&Tables) -> bool) -> Result<bool, RunError> {
+        self.run_until(WAIT_MAX, |simulation| {
+            simulation.shape.masters().all(|host| simulation.read(host, &holds) == Some(true))
+        })
+    }
+
+    /// Returns the highest log index that a running master has applied, or 0 if all are down.
+    fn highest_applied_index(&self) -> u64 {
+        let applied =
+            self.shape.masters().filter_map(|host| self.read(host, Tables::applied_index));
+        applied.max().unwrap_or(0)
     }
 
     /// Advances to the end of the next simulation step in which `leader` reaches `moment`. Returns

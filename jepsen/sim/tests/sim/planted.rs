@@ -102,7 +102,7 @@ fn a_cursor_that_moves_in_its_own_entry_is_caught() {
 
 #[test]
 fn a_rule_that_reads_events_from_memory_is_caught() {
-    assert_caught(Planted::EventsFromMemory, &[" was lost"]);
+    assert_caught_at_once(Planted::EventsFromMemory, &[" was lost"]);
 }
 
 #[test]

@@ -18,6 +18,7 @@ fn no_reaction_is_lost_or_doubled() {
     // A trap does nothing if its moment does not come, and the run then passes without it.
     assert!(volume.event_traps > 0, "no leader was deposed at an event: {volume}");
     assert!(volume.call_traps > 0, "no leader was deposed at a call: {volume}");
+    assert!(volume.backlog_traps > 0, "the masters never restarted with a backlog: {volume}");
 }
 
 #[test]
