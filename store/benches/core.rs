@@ -1,5 +1,5 @@
 //! Single-core benchmarks of appending, applying and decoding log entries. Run them with
-//! `cargo bench -p saltern-store`.
+//! `cargo bench-store`, an alias that `.cargo/config.toml` explains.
 //!
 //! `ops/bench raft` measures end to end, with disks and other masters. These benchmarks show which
 //! of the three steps has become slower.
