@@ -130,5 +130,5 @@ pub fn parts(outcome: &Outcome) -> anyhow::Result<Vec<ReturnPart>> {
 
 /// Returns copies of `parts` that belong to the job `jid`.
 pub fn for_job(parts: &[ReturnPart], jid: JobId) -> Vec<ReturnPart> {
-    parts.iter().map(|part| ReturnPart { jid, ..part.clone() }).collect()
+    parts.iter().map(|part| ReturnPart { jid, is_alone: true, ..part.clone() }).collect()
 }

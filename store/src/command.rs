@@ -256,6 +256,8 @@ pub enum MinionCommand {
         run: JobId,
         /// The job, signed by the master that received the report.
         job: Signed<Job>,
+        /// The milliseconds since the start of the run, if it was not reported in advance.
+        age_ms: u64,
     },
     /// Replaces the answers that a host gave to the templates of its last highstate.
     TemplateAnswers {

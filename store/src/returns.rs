@@ -34,10 +34,9 @@ pub const KEPT_RETURN_BYTES_MAX: usize = 1024;
 /// The maximum number of states that are tracked individually for one failure or plan.
 const TRACKED_STATES_MAX: usize = 128;
 
-/// The number of states up to which a summary covers every state of a run, whether the host's
-/// health tracks it or not. Such a short run can finish before the proposing master has applied the
-/// previous one.
-const SHORT_RUN_STATES_MAX: usize = 16;
+/// The number of states up to which a summary covers every state of a run that may have overtaken
+/// another one. Each takes 9 bytes in the log.
+const COVERED_STATES_MAX: usize = 4096;
 
 /// The number of characters that are kept of a failed run's first error.
 const ERROR_CHARS_MAX: usize = 200;
@@ -98,6 +97,9 @@ pub struct ReturnSummary {
 
 /// The part of a state run from which the state machine derives a host's health. States appear as
 /// the fingerprints of their tags.
+///
+/// The summary *covers* the states that count as failed or drifted on the host, which are few. If
+/// the return of an earlier run may still be on its way, those are not known yet, and it covers all.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunSummary {
@@ -112,10 +114,10 @@ pub struct RunSummary {
     /// The states that would have made changes.
     #[serde(skip_serializing_if = "StateSet::is_empty")]
     pub(crate) predicted: StateSet,
-    /// The watched states that the host matches after the run.
+    /// The covered states that the host matches after the run.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) in_order: BTreeSet<u64>,
-    /// The watched states that have drifted.
+    /// The covered states that have drifted.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) drifted_again: BTreeSet<u64>,
     /// The beginning of the first error.
@@ -186,8 +188,9 @@ pub enum ReturnDefect {
 #[derive(Debug, Clone)]
 pub(crate) struct SummaryNeeds {
     /// The states that count as failed or drifted on the host, or `None` if the job runs no states.
-    /// Covering only these keeps the summary of a large run small.
     pub(crate) watched: Option<BTreeSet<u64>>,
+    /// Whether the return of an earlier run may be stored after this one.
+    pub(crate) may_overtake: bool,
     /// Whether an operation on machines may read the return.
     pub(crate) driver_reply: bool,
 }
@@ -222,16 +225,20 @@ impl ProposedReturn {
 
     /// Returns the number of bytes that the item counts towards a log entry.
     pub fn weight(&self) -> usize {
-        let details = |summary: &Summarized| match summary {
-            Ok(summary) if summary.run.is_some() || summary.driver_reply.is_some() => {
+        match self {
+            Self::Whole(part, _) | Self::Part(part) => part.weight() + self.summary_bytes(),
+            Self::Assembled { .. } => self.summary_bytes(),
+        }
+    }
+
+    /// Returns the encoded size of the item's summary, or 0 if it has only a few fixed fields.
+    pub(crate) fn summary_bytes(&self) -> usize {
+        let (Self::Whole(_, summary) | Self::Assembled { summary, .. }) = self else { return 0 };
+        match summary {
+            Ok(details) if details.run.is_some() || details.driver_reply.is_some() => {
                 encoded_size(summary)
             }
             Ok(_) | Err(_) => 0,
-        };
-        match self {
-            Self::Whole(part, summary) => part.weight() + details(summary),
-            Self::Part(part) => part.weight(),
-            Self::Assembled { summary, .. } => details(summary),
         }
     }
 
@@ -241,7 +248,9 @@ impl ProposedReturn {
             return Self::Part(part);
         }
         let summary = decode_opaque_summary(&part.body, part.parts, &part.digest, needs);
-        Self::Whole(part, summary)
+
+        // The log has no use for the flag.
+        Self::Whole(ReturnPart { is_alone: false, ..part }, summary)
     }
 
     /// Replaces the item, which must be the first part of its return, by a whole return with
@@ -279,7 +288,11 @@ impl From<ReturnPart> for ProposedReturn {
     /// Prepares `part` of a return from a healthy host that is no cloud minion. A master uses
     /// [`crate::Tables::summarize_returns`] instead.
     fn from(part: ReturnPart) -> Self {
-        let needs = SummaryNeeds { watched: Some(BTreeSet::new()), driver_reply: false };
+        let needs = SummaryNeeds {
+            watched: Some(BTreeSet::new()),
+            may_overtake: !part.is_alone,
+            driver_reply: false,
+        };
         Self::decode_opaque_part(part, &needs)
     }
 }
@@ -353,7 +366,7 @@ pub(crate) fn decode_opaque_summary(
     let outcome = decode_opaque_body(body, parts)?;
     check_return_depth(&outcome.head.value).map_err(|_| ReturnDefect::Deep)?;
 
-    let run = needs.watched.as_ref().and_then(|watched| summarize_run(&outcome, watched));
+    let run = summarize_run(&outcome, needs);
     let driver_reply = if needs.driver_reply { driver_reply(&outcome.head.value) } else { None };
     Ok(ReturnSummary {
         kind: outcome.head.kind,
@@ -365,9 +378,10 @@ pub(crate) fn decode_opaque_summary(
     })
 }
 
-/// Summarizes `outcome` as a state run. Returns `None` if the minion did not attempt the run, or
-/// if it succeeded without state results.
-fn summarize_run(outcome: &Unexpanded<Outcome>, watched: &BTreeSet<u64>) -> Option<RunSummary> {
+/// Summarizes `outcome` as a state run. Returns `None` if the job runs no states, if the minion did
+/// not attempt the run, or if it succeeded without state results.
+fn summarize_run(outcome: &Unexpanded<Outcome>, needs: &SummaryNeeds) -> Option<RunSummary> {
+    let watched = needs.watched.as_ref()?;
     if outcome.was_not_attempted() {
         return None;
     }
@@ -391,13 +405,13 @@ fn summarize_run(outcome: &Unexpanded<Outcome>, watched: &BTreeSet<u64>) -> Opti
     }
 
     // Most hosts have neither failures nor drift, and then no tag needs to be hashed.
-    let is_short = states.len() <= SHORT_RUN_STATES_MAX;
-    if !is_short && watched.is_empty() {
+    if !needs.may_overtake && watched.is_empty() {
         return Some(run);
     }
-    for state in &states {
+    for (position, state) in states.iter().enumerate() {
         let fingerprint = fingerprint(state.tag);
-        if !is_short && !watched.contains(&fingerprint) {
+        let may_be_watched_later = needs.may_overtake && position < COVERED_STATES_MAX;
+        if !may_be_watched_later && !watched.contains(&fingerprint) {
             continue;
         }
         if state.is_in_order() {

@@ -233,6 +233,7 @@ async fn send_as_native_minion(
             call: invocation(arguments),
             scheduled: ScheduledRun { name: format!("run-{number}"), due_ms: 0, metadata },
             returners: Vec::new(),
+            age_ms: 0,
         });
         let opened = call(&mut session, Call::ScheduledRun { number, report }).await?;
         let CallResponse::Run(RunVerdict::Opened(jid)) = opened else { bail!("{opened:?}") };

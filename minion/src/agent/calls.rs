@@ -363,7 +363,7 @@ impl AgentCore {
 
             // `parts` is the payload of the next call, and `flight` records what is in it until the
             // master replies.
-            let Some((parts, flight)) =
+            let Some((mut parts, flight)) =
                 delivery.next_call(self.calls.credit.available_bytes(), load)
             else {
                 if subscribed && self.delivery.has_backlog() {
@@ -374,6 +374,14 @@ impl AgentCore {
                 }
                 return;
             };
+
+            // A run that has not reached the queue yet may have begun earlier too.
+            let is_alone = self.delivery.len() == 1
+                && self.state_runs().next().is_none()
+                && !self.scheduled.has_unreported_runs();
+            for part in &mut parts {
+                part.is_alone = is_alone;
+            }
 
             fault_point!("outbox.send.before");
             let charge = self.calls.credit.charge(flight.bytes);

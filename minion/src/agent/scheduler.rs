@@ -167,6 +167,11 @@ impl ScheduledRuns {
         self.scheduler.count_missed()
     }
 
+    /// Returns whether a finished run waits for its job.
+    pub(super) fn has_unreported_runs(&self) -> bool {
+        !self.finished.is_empty()
+    }
+
     /// Sends no report before the monotonic time `until`.
     pub(super) fn pause_reports(&mut self, until: Duration) {
         self.paused_until = Some(until);
@@ -398,6 +403,7 @@ impl AgentCore {
             call: self.shown_call(&spec),
             scheduled: ScheduledRun { metadata: self.masked(schedule.metadata), ..scheduled },
             returners: schedule.returners,
+            age_ms: 0,
         };
         if !report.scheduled.metadata.is_empty() {
             add_salt_times(&mut report.scheduled.metadata, self.executor.time_zone(), now_ms);
@@ -435,11 +441,12 @@ impl AgentCore {
         let FinishedCall { call, outcome, returners } = finished;
         self.check_outbox_room()?;
 
-        let due_ms = self.wall_ms();
-        let id = self.scheduled.scheduler.next_local_jid(due_ms);
+        let now_ms = self.wall_ms();
+        let id = self.scheduled.scheduler.next_local_jid(now_ms);
+        let due_ms = now_ms.saturating_sub(outcome.duration_ms);
         let scheduled = ScheduledRun { name: SALT_CALL.into(), due_ms, metadata: Map::new() };
         let call = self.shown_call(&self.run_spec(id, call, scheduled.clone()));
-        let mut report = RunReport { run: id, call, scheduled, returners };
+        let mut report = RunReport { run: id, call, scheduled, returners, age_ms: 0 };
         report.shorten();
         report.check().map_err(|error| error.to_string())?;
 
@@ -557,12 +564,15 @@ impl AgentCore {
         }
 
         let candidate = state_run.or(self.scheduled.finished.first().copied());
-        let (number, report) =
+        let (number, mut report) =
             self.scheduled.scheduler.next_report(candidate).unwrap_or_else(|error| {
                 self.log_refusal(UNWRITABLE_COUNTER, &error);
                 self.scheduled.pause_reports(now + DISK_RETRY_PAUSE);
                 None
             })?;
+        if report.scheduled.name == SALT_CALL {
+            report.age_ms = self.wall_ms().saturating_sub(report.scheduled.due_ms);
+        }
         Some((report.run, Call::ScheduledRun { number, report: Box::new(report) }))
     }
 

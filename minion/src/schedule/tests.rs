@@ -40,6 +40,7 @@ fn run_of(scheduler: &Scheduler, due_ms: u64) -> Run {
         call: scheduler.schedule("a").unwrap().call.clone(),
         scheduled: ScheduledRun { name: "a".into(), due_ms, metadata: Map::new() },
         returners: Vec::new(),
+        age_ms: 0,
     };
     Run { report, return_job: true }
 }

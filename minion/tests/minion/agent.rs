@@ -258,6 +258,29 @@ async fn returns_wait_while_there_is_no_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_return_is_alone_only_if_no_other_one_is_on_its_way() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(dir.path(), &[1]));
+    wait_until_ready(&minion).await;
+    let jobs: Vec<_> = (0..3).map(|_| cluster.job("test.sleep", vec![json!(0)])).collect();
+
+    cluster.state().call_error = Some(CallError::NoQuorum);
+    jobs[..2].iter().for_each(|job| master.offer(job, &master.identity));
+    minion.wait_for(|status| status.waiting == 2 && status.running == 0).await.expect("running");
+    cluster.state().call_error = None;
+    minion.wait_for(|status| status.waiting == 0).await.expect("running");
+
+    master.offer(&jobs[2], &master.identity);
+    cluster.outcome(jobs[2].jid).await;
+
+    let is_alone: Vec<bool> = jobs.iter().map(|job| cluster.state().is_alone[&job.jid]).collect();
+    assert_eq!(is_alone, [false, false, true]);
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
     let mut cluster = FakeCluster::new(&[1]);
     let master = cluster.master(1).await;

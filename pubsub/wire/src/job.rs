@@ -400,6 +400,10 @@ pub struct ReturnPart {
     /// This part's bytes, at most [`crate::limits::RETURN_PART_BYTES_MAX`].
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
+    /// Whether the masters had acknowledged all other results of the minion when it sent this part.
+    /// The result then cannot overtake an earlier one, so a state run needs only a short summary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alone: bool,
 }
 
 /// The error for a job result that exceeds the size limit and cannot be sent.
@@ -435,6 +439,7 @@ impl ReturnPart {
             parts,
             digest,
             body: body.to_vec(),
+            is_alone: false,
         };
         chunks.iter().enumerate().map(to_part).collect()
     }

@@ -47,6 +47,10 @@ pub struct RunReport {
     /// The names of the returners that get the job and its return.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returners: Vec<String>,
+    /// For a run of `salt-call`, the milliseconds between its start and the sending of this report.
+    /// They place it among the host's other runs, even if the minion's clock is wrong.
+    #[serde(default)]
+    pub age_ms: u64,
 }
 
 impl Encoded for RunReport {
@@ -173,6 +177,7 @@ mod tests {
             call: Invocation { function: function.into(), ..Invocation::default() },
             scheduled: ScheduledRun { name: name.into(), due_ms: 1, metadata: Map::new() },
             returners: Vec::new(),
+            age_ms: 0,
         }
     }
 

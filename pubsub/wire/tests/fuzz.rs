@@ -282,6 +282,7 @@ fn fuzz_to_master() {
         call: job().invocation(),
         scheduled: saltern_wire::job::ScheduledRun { name: "a".into(), due_ms: 5, metadata: map() },
         returners: vec!["pgjsonb".into()],
+        age_ms: 0,
     };
     let publish = saltern_wire::peer::PeerRequest::Publish {
         id: saltern_wire::peer::PeerCallId([7; 16]),

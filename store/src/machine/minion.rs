@@ -49,8 +49,8 @@ pub(super) fn apply(
             store_facts(tx, minion, incarnation, version, facts)
         }
         MinionCommand::Events { calls } => super::minion_events::apply(tx, calls),
-        MinionCommand::ScheduledRun { minion, number, run, job } => {
-            super::scheduled_runs::apply(tx, *minion, *number, *run, job)
+        MinionCommand::ScheduledRun { minion, number, run, job, age_ms } => {
+            super::scheduled_runs::apply(tx, *minion, *number, *run, job, *age_ms)
         }
         MinionCommand::TemplateAnswers { minion, answers } => store_answers(tx, *minion, answers),
     }

@@ -55,7 +55,8 @@ pub(super) fn record(
             ProposedReturn::Whole(part, _) | ProposedReturn::Part(part) => part.body.len(),
             ProposedReturn::Assembled { .. } => 0,
         };
-        quota::start_meter(tx, Account::Minion(*ordinal), body_bytes + quota::ITEM_BYTES);
+        let sent_bytes = body_bytes + item.summary_bytes() + quota::ITEM_BYTES;
+        quota::start_meter(tx, Account::Minion(*ordinal), sent_bytes);
         let is_prepaid = match item {
             ProposedReturn::Whole(part, _) => quota::is_prepaid(tx, *ordinal, part)?,
             ProposedReturn::Part(_) | ProposedReturn::Assembled { .. } => false,
@@ -101,7 +102,7 @@ fn keep_as_orphan(
         return Ok(verdict);
     };
     for (part, body) in (0..).zip(returns::bodies(&tx.overlay, jid, ordinal)?) {
-        let part = ReturnPart { jid, part, parts, digest, body };
+        let part = ReturnPart { jid, part, parts, digest, body, is_alone: false };
         verdict = orphan::store_orphan(tx, ordinal, &part)?;
     }
     drop_assembly(tx, jid, ordinal)?;

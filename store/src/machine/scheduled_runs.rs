@@ -11,6 +11,7 @@
 use super::{ApplyError, Transaction, files, job};
 use crate::command::{Effect, Reply};
 use crate::index::Index;
+use crate::table::job::{ProgressRow, put_progress};
 use crate::table::scheduled_runs::{self, ReporterRow};
 use saltern_wire::crypto::Signed;
 use saltern_wire::fetch::Revisions;
@@ -75,7 +76,7 @@ fn is_current(index: &Index, pinned: &Revisions) -> bool {
 }
 
 /// Opens `signed` as the job of the run that `minion` knows as `run`, unless the report with this
-/// `number` has been applied before.
+/// `number` has been applied before. The job counts as accepted `age_ms` milliseconds ago.
 ///
 /// Fails if the minion is not accepted, if the job is invalid or pins outdated revisions, or if too
 /// many jobs are open.
@@ -85,6 +86,7 @@ pub(super) fn apply(
     number: u64,
     run: JobId,
     signed: &Signed<Job>,
+    age_ms: u64,
 ) -> Result<Reply, ApplyError> {
     let previous = scheduled_runs::get(&tx.overlay, minion)?;
     let is_repeated = previous.as_ref().is_some_and(|row| verdict(row, number, run).is_some());
@@ -110,6 +112,14 @@ pub(super) fn apply(
     job::open(tx, signed, None, None)?;
     tx.effects.retain(|effect| !matches!(effect, Effect::JobOpened { .. }));
     job::accept(tx, &[(jid, minion)])?;
+
+    // The host's health orders its runs by this time.
+    if age_ms > 0 {
+        let micros = tx.time.unix_micros().saturating_sub(age_ms.saturating_mul(1000));
+        let since = LogicalTime::from_unix_micros(micros);
+        let row = ProgressRow { progress: Progress::Accepted, since };
+        put_progress(&mut tx.overlay, jid, minion, row);
+    }
 
     // A late return of that job is still recorded.
     if let Some(oldest) = job_to_give_up(tx.index, previous.as_ref(), tx.time) {

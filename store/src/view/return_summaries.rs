@@ -10,7 +10,6 @@ use crate::table::{health, returns};
 use crate::tables::Tables;
 use saltern_wire::job::ReturnPart;
 use saltern_wire::{JobId, Ordinal};
-use std::collections::BTreeSet;
 
 impl Tables {
     /// Prepares `parts` from the minion `ordinal` for the log, with one item for each. Every whole
@@ -20,24 +19,11 @@ impl Tables {
         ordinal: Ordinal,
         parts: Vec<ReturnPart>,
     ) -> Vec<ProposedReturn> {
-        // A minion that was offline sends several runs at once, and one may fix an earlier one.
-        let mut found = BTreeSet::new();
-        let mut items = Vec::with_capacity(parts.len());
-        for part in parts {
-            let mut needs = self.summary_needs(part.jid, ordinal);
-            if let Some(watched) = &mut needs.watched {
-                watched.extend(&found);
-            }
-
-            let item = ProposedReturn::decode_opaque_part(part, &needs);
-            if let ProposedReturn::Whole(_, Ok(summary)) = &item
-                && let Some(run) = &summary.run
-            {
-                found.extend(run.failed.fingerprints.iter().chain(&run.drifted.fingerprints));
-            }
-            items.push(item);
-        }
-        items
+        let summarize = |part: ReturnPart| {
+            let needs = self.summary_needs(part.jid, ordinal, !part.is_alone);
+            ProposedReturn::decode_opaque_part(part, &needs)
+        };
+        parts.into_iter().map(summarize).collect()
     }
 
     /// Prepares `first_parts` like [`Self::summarize_returns`], but with `reason` in place of the
@@ -48,18 +34,12 @@ impl Tables {
         first_parts: Vec<ReturnPart>,
         reason: &str,
     ) -> Vec<ProposedReturn> {
-        let drop_output = |item: ProposedReturn| {
-            let needs = self.summary_needs(item.jid(), ordinal);
+        let summarize = |part: ReturnPart| {
+            let needs = self.summary_needs(part.jid, ordinal, !part.is_alone);
+            let item = ProposedReturn::decode_opaque_part(part, &needs);
             item.decode_opaque_and_drop_output(reason, &needs)
         };
-        self.summarize_returns(ordinal, first_parts).into_iter().map(drop_output).collect()
-    }
-
-    /// Returns whether any of `parts` may belong to a state run. Its summary is then complete only
-    /// if this master has applied the minion's earlier runs.
-    pub fn may_have_state_run(&self, parts: &[ReturnPart]) -> bool {
-        let live = self.live();
-        parts.iter().any(|part| may_run_states(&live.index, part.jid))
+        first_parts.into_iter().map(summarize).collect()
     }
 
     /// Returns whether all parts of a return of the minion `ordinal` for the job `jid` are stored,
@@ -103,13 +83,14 @@ impl Tables {
             })?;
         let Some((assembly, body)) = stored else { return Ok(None) };
 
-        let needs = self.summary_needs(jid, ordinal);
+        // Beside a return of several parts, even the longest summary is small.
+        let needs = self.summary_needs(jid, ordinal, true);
         let summary = decode_opaque_summary(&body, assembly.parts, &assembly.digest, &needs);
         Ok(Some(ProposedReturn::Assembled { jid, digest: assembly.digest, summary }))
     }
 
     /// Returns what the state machine will need of the return of `ordinal` for the job `jid`.
-    fn summary_needs(&self, jid: JobId, ordinal: Ordinal) -> SummaryNeeds {
+    fn summary_needs(&self, jid: JobId, ordinal: Ordinal, may_overtake: bool) -> SummaryNeeds {
         // A job that is not open here may be one that this master has not applied yet.
         let live = self.live();
         let may_run_states = may_run_states(&live.index, jid);
@@ -124,7 +105,7 @@ impl Tables {
             let row = self.read_checked(|live| health::get(&live.kv, ordinal));
             row.map(|row| row.tracked_states()).unwrap_or_default()
         });
-        SummaryNeeds { watched, driver_reply }
+        SummaryNeeds { watched, may_overtake, driver_reply }
     }
 }
 

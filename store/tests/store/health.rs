@@ -7,7 +7,8 @@ use crate::world::{
 use saltern_store::command::{Command, JobCommand, MinionCommand};
 use saltern_store::view::{FailureTotals, HealthRecord};
 use saltern_wire::function::Invocation;
-use saltern_wire::job::{Job, Outcome, ReturnPart};
+use saltern_wire::job::{Job, Outcome, ReturnPart, ScheduledRun};
+use saltern_wire::run_report::SALT_CALL;
 use saltern_wire::{JobId, Map, Ordinal, Value};
 use serde_json::json;
 
@@ -37,6 +38,12 @@ fn states(results: &str) -> Outcome {
         entries.insert(format!("file_|-{name}_|-{name}_|-managed"), entry);
     }
     Outcome { value: entries.into(), ..outcome("", !results.contains("failed")) }
+}
+
+/// Returns the words for [`states`] of `count` states that are in order, followed by `last`.
+fn among_others(last: &str, count: usize) -> String {
+    let others: String = (0..count).map(|number| format!("s{number}=ok ")).collect();
+    others + last
 }
 
 /// Builds the outcome of a run that failed before its first state.
@@ -127,21 +134,42 @@ fn only_a_run_that_fixes_a_failed_highstate_hides_it() {
 }
 
 #[test]
-fn a_long_run_of_other_states_fixes_the_states_that_have_failed_or_drifted() {
-    let storage = TestStorage::memory();
-    let mut replica = enrolled(&storage);
-    let long_run = |fixed: &str| {
-        let others: String = (0..40).map(|number| format!(" s{number}=ok")).collect();
-        states(&format!("{fixed}=changed{others}"))
+fn a_run_that_is_alone_covers_only_the_states_that_have_failed_or_drifted() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let fix = |replica: &mut TestReplica, line: &str, state: &str| {
+        let jid = open(replica, line, &[WEB.0]);
+        let outcome = states(&among_others(&format!("{state}=changed"), 400));
+        let part = ReturnPart { is_alone: true, ..return_parts(jid, &outcome).remove(0) };
+        let part_weight = part.weight();
+
+        let items = replica.tables.summarize_returns(WEB, vec![part]);
+        assert!(items[0].weight() < part_weight + 200, "{items:?}");
+        replica.record_items(WEB.0, items);
     };
     let highstate = run(&mut replica, "state.apply", &states("a=failed"));
     run(&mut replica, "state.plan", &states("b=drift"));
 
-    run(&mut replica, "state.apply first", &long_run("b"));
+    fix(&mut replica, "state.apply first", "b");
     assert_eq!((failed_job(&replica), drifted_states(&replica)), (Some(highstate), 0));
 
-    run(&mut replica, "state.apply second", &long_run("a"));
+    fix(&mut replica, "state.apply second", "a");
     assert_eq!(failed_job(&replica), None);
+}
+
+#[test]
+fn long_runs_fix_the_findings_of_the_runs_that_they_have_overtaken() {
+    let mut replica = enrolled(&TestStorage::memory());
+    let highstate = start(&mut replica, "state.apply");
+    let plan = start(&mut replica, "state.plan");
+    for (number, fixed) in ["a", "b", "x", "y", "z"].into_iter().enumerate() {
+        let jid = start(&mut replica, &format!("state.apply other{number}"));
+        finish(&mut replica, jid, &among_others(&format!("{fixed}=changed"), 4000));
+    }
+
+    finish(&mut replica, highstate, "a=failed");
+    finish(&mut replica, plan, "b=drift c=drift");
+
+    assert_eq!((failed_job(&replica), drifted_states(&replica)), (None, 1));
 }
 
 #[test]
@@ -253,6 +281,33 @@ fn a_queued_run_is_newer_than_the_older_job_that_has_passed_it() {
     replica.record(WEB.0, return_parts(queued, &failure));
 
     assert_eq!(failed_job(&replica), Some(queued));
+}
+
+#[test]
+fn a_run_of_salt_call_that_is_reported_late_counts_from_its_start() {
+    for (age_ms, is_newest) in [(60_000, false), (500, true)] {
+        let mut replica = enrolled(&TestStorage::memory());
+        run(&mut replica, "state.apply", &states("a=changed"));
+        replica.advance_seconds(1);
+        let late = Job {
+            function: "state.apply".into(),
+            arguments: Vec::new(),
+            scheduled: Some(ScheduledRun {
+                name: SALT_CALL.into(),
+                due_ms: 1,
+                metadata: Map::new(),
+            }),
+            ..job(replica.now, 1, &[WEB.0], 60_000)
+        };
+        let run = JobId::local(replica.now, None);
+
+        let report =
+            MinionCommand::ScheduledRun { minion: WEB, number: 1, run, job: sign(&late), age_ms };
+        replica.run(Command::Minion(report)).unwrap();
+        finish(&mut replica, late.jid, "a=failed");
+
+        assert_eq!(failed_job(&replica), is_newest.then_some(late.jid));
+    }
 }
 
 #[test]

@@ -34,7 +34,8 @@ pub fn report(now: LogicalTime, minion: Ordinal, target: Ordinal, number: u64) -
         ..job(now, 1, &[target.0], 60_000)
     };
     let run = local_jid(number);
-    (Command::Minion(MinionCommand::ScheduledRun { minion, number, run, job: sign(&job) }), job.jid)
+    let report = MinionCommand::ScheduledRun { minion, number, run, job: sign(&job), age_ms: 0 };
+    (Command::Minion(report), job.jid)
 }
 
 /// Applies the report `number` of `minion` with a new jid. Returns that jid, or the refusal.
@@ -150,7 +151,13 @@ fn a_run_that_a_lagging_master_has_pinned_is_refused_until_it_is_pinned_again() 
             scheduled: Some(ScheduledRun { name: "often".into(), due_ms: 5, metadata: Map::new() }),
             ..job(replica.now, 1, &[web.0], 60_000)
         });
-        let report = MinionCommand::ScheduledRun { minion: web, number: 1, run: local_jid(1), job };
+        let report = MinionCommand::ScheduledRun {
+            minion: web,
+            number: 1,
+            run: local_jid(1),
+            job,
+            age_ms: 0,
+        };
 
         assert_eq!(replica.run(Command::Minion(report)).is_ok(), is_opened);
     }

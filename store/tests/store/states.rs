@@ -610,7 +610,14 @@ fn orphan_returns_are_limited_per_minion() {
     };
     let send_and_check_stored = |replica: &mut TestReplica, ordinal, number| {
         let body = vec![7; RETURN_PART_BYTES_MAX];
-        let part = ReturnPart { jid: jid(number), part: 0, parts: 2, digest: [1; 32], body };
+        let part = ReturnPart {
+            jid: jid(number),
+            part: 0,
+            parts: 2,
+            digest: [1; 32],
+            body,
+            is_alone: true,
+        };
         assert_eq!(
             replica.run(record_return(ordinal, vec![part])),
             Ok(Reply::Recorded(vec![ReturnVerdict::Orphan]))

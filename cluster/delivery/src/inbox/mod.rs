@@ -28,7 +28,6 @@
 
 pub mod batch_queue;
 mod kind;
-mod turns;
 
 use batch_queue::{BatchLimits, BatchQueue};
 use futures::StreamExt;
@@ -60,7 +59,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use turns::{Turn, Turns};
 
 /// The maximum total size in bytes of the returns, acceptances and mine values that are queued or
 /// being written. It fits four of the largest returns, and is more than the log writes in a second.
@@ -115,8 +113,6 @@ pub struct Inbox {
     /// The permit to decode a return of several parts. There is one, because that takes much
     /// memory.
     assembling: Arc<Semaphore>,
-    /// The order of each minion's calls with the returns of state runs.
-    state_runs: Arc<Turns>,
     /// The memory budget for queued items, shared fairly among minions, which are identified by
     /// number.
     budget: FairBudget<u32>,
@@ -152,7 +148,6 @@ impl Inbox {
         Self {
             workers: FairWorkers::new(replica.blocking_runtime()),
             assembling: Arc::new(Semaphore::new(1)),
-            state_runs: Arc::default(),
             replica,
             clock,
             rejections,
@@ -195,7 +190,6 @@ impl Inbox {
     ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
         let weight = first_parts.iter().map(|part| part.weight() + ITEM_OVERHEAD_BYTES).sum();
         let reservation = self.reserve(caller, weight)?;
-        let _turn = self.wait_for_earlier_runs(caller, &first_parts).await?;
 
         let items = self.on_worker(caller, move |tables| {
             tables.summarize_without_output(caller.ordinal, first_parts, &reason)
@@ -211,7 +205,6 @@ impl Inbox {
     ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
         let weight = parts.iter().map(|part| part.weight() + ITEM_OVERHEAD_BYTES).sum();
         let reservation = self.reserve(caller, weight)?;
-        let _turn = self.wait_for_earlier_runs(caller, &parts).await?;
 
         let ordinal = caller.ordinal;
         let returns: Vec<_> = parts.iter().map(|part| (part.jid, part.digest)).collect();
@@ -249,27 +242,6 @@ impl Inbox {
             revision = revision.max(recorded_at);
         }
         Ok((verdicts, revision))
-    }
-
-    /// Waits until the caller's earlier state runs are recorded, if `parts` may have another one.
-    /// The summary of a run depends on the failures of those before it. Hold the result until
-    /// `parts` are recorded.
-    ///
-    /// Fails with `Busy` if the caller's deadline passes.
-    async fn wait_for_earlier_runs(
-        &self,
-        caller: InboxCaller,
-        parts: &[ReturnPart],
-    ) -> Result<Option<Turn<'_>>, CallError> {
-        if !self.replica.tables().may_have_state_run(parts) {
-            return Ok(None);
-        }
-
-        let turn = self.state_runs.wait(caller.ordinal);
-        match tokio::time::timeout(self.time_left(caller), turn).await {
-            Ok(turn) => Ok(Some(turn)),
-            Err(_) => Err(deadline_expired(&self.rejections)),
-        }
     }
 
     /// Returns the item that completes the caller's return for the job `jid`, or `None` unless all

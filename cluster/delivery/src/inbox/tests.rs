@@ -357,8 +357,14 @@ async fn call_over_capacity_is_rejected_until_capacity_is_freed() {
     let fixture = start_inbox();
     let ordinal = fixture.enrol(1);
     let jid = fixture.open_job(1, &[ordinal]);
-    let part =
-        |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
+    let part = |body: usize| ReturnPart {
+        jid,
+        part: 0,
+        parts: 1,
+        digest: [0; 32],
+        body: vec![0; body],
+        is_alone: true,
+    };
 
     // One minion may use half of the inbox, so only the first of these two calls fits.
     let large = CAPACITY_BYTES / 2 - ITEM_OVERHEAD_BYTES;
@@ -554,8 +560,14 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     fixture.master.stall();
 
     // While the log is stalled, the first minion sends more than its half of the inbox.
-    let part =
-        |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
+    let part = |body: usize| ReturnPart {
+        jid,
+        part: 0,
+        parts: 1,
+        digest: [0; 32],
+        body: vec![0; body],
+        is_alone: true,
+    };
     let mut flood = Vec::new();
     let mut refused = 0;
     for _ in 0..400 {

@@ -491,8 +491,14 @@ mod tests {
     #[test]
     fn many_short_returns_cost_as_much_as_the_rows_that_they_become() {
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
-        let part =
-            |len: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; len] };
+        let part = |len: usize| ReturnPart {
+            jid,
+            part: 0,
+            parts: 1,
+            digest: [0; 32],
+            body: vec![0; len],
+            is_alone: true,
+        };
         let cost = |count: usize, len: usize| {
             cost_of(&Call::Return((0..count).map(|_| part(len)).collect()))
         };

@@ -170,7 +170,7 @@ pub(super) async fn record_returns(
 }
 
 /// Records each of `parts` in full, or only its outcome if it has an entry in `refusals`. The parts
-/// keep their order, because the summary of a state run depends on the runs before it.
+/// keep their order.
 async fn record_in_groups(
     shared: &SessionsState,
     caller: &Caller<'_>,

@@ -43,7 +43,7 @@ pub(super) async fn report(
     // A repeated report needs no log entry. A verdict from outdated tables is still true, because
     // the minion sends no further report before it has a verdict on this one.
     let tables = shared.replica.tables();
-    let run = report.run;
+    let RunReport { run, age_ms, .. } = report;
     let verdict = || stored_verdict(tables, caller.ordinal, number, run);
     if let Some(verdict) = verdict()?
         && !planted::is(Planted::RunNumberNotChecked)
@@ -74,7 +74,7 @@ pub(super) async fn report(
         }
     })?;
 
-    let command = MinionCommand::ScheduledRun { minion: caller.ordinal, number, run, job };
+    let command = MinionCommand::ScheduledRun { minion: caller.ordinal, number, run, job, age_ms };
     let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
     let proposal = ProposeRequest::bulk(Command::Minion(command)).within(time_left);
     let committed =

@@ -153,6 +153,7 @@ pub(crate) async fn run(
         role,
         previous_primary: None,
         admission_started: false,
+        is_admitted: false,
         proving: false,
         enrolment_attempted: false,
         caught_up: false,
@@ -293,6 +294,8 @@ struct Reader<'a> {
     previous_primary: Option<MasterId>,
     /// Whether the minion's admission is in progress or has succeeded.
     admission_started: bool,
+    /// Whether the admission has succeeded, for which this master has caught up with the others.
+    is_admitted: bool,
     /// Whether this master is currently querying a majority for the newest master list.
     proving: bool,
     /// Whether the minion has used its single attempt to enrol.
@@ -556,6 +559,7 @@ impl Reader<'_> {
                 RETRY_AFTER_MS,
             ),
             FinishedWork::Admitted(Ok(())) => {
+                self.is_admitted = true;
                 self.check_for_clones();
 
                 // If the minion came from another master, record that its move is complete.
@@ -774,7 +778,7 @@ impl Reader<'_> {
     ///
     /// Replies with an error at once if the minion is not accepted, the session is a standby, or
     /// the session exceeds its limits.
-    fn handle_call(&mut self, sequence: u64, deadline_ms: u64, call: Call) {
+    fn handle_call(&mut self, sequence: u64, deadline_ms: u64, mut call: Call) {
         fault_point!("session.call.before");
         let revision = self.shared.replica.revision();
         let refuse = |error| {
@@ -807,6 +811,16 @@ impl Reader<'_> {
         {
             refuse(error);
             return;
+        }
+
+        // After a failover, this master may not have applied the returns that another one has
+        // acknowledged.
+        if !self.is_admitted
+            && let Call::Return(parts) = &mut call
+        {
+            for part in parts {
+                part.is_alone = false;
+            }
         }
 
         // A return counts against flow control until its reply has been queued.

@@ -136,6 +136,7 @@ async fn open_run(sender: &Sender<'_>, name: &str, sent: &Return) -> Result<JobI
         scheduled: ScheduledRun { name: name.to_owned(), due_ms, metadata: to_map(&shown[1]) },
         // A stock minion calls its returners itself.
         returners: Vec::new(),
+        age_ms: 0,
     };
     report.shorten();
 

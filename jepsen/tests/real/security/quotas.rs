@@ -73,6 +73,7 @@ async fn open_own_job(session: &mut Session, number: u64) -> anyhow::Result<JobI
         call: Invocation { function: "test.echo".into(), ..Invocation::default() },
         scheduled: ScheduledRun { name: "invented".into(), due_ms: 1, metadata: Map::new() },
         returners: Vec::new(),
+        age_ms: 0,
     });
 
     match make_call(session, Call::ScheduledRun { number, report }).await? {

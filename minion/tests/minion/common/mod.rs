@@ -698,6 +698,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             // Collect the parts of each return, and store a complete one unless it is a duplicate.
             let mut verdicts = Vec::new();
             for part in parts {
+                state.is_alone.insert(part.jid, part.is_alone);
                 let received = state.parts.entry((part.jid, part.digest)).or_default();
                 received.insert(part.part, part.body);
                 if received.len() < usize::from(part.parts) {

@@ -18,6 +18,8 @@ pub struct FakeClusterState {
     /// The distinct outcomes of each job in order of arrival, each with the master that received
     /// it.
     pub returns: BTreeMap<JobId, Vec<(Outcome, MasterId)>>,
+    /// Whether the newest part of each return has said that it is alone.
+    pub is_alone: BTreeMap<JobId, bool>,
     /// The received parts of returns, by job id and digest, and then by part number.
     pub(super) parts: BTreeMap<(JobId, [u8; 32]), BTreeMap<u16, Vec<u8>>>,
     /// The jobs that the minion has reported as accepted.
@@ -86,6 +88,7 @@ impl Default for FakeClusterState {
     fn default() -> Self {
         Self {
             returns: BTreeMap::new(),
+            is_alone: BTreeMap::new(),
             parts: BTreeMap::new(),
             accepted: BTreeSet::new(),
             claims: BTreeMap::new(),

@@ -25,6 +25,7 @@ pub(super) fn report(number: u64, function: &str) -> Call {
         call: Invocation { function: function.into(), ..Invocation::default() },
         scheduled: ScheduledRun { name: "hourly".into(), due_ms: 1, metadata: Map::new() },
         returners: Vec::new(),
+        age_ms: 0,
     };
     Call::ScheduledRun { number, report: Box::new(report) }
 }
