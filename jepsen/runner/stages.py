@@ -156,7 +156,12 @@ STAGES = (
     Stage(
         "hypervisors",
         "LXC, libvirt and cloud-init, in a throwaway hypervisor",
-        ("* long::*lxc::*", "* long::*virt::*", "real long::cloud_init::*"),
+        (
+            "* long::*lxc::*",
+            "* long::*virt::*",
+            "real long::cloud_init::*",
+            "saltern long::the_machines_tutorial_*",
+        ),
         setup="--all",
     ),
     Stage(
