@@ -295,11 +295,15 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
         entries.iter().filter(is_match).count()
     };
 
-    assert_eq!(count_entries("root", "token.create", DONE), 2, "{entries:?}");
+    // The tokens were managed through the Unix socket, under this user's name.
+    let local_user = text(&Command::new("id").arg("-un").output()?);
+    let local_user = local_user.trim();
+
+    assert_eq!(count_entries(local_user, "token.create", DONE), 2, "{entries:?}");
     assert!(count_entries("ci", "job.start", DONE) >= 2, "{entries:?}");
     assert_eq!(count_entries("ci", "job.start", "is not allowed to access"), 2, "{entries:?}");
     assert_eq!(count_entries("eve", "api.ask", "needs the role operator"), 1, "{entries:?}");
-    assert_eq!(count_entries("root", "token.revoke", DONE), 1, "{entries:?}");
+    assert_eq!(count_entries(local_user, "token.revoke", DONE), 1, "{entries:?}");
 
     // The audit log verifies on every master.
     for number in 0..3 {

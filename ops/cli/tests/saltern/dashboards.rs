@@ -163,7 +163,7 @@ mod long {
     use std::process::Command;
 
     /// Returns a command that runs `promtool` from `PATH` in the directory of the Prometheus files.
-    /// `ops/setup --all` installs the program.
+    /// `ops/setup --services` installs the program.
     fn promtool() -> Command {
         let mut command = Command::new("promtool");
         command.current_dir(deployment_file("prometheus"));
@@ -175,7 +175,7 @@ mod long {
         let output = promtool()
             .args(arguments)
             .output()
-            .expect("there is no promtool: run ops/setup --all, which installs it");
+            .expect("there is no promtool: run ops/setup --services, which installs it");
         let messages = [output.stdout, output.stderr].concat();
         assert!(
             output.status.success(),

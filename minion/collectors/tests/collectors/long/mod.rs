@@ -1,4 +1,4 @@
-//! Tests that need node_exporter or the plugins of Munin and Nagios, which `ops/setup --all`
+//! Tests that need node_exporter or the plugins of Munin and Nagios, which `ops/setup --services`
 //! installs.
 
 mod node_exporter;

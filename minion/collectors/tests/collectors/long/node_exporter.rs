@@ -42,7 +42,7 @@ async fn start_node_exporter(sources: &Sources) -> (Child, SocketAddr) {
     // Debian's default also leaves out /mnt and /media, where servers have their data disks.
     command.arg("--collector.filesystem.mount-points-exclude=^/(dev|proc|run|sys)($|/)");
     let child = command.stderr(Stdio::null()).kill_on_drop(true).spawn();
-    let child = child.expect("`ops/setup --all` installs node_exporter");
+    let child = child.expect("`ops/setup --services` installs node_exporter");
 
     wait_until("node_exporter listens", || TcpStream::connect(address).is_ok()).await;
     (child, address)

@@ -26,7 +26,7 @@ async fn munin_plugins_of_debian_work_unchanged() {
     let sources = Sources::new();
     for (name, _) in plugins {
         let target = Path::new("/usr/share/munin/plugins").join(name.trim_end_matches("lo"));
-        assert!(target.exists(), "`ops/setup --all` installs {target:?}");
+        assert!(target.exists(), "`ops/setup --services` installs {target:?}");
         std::os::unix::fs::symlink(target, sources.path("plugins").join(name)).unwrap();
     }
 
