@@ -24,7 +24,7 @@ use saltern_wire::environment::Source;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::io::Io;
-use saltern_wire::lock::{Mutex, MutexGuard};
+use saltern_wire::lock::{Mutex, MutexGuard, PrivateMutex};
 use saltern_wire::pillar::{LABELS_GRAIN, Labels, SecretRecord};
 use saltern_wire::{LogicalTime, Map, MinionId, Value};
 use std::collections::BTreeMap;
@@ -98,6 +98,9 @@ pub(crate) struct PillarMaster {
     pub orchestration_permits: Arc<Semaphore>,
     /// The reads of external pillars that previews may still cause, by the name of their caller.
     pub preview_reads: Mutex<Buckets<String>>,
+    /// A lock that is held while a preview lists a state tree, because a large tree takes much
+    /// memory meanwhile. It guards no data.
+    pub preview_listing: PrivateMutex<()>,
     /// The runners that templates may call, once the master has started them.
     pub runners: OnceLock<Arc<dyn ReadingRunners>>,
     pub cache: Mutex<Cache>,
@@ -145,6 +148,7 @@ impl PillarMaster {
             reaction_permits: Arc::new(Semaphore::new(REACTION_RENDERINGS_MAX)),
             orchestration_permits: Arc::new(Semaphore::new(ORCHESTRATION_RENDERINGS_MAX)),
             reaction_snapshots: Mutex::new(LruCache::new(REACTION_SNAPSHOTS_MAX)),
+            preview_listing: PrivateMutex::default(),
             preview_reads: Mutex::new(Buckets::new(
                 PREVIEW_READS_PER_SECOND,
                 PREVIEW_READS_BURST,

@@ -180,7 +180,7 @@ impl Snapshot {
     /// not exist has none.
     pub(crate) fn entries(&self, environment: &str) -> io::Result<(Listing, Modes)> {
         let Some(view) = self.views.get(environment) else { return Ok(Default::default()) };
-        Ok((self.checked(view.list(""))?, self.checked(view.modes())?))
+        Ok((self.checked(view.list_uncached())?, self.checked(view.modes())?))
     }
 
     /// Returns the content of the file `id`. Errors name it by its `path`.

@@ -8,7 +8,9 @@ use crate::permit::RenderPermit;
 use crate::placeholder::Frozen;
 use crate::render::{RenderRequest, Rendering, has_reported_grains};
 use crate::snapshot::Snapshot;
-use crate::worker::preview::{PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict, index_of};
+use crate::worker::preview::{
+    PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict, encode_index,
+};
 use crate::worker::{MasterAccess, MasterResponse, WorkerRequest, WorkerTask, Workers};
 use saltern_sls::Tree;
 use saltern_store::StoreError;
@@ -320,8 +322,9 @@ impl MasterAccess for MinionAccess {
 
         let bytes = match request {
             PreviewRequest::Index { side, environment } => {
+                let _listing = self.session.master.preview_listing.lock();
                 let entries = self.files(side).entries(&environment);
-                entries.and_then(|(all, modes)| Ok(serde_json::to_vec(&index_of(all, &modes))?))
+                entries.and_then(|(all, modes)| Ok(encode_index(&all, &modes)?))
             }
             PreviewRequest::Content { side, id, path } => self.files(side).content(id, &path),
             PreviewRequest::Call { call, is_confidential } => {

@@ -22,6 +22,10 @@ use tokio::sync::OwnedSemaphorePermit;
 /// for accompanying data.
 const MESSAGE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
+/// The size in bytes up to which a message is copied behind its length, so that the reader wakes
+/// only once.
+const JOINED_BYTES_MAX: usize = 64 * 1024;
+
 /// A task for a worker process.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum WorkerTask {
@@ -174,10 +178,16 @@ impl MasterResponse {
     }
 }
 
-/// Sends `message` with its length prefix. Uses a single write, so that the reader wakes only once.
+/// Sends `message` with its length prefix.
 pub(super) fn send(mut socket: impl Write, message: &impl Encoded) -> io::Result<()> {
     let body = encode(message);
-    socket.write_all(&[body.len().to_be_bytes().as_slice(), body.as_slice()].concat())
+    let length = body.len().to_be_bytes();
+    if body.len() <= JOINED_BYTES_MAX {
+        return socket.write_all(&[length.as_slice(), body.as_slice()].concat());
+    }
+
+    socket.write_all(&length)?;
+    socket.write_all(&body)
 }
 
 /// Receives a message from a worker. Fails if it is longer than [`MESSAGE_BYTES_MAX`].

@@ -10,10 +10,13 @@ use saltern_sls::Tree;
 use saltern_wire::Decoder;
 use saltern_wire::files::{Modes, ObjectId, split_path};
 use saltern_wire::lock::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+
+/// The size in bytes of a regular file's entry in the JSON of an [`Index`], without its path.
+const ENTRY_JSON_BYTES: usize = 66;
 
 /// The entries of an environment by path. The path of a directory ends with `/`.
 pub(crate) type Index = BTreeMap<String, IndexEntry>;
@@ -22,9 +25,11 @@ pub(crate) type Index = BTreeMap<String, IndexEntry>;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct IndexEntry {
     /// The id of the content, if the entry is a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<ObjectId>,
     pub mode: u32,
     /// The target, if the entry was published as a symbolic link.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }
 
@@ -47,20 +52,27 @@ pub(super) struct Differences {
     pub adds_environment: bool,
 }
 
-/// Combines the entries and the modes of an environment.
-pub(crate) fn index_of(listing: Listing, modes: &Modes) -> Index {
-    let mut index = Index::new();
-    for (path, target) in modes.links.iter().filter(|(path, _)| !listing.contains_key(*path)) {
-        index.insert(path.clone(), IndexEntry { link: Some(target.clone()), ..Default::default() });
-    }
+/// Returns the JSON of the [`Index`] with the entries and the modes of an environment. The index
+/// itself is not built, because it would take several times as much of the master's memory.
+pub(crate) fn encode_index(listing: &Listing, modes: &Modes) -> serde_json::Result<Vec<u8>> {
+    let broken_links = modes.links.iter().filter(|(path, _)| !listing.contains_key(*path));
+    let broken_links = broken_links.map(|(path, target)| {
+        (path.clone(), IndexEntry { link: Some(target.clone()), ..Default::default() })
+    });
 
-    for (path, entry) in listing {
+    let entries = listing.iter().map(|(path, entry)| {
         let id = entry.kind.is_file().then_some(entry.id);
-        let mode = modes.mode_of(&path, entry.kind);
-        let link = modes.links.get(&path).cloned();
-        index.insert(if id.is_some() { path } else { path + "/" }, IndexEntry { id, mode, link });
-    }
-    index
+        let mode = modes.mode_of(path, entry.kind);
+        let link = modes.links.get(path).cloned();
+        let key = if id.is_some() { path.clone() } else { format!("{path}/") };
+        (key, IndexEntry { id, mode, link })
+    });
+
+    // A buffer that grows would need three times the size for a moment.
+    let capacity = listing.keys().map(|path| path.len() + ENTRY_JSON_BYTES).sum();
+    let mut json = Vec::with_capacity(capacity);
+    serde_json::Serializer::new(&mut json).collect_map(broken_links.chain(entries))?;
+    Ok(json)
 }
 
 /// Returns `path` as an [`Index`] spells it. An invalid path stays as it is, and is never found.

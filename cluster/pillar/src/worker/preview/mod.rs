@@ -20,7 +20,7 @@ mod inputs;
 mod task;
 
 pub(crate) use changes::without_id;
-pub(crate) use files::index_of;
+pub(crate) use files::encode_index;
 pub(crate) use task::{
     ChangeKey, FoundChange, MinionData, PreviewRequest, PreviewTask, Side, Sides, Trees, Verdict,
 };
