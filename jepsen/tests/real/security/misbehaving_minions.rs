@@ -23,7 +23,7 @@ use saltern_wire::feature_level::LEVEL;
 use saltern_wire::handshake::MasterRequirements;
 use saltern_wire::io::{Address, Clock, Transport};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart};
-use saltern_wire::session::{Attach, Call, SessionRole, ToMaster};
+use saltern_wire::session::{Attach, Call, SessionRole, ToMaster, ToMinion};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::io::{Read, Write};
@@ -150,6 +150,17 @@ pub async fn open_rogue_session(test_cluster: &RealCluster, name: &str) -> anyho
     };
 
     session.sender.send(&ToMaster::Attach(attach)).await?;
+    Ok(session)
+}
+
+/// Works like [`open_rogue_session`], and returns when the master has admitted the minion.
+async fn open_accepted_session(test_cluster: &RealCluster, name: &str) -> anyhow::Result<Session> {
+    let mut session = open_rogue_session(test_cluster, name).await?;
+
+    // The key can be accepted only once it is in the log, which its first status shows.
+    while !matches!(session.receiver.recv().await?, ToMinion::KeyStatus(_)) {}
+    test_cluster.cluster.accept_all(0).await?;
+    while !matches!(session.receiver.recv().await?, ToMinion::Grant(_)) {}
     Ok(session)
 }
 
@@ -433,9 +444,8 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
     })
     .await?;
     let mut fleet = swarm::attach(&test_cluster, MINIONS, "").await?;
-    let flooding_session = open_rogue_session(&test_cluster, "rogue-flood").await?;
-    let deaf_session = open_rogue_session(&test_cluster, "rogue-deaf").await?;
-    test_cluster.cluster.accept_all(0).await?;
+    let flooding_session = open_accepted_session(&test_cluster, "rogue-flood").await?;
+    let deaf_session = open_accepted_session(&test_cluster, "rogue-deaf").await?;
     let _watching: Vec<EventWatcher> = (0..3)
         .map(|master| watch_events(&test_cluster, master, &notices_file(&test_cluster, master)))
         .collect::<anyhow::Result<_>>()?;
