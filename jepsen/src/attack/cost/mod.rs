@@ -1,5 +1,5 @@
 //! Sends the most expensive inputs that a master accepts, and some that it must refuse, to masters
-//! that are limited to 640 MiB of memory.
+//! whose resident memory must stay below 512 MiB.
 //!
 //! Meanwhile another user runs jobs through every master. The run passes if no process exits, all
 //! those jobs complete, every input gets the expected answer, and every entrance was used. An
@@ -19,7 +19,7 @@ use super::operators::RawTlsClient;
 use super::permissions::Login;
 use super::rogues::Rogues;
 use super::testbed::{AttackRng, Testbed};
-use super::{MASTER_DATA_BYTES_MAX, enrol_rogues, fleet};
+use super::{enrol_rogues, fleet};
 use crate::real::{RealCluster, RealClusterOptions};
 use anyhow::Context;
 use commits::CommitSources;
@@ -35,6 +35,13 @@ pub const ATTACKED: &[ExpensiveInput] =
 
 /// The number of minions on which the legitimate user's jobs run.
 const MINIONS: usize = 2;
+
+/// The limit on a master's peak resident memory, in KiB. The program's own code counts too.
+const PEAK_KIB_MAX: u64 = 512 << 10;
+
+/// The `RLIMIT_DATA` of a master, in bytes, which protects the machine. It is well above
+/// [`PEAK_KIB_MAX`], because it also counts the untouched pages of stacks and of the allocator.
+const MASTER_DATA_BYTES_MAX: u64 = 1 << 30;
 
 /// The number of lines of each master's log that are printed if an input could not be sent.
 const LOG_LINES: usize = 40;
@@ -306,6 +313,12 @@ impl Report {
             self.dead.iter().map(|dead| format!("a process ended: {dead}")).collect();
         violations.extend(self.error.clone());
 
+        for (number, peak_kib) in (1..).zip(&self.peaks_kib) {
+            if *peak_kib > PEAK_KIB_MAX {
+                violations.push(format!("master {number} took {} MiB", peak_kib >> 10));
+            }
+        }
+
         if self.jobs.attempted == 0 || self.jobs.completed < self.jobs.attempted {
             violations.push(format!(
                 "{} of {} jobs completed: {:?}",
@@ -359,7 +372,7 @@ impl fmt::Display for Report {
                 f,
                 "master {number}: at most {} of {} MiB",
                 peak_kib >> 10,
-                MASTER_DATA_BYTES_MAX >> 20
+                PEAK_KIB_MAX >> 10
             )?;
         }
 
