@@ -545,6 +545,9 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     // A mark is a probe job that the drill submits repeatedly.
     lossy.probes.mark_every_ms = 50;
     lossy.probes.mark_runs_ms = 700;
+
+    // Marks must be finishing during the cut. On a busy machine, the first one takes seconds.
+    lossy.probes.steady_s = 8;
     lossy.actions.extend(shortened_scenario("leader-crash")?.actions);
 
     // Action 0 is the isolation, and action 1 the crash.
