@@ -49,7 +49,7 @@ fn assert_all_pass(outcomes: &[SimOutcome]) {
     );
 }
 
-/// These few are cheap enough for plain `ops/test`, which does not optimise the simulation.
+/// Plain `ops/test` runs this test. It has few seeds, because that build is not optimised.
 #[test]
 fn four_seeds_keep_every_promise() {
     assert_all_pass(&run_all(&full_nemesis_runs(61, 4), |_| ()));

@@ -147,7 +147,7 @@ impl Evidence {
         (is_interrupted || has_failed) && self.crashes_in(result).any(|crash| crash.with_jobs)
     }
 
-    /// Returns the kills of the minion of `result` while its job was open.
+    /// Returns the crashes of the minion of `result` that happened while its job was open.
     fn crashes_in(&self, result: &JobResult) -> impl Iterator<Item = &Crash> {
         let open_ms = self.open_ms(result);
         self.crashes.iter().filter(move |crash| {

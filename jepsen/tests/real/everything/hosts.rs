@@ -37,7 +37,7 @@ pub struct Run {
     pub id: String,
     /// The minion that ran the script.
     pub minion: String,
-    /// The token of the work that the run belongs to.
+    /// The name of the piece of work that started the run. It begins with the workload's name.
     pub token: String,
     /// The word that the workload has passed to the script, or `-`.
     pub note: String,

@@ -153,7 +153,10 @@ async fn a_container_without_the_tag_is_never_touched() -> anyhow::Result<()> {
     )
     .await?;
 
-    shell.run("saltern machine destroy taken broken web-1 --yes")?;
+    // Only `web-1` had an instance. Its absence has to be confirmed by a second destruction.
+    let destroy_all = "saltern machine destroy taken broken web-1 --yes";
+    shell.check_output(destroy_all, 1, &["2 destroyed, 1 failed", "lists no instance"])?;
+    shell.run("saltern machine destroy web-1 --yes")?;
     shell.run("saltern machine prune --destroy-unrecorded --yes")?;
     assert_eq!(host.run(LIST_FILES).await?, "backup busybox clone debian taken web-1");
     assert_eq!(host.run("lxc-ls --running | xargs").await?, "taken web-1");
