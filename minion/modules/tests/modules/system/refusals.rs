@@ -23,13 +23,12 @@ fn a_missing_client_program_fails_a_real_run_instead_of_meaning_absent() {
 
 #[test]
 fn a_missing_psql_fails_a_real_run_instead_of_meaning_absent() {
-    // The state runs `psql` as the user `postgres`.
-    saltern_skip::unless_root();
-
     let host = host("Debian", "");
     let state = "postgres_user.absent";
-    assert_eq!(host.run(state, &json!({"name": "a"}), true).result, None);
-    host.assert_fails_unchanged(state, json!({"name": "a"}), "the program is installed");
+    // A local connection would need the user `postgres`, which this machine may lack.
+    let arguments = json!({"name": "a", "db_host": "db.example.org"});
+    assert_eq!(host.run(state, &arguments, true).result, None);
+    host.assert_fails_unchanged(state, arguments, "the program is installed");
 }
 
 #[test]
