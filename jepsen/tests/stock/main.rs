@@ -1,8 +1,7 @@
 //! Tests of Salt's own minions, unmodified, on a cluster of real masters.
 //!
 //! A stock minion needs seconds of processor time to start, so each test checks many things with
-//! one minion of Salt 3008. The module `long` repeats the checks with every release, and only
-//! `ops/test --all` runs it.
+//! one minion of Salt 3008. The module `long` repeats the checks with every release.
 
 mod clock;
 mod commands;

@@ -344,11 +344,9 @@ fn a_directory_that_is_open_is_not_checked() {
     let data = DataDirFixture::new();
     let stores = open(data.dir.path()).unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-    child
-        .args(["--exact", "rot_cases::a_directory_that_is_open_is_not_checked"])
-        .env(DIR, data.dir.path());
+    child.arg("--exact").args(std::thread::current().name()).env(DIR, data.dir.path());
     let output = child.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 
     drop(stores);
     assert!(verify(data.dir.path()).is_usable());

@@ -1,4 +1,4 @@
-//! Simulations at full size, which only `ops/test --all` runs.
+//! Simulations at full size, which plain `ops/test` leaves out.
 
 use crate::support::run_seeds;
 use saltern_sim::parallel::check_determinism;

@@ -1,4 +1,4 @@
-//! Tests at full size, which only `ops/test --all` runs.
+//! Tests at full size, which plain `ops/test` leaves out.
 
 mod cloud_init;
 mod clouds;

@@ -771,25 +771,20 @@ fn scheduling_a_drill_writes_valid_systemd_units() -> anyhow::Result<()> {
         .args(["--write", &units_dir, "--program", &program])
         .output()?;
     ensure!(written.status.success(), "{}", describe_output(&written));
-    for unit in ["saltern-drill-leader-crash.service", "saltern-drill-leader-crash.timer"] {
-        ensure!(Path::new(&units_dir).join(unit).exists(), "{unit}: {}", describe_output(&written));
+    let units = ["service", "timer"]
+        .map(|kind| Path::new(&units_dir).join(format!("saltern-drill-leader-crash.{kind}")));
+    for unit in &units {
+        ensure!(unit.exists(), "{}: {}", unit.display(), describe_output(&written));
     }
 
-    // Have systemd verify the units, if it is installed.
-    let verify = Command::new("systemd-analyze")
-        .arg("verify")
-        .arg(format!("{units_dir}/saltern-drill-leader-crash.timer"))
-        .output();
+    let verified = Command::new("systemd-analyze")
+        .args(["verify", "--man=no"])
+        .args(units)
+        .output()
+        .context("cannot start systemd-analyze; run `ops/setup --tests`")?;
 
-    match verify {
-        Ok(verified) => {
-            let complaints = String::from_utf8_lossy(&verified.stderr);
-            ensure!(!complaints.contains("saltern-drill-leader-crash"), "{complaints}");
-        }
-        Err(error) => {
-            println!("systemd-analyze is not here, the units are only looked for: {error}")
-        }
-    }
-
+    // An unknown setting is only a warning. Warnings about this machine's own units do not count.
+    let report = describe_output(&verified);
+    ensure!(verified.status.success() && !report.contains("saltern-drill"), "{report}");
     Ok(())
 }

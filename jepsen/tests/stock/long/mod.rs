@@ -1,4 +1,4 @@
-//! Slow tests, which only `ops/test --all` runs.
+//! Slow tests, which plain `ops/test` leaves out.
 
 mod adopt;
 mod drill;

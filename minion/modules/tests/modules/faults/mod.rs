@@ -12,8 +12,8 @@
 //! consists of one request to a server or the kernel is therefore only interrupted before that
 //! request. The tests rely on the server to carry out the request atomically.
 //!
-//! The tests themselves are in the module `long`. Set `SALTERN_FAULTS=file.,git.latest` to test
-//! only the functions whose names start with these prefixes.
+//! The tests themselves are in the module `long`. Set `SALTERN_FAULT_STATES=file.,git.latest` to
+//! test only the functions whose names start with these prefixes.
 
 mod table;
 mod victim;
@@ -69,7 +69,8 @@ pub fn run_fault_table(table: &str, root: FaultRoot) {
         FaultRoot::Machine => ("/srv/disk".into(), "/".into()),
     };
 
-    let prefixes = std::env::var("SALTERN_FAULTS").unwrap_or_default();
+    let prefixes = std::env::var("SALTERN_FAULT_STATES").unwrap_or_default();
+    let mut has_tested = false;
     let mut problems = Vec::new();
     for row in table::read(table, &disk) {
         let test = FaultTest { root: &root, disk: &disk, row: &row };
@@ -78,6 +79,7 @@ pub fn run_fault_table(table: &str, root: FaultRoot) {
         }
 
         if prefixes.split(',').any(|prefix| row.function.starts_with(prefix)) {
+            has_tested = true;
             let row_problems = test.find_problems().unwrap_or_else(|problem| vec![problem]);
             problems
                 .extend(row_problems.iter().map(|problem| format!("{}: {problem}", row.function)));
@@ -86,6 +88,7 @@ pub fn run_fault_table(table: &str, root: FaultRoot) {
 
     // Unmount the small file system, so that the temporary directory can be removed.
     Command::new("umount").arg(dir.path()).output().expect("umount");
+    assert!(has_tested, "SALTERN_FAULT_STATES selects no row of the table `{table}`");
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 

@@ -1,4 +1,4 @@
-//! Slow tests that need stock Salt or a throwaway machine. Only `ops/test --all` runs them.
+//! Slow tests that need stock Salt or a throwaway machine. Plain `ops/test` leaves them out.
 
 mod bridge;
 mod installations;
