@@ -6,6 +6,7 @@
 use crate::context::{Blocked, Context};
 use crate::filter::{cause_of, is_about_key};
 use crate::runners::CallSource;
+use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_pillar::reactions::PYTHON_REACTION;
 use saltern_sls::reactor::parse_returned;
 use saltern_store::Tables;
@@ -197,15 +198,20 @@ async fn plan_job(
     let seed = RequestId::from_bytes(draw(&*context.io.entropy));
     let target = request.target.expression.clone();
 
-    let prepared = match context.jobs.prepare(request, &definition.grant, &cause, seed).await {
+    let spec = match JobSpec::from_request(request, seed) {
+        Ok(spec) => spec,
+        Err(error) => return job_failure(error, &target),
+    };
+    let origin = JobOrigin::Rule { cause: &cause, grant: &definition.grant };
+    let prepared = match context.jobs.prepare(origin, spec).await {
         Ok(prepared) => prepared,
         Err(error) => return job_failure(error, &target),
     };
 
-    if is_restricted && !targets_only_sender(context.tables(), &prepared.job, event) {
-        return Ok(untrusted_failure(&format!("local.{}", prepared.job.function)));
+    if is_restricted && !targets_only_sender(context.tables(), prepared.job(), event) {
+        return Ok(untrusted_failure(&format!("local.{}", prepared.job().function)));
     }
-    Ok(Action::OpenJob { job: prepared.signed, batch: prepared.batch })
+    Ok(prepared.into_action())
 }
 
 /// Separates the errors of a job that stay from those that may pass.

@@ -32,7 +32,7 @@ const LIBRARIES: [(&str, &[&str]); 4] = [
 const TOOLS: [&str; 4] = ["cluster/bench/", "jepsen/", "ops/lab/", "ops/swarm/"];
 
 /// Returns the code of `file` that is part of a shipped program, or `None` if there is none.
-fn shipped_code(file: &File) -> Option<String> {
+pub(super) fn shipped_code(file: &File) -> Option<String> {
     let is_test = |part: &str| {
         let name = part.trim_end_matches(".rs");
         name.ends_with("tests") || matches!(name, "benches" | "fuzz" | "testing")

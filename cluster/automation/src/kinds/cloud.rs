@@ -5,6 +5,7 @@
 use super::{Blocked, Kind, Next, WAITING_FOR_SLOTS, step_from};
 use crate::context::Context;
 use roaring::RoaringBitmap;
+use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_store::view::MachineStep;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::reaction::ActionSource;
@@ -13,9 +14,9 @@ use saltern_wire::automation::step::{Action, Decision};
 use saltern_wire::automation::workflow::WorkflowChange;
 use saltern_wire::automation::{Automation, DefinitionKind, Step};
 use saltern_wire::cloud::driver::{CHANGE, ChangeRequest, INSPECT, InspectRequest, REQUEST};
-use saltern_wire::event::{Cause, WorkflowStep};
+use saltern_wire::event::Cause;
 use saltern_wire::function::Invocation;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, cast};
 use serde_json::json;
 use std::time::Duration;
 
@@ -83,17 +84,11 @@ async fn job_step(
         return Err(Blocked(WAITING_FOR_SLOTS.into()));
     }
 
-    let step = WorkflowStep { name: started.call.function.clone(), user: started.user().into() };
-    let cause = Cause {
-        earlier_rules: started.cause.iter().flat_map(Cause::rules).cloned().collect(),
-        step: Some(Box::new(step)),
-        payer: started.cause.as_ref().and_then(|cause| cause.payer.clone()),
-        ..Cause::of(id.clone())
-    };
-    let prepared =
-        context.jobs.prepare_for_drivers(call, minions, ttl, &row.definition.grant, cause);
-    match prepared.await {
-        Ok(job) => {
+    let names = context.tables().sorted_names(&minions);
+    let spec = JobSpec::on_listed_minions(call, minions, &names).with_ttl_ms(cast::millis(ttl));
+    match context.jobs.prepare(JobOrigin::MachineOperation(started), spec).await {
+        Ok(prepared) => {
+            let job = prepared.into_signed();
             Ok(Step { workflow: Some(Box::new(WorkflowChange::MachineJob(job))), ..step_from(row) })
         }
         Err(error) if error.code == ApiErrorCode::Invalid => {

@@ -11,6 +11,7 @@ use super::{Blocked, Kind, Next, step_from};
 use crate::context::Context;
 use crate::runners::OutsideCall;
 use roaring::RoaringBitmap;
+use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_wire::access::Grant;
 use saltern_wire::api::{ApiErrorCode, Presence};
 use saltern_wire::automation::rollout::record::Stage;
@@ -195,8 +196,9 @@ async fn open_job(
         return Ok(Some(RolloutAction::OpenJob(None)));
     }
 
-    match context.jobs.prepare_rollout(workflow, rollout, purpose, minions, grant).await {
-        Ok(prepared) => Ok(Some(RolloutAction::OpenJob(Some(prepared.signed)))),
+    let origin = JobOrigin::Rollout { workflow, rollout, purpose, grant: &grant };
+    match context.jobs.prepare(origin, JobSpec::of_rollout(&rollout.spec, purpose, minions)).await {
+        Ok(prepared) => Ok(Some(RolloutAction::OpenJob(Some(prepared.into_signed())))),
         Err(error) if matches!(error.code, ApiErrorCode::Invalid | ApiErrorCode::NotFound) => {
             Ok(Some(RolloutAction::Fail(error.message)))
         }

@@ -10,6 +10,7 @@ use super::{Blocked, Kind, Next, window};
 use crate::context::Context;
 use crate::reaction::{self, fail};
 use crate::runners::CallSource;
+use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_store::Tables;
 use saltern_wire::api::automation::ScheduleStatus;
 use saltern_wire::automation::reaction::{ActionSource, Request, SkipReason};
@@ -276,18 +277,20 @@ pub(crate) async fn plan_run(
             }
 
             let seed = RequestId::from_bytes(draw(&*context.io.entropy));
-            let prepared =
-                context.jobs.prepare((**request).clone(), &definition.grant, &cause, seed).await;
-            let prepared = prepared.and_then(|prepared| {
-                occurrence.busy_minions = prepared.job.targets.intersection_len(&busy.minions);
-                if catalog::has(&request.function, Flag::ReturnsStates) {
-                    occurrence.held_minions = prepared.job.targets.intersection_len(&tables.held());
-                }
-                context.jobs.leave_out(prepared, &busy.minions)
-            });
+            let origin = JobOrigin::Schedule { cause: &cause, grant: &definition.grant };
+            let prepared = match JobSpec::from_request((**request).clone(), seed) {
+                Ok(spec) => context.jobs.prepare(origin, spec.without(busy.minions)).await,
+                Err(error) => Err(error),
+            };
             match prepared {
                 Ok(prepared) => {
-                    prepared.map(|job| Action::OpenJob { job: job.signed, batch: job.batch })
+                    let targets = &prepared.job().targets;
+                    occurrence.busy_minions = prepared.left_out().len();
+                    if catalog::has(&request.function, Flag::ReturnsStates) {
+                        let selected = targets | prepared.left_out();
+                        occurrence.held_minions = selected.intersection_len(&tables.held());
+                    }
+                    if targets.is_empty() { None } else { Some(prepared.into_action()) }
                 }
                 Err(error) => Some(reaction::job_failure(error, &request.target.expression)?),
             }

@@ -8,7 +8,7 @@ use crate::filter::TagPattern;
 use crate::kinds::read_page;
 use crate::reaction::{STEP_BYTES_MAX, encoded_size, fail, job_failure, plan_runner};
 use crate::runners::{CallSource, OrchestrateCall};
-use saltern_delivery::submit::StepOptions;
+use saltern_delivery::submit::{JobOrigin, JobSpec};
 use saltern_sls::run::Outcome;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
@@ -183,15 +183,18 @@ impl CallInRound<'_> {
     ) -> Result<Start, Blocked> {
         let Round { context, workflow, grant, now, .. } = *self.round;
         let seed = RequestId::from_bytes(draw(&*context.io.entropy));
-        let options = StepOptions { grant, revisions: Some(self.revisions), minions: None, seed };
+        let origin =
+            JobOrigin::OrchestrationStep { workflow, step_name, grant, revisions: self.revisions };
+        let prepared = match JobSpec::from_request(request, seed) {
+            Ok(spec) => context.jobs.prepare(origin, spec).await,
+            Err(error) => Err(error),
+        };
 
-        let finished = match context.jobs.prepare_step(request, workflow, step_name, options).await
-        {
+        let finished = match prepared {
             Ok(prepared) => {
-                let jid = prepared.job.jid;
+                let jid = prepared.job().jid;
                 let wait = Wait::Job { jid, deadline: deadline.map(|limit| now.plus(limit)) };
-                let action = Action::OpenJob { job: prepared.signed, batch: prepared.batch };
-                return Ok(Start::Waiting(wait, vec![(jid, action)]));
+                return Ok(Start::Waiting(wait, vec![(jid, prepared.into_action())]));
             }
             Err(error) if error.code == ApiErrorCode::NoMatch => Finished::NoMinions,
             Err(error) => {

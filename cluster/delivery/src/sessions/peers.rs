@@ -8,7 +8,7 @@ use super::calls::Caller;
 use super::mine::within_budget;
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::{to_call_error, unreadable_table_error};
-use crate::submit::{self, Jobs};
+use crate::submit::{JobSpec, Jobs, check_call};
 use saltern_consensus::admission::rate::Buckets;
 use saltern_consensus::admission::rejections::Reason;
 use saltern_pillar::ReadingRunners;
@@ -16,7 +16,7 @@ use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::SelectError;
 use saltern_wire::access::Grant;
-use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::automation::peers::is_runner_for_peers;
 use saltern_wire::automation::runner::{Client, RunnerCall};
 use saltern_wire::function::Invocation;
@@ -108,7 +108,7 @@ pub(super) async fn serve(
 ) -> Result<PeerResponse, CallError> {
     match request {
         PeerRequest::Publish { id, target, call, timeout_ms } => {
-            publish(shared, caller, id, submission(target, call, timeout_ms)?).await
+            publish(shared, caller, id, target, call, timeout_ms).await
         }
         PeerRequest::IsFinished(id) => {
             let jid = own_job(shared, caller, id).await?;
@@ -124,35 +124,17 @@ pub(super) async fn serve(
     }
 }
 
-/// Builds and validates the submission of a peer's job.
-fn submission(
-    target: Target,
-    Invocation { function, arguments, keywords }: Invocation,
-    timeout_ms: u64,
-) -> Result<SubmitJobRequest, CallError> {
-    let submit = SubmitJobRequest {
-        target,
-        function,
-        arguments,
-        keywords,
-        raw_arguments: Vec::new(),
-        ttl_ms: Some(timeout_ms.clamp(TTL_MS_MIN, TIMEOUT_MS_MAX)),
-        batch: None,
-        subset: None,
-        follow: false,
-        returners: Vec::new(),
-    };
-    submit::check(&submit, "peer").map_err(|error| CallError::Invalid(error.message))?;
-    Ok(submit)
-}
-
-/// Opens the job of the call `id`, unless it has one already.
+/// Opens the job of the call `id`, unless it has one already. The caller waits for `timeout_ms`.
 async fn publish(
     shared: &SessionsState,
     caller: &Caller<'_>,
     id: PeerCallId,
-    submit: SubmitJobRequest,
+    target: Target,
+    call: Invocation,
+    timeout_ms: u64,
 ) -> Result<PeerResponse, CallError> {
+    check_call(&call.function, &call.arguments, &call.keywords)
+        .map_err(|error| CallError::Invalid(error.message))?;
     let (jobs, _) = services(shared)?;
     let tables = shared.replica.tables();
 
@@ -168,16 +150,12 @@ async fn publish(
     };
 
     // Check the permissions, and resolve the target.
-    let call = Invocation {
-        function: submit.function.clone(),
-        arguments: submit.arguments.clone(),
-        keywords: submit.keywords.clone(),
-    };
     let own_tables = Arc::clone(tables);
     let minion = caller.minion.clone();
-    let target = submit.target.clone();
+    let own_target = target.clone();
+    let own_call = call.clone();
     let resolve =
-        move |budget: &mut Budget| own_tables.peer_targets(&minion, &target, &call, budget);
+        move |budget: &mut Budget| own_tables.peer_targets(&minion, &own_target, &own_call, budget);
     let targets = match within_budget(shared, caller, resolve).await? {
         Ok(Ok(targets)) if targets.is_empty() => return Ok(PeerResponse::NoMatch),
         Ok(Ok(targets)) => targets,
@@ -189,8 +167,10 @@ async fn publish(
         return Ok(PeerResponse::Busy(reason));
     }
 
+    let ttl_ms = timeout_ms.clamp(TTL_MS_MIN, TIMEOUT_MS_MAX);
+    let spec = JobSpec::on_minions(call, targets, target).with_ttl_ms(ttl_ms);
     let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
-    match jobs.open_for_peer(caller.minion, submit, targets, request, time_left).await {
+    match jobs.open_for_peer(caller.minion, spec, request, time_left).await {
         Ok(Some(_)) => Ok(PeerResponse::Opened),
         // The jid was taken. The repeated request gets another one.
         Ok(None) => Err(CallError::Unknown),

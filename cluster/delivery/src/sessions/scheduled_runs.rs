@@ -7,6 +7,7 @@ use super::calls::Caller;
 use super::events::Admission;
 use super::{RETRY_AFTER_MS, SessionsState, quota};
 use crate::inbox::{to_call_error, unreadable_table_error};
+use crate::submit::{JobOrigin, JobSpec, PreparedJob};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::handle::ProposeRequest;
 use saltern_store::Tables;
@@ -16,6 +17,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::automation::returner;
 use saltern_wire::run_report::{RunReport, RunVerdict, UNNUMBERED};
 use saltern_wire::session::{CallError, CallResponse};
+use saltern_wire::target::Target;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogIndex, Ordinal, cast};
 
@@ -65,8 +67,12 @@ pub(super) async fn report(
     // These tables may be behind, but the state machine refuses a job that pins outdated revisions.
     let precedes_run = report.precedes_run() && number != UNNUMBERED;
     let jobs = shared.startups.jobs().ok_or(BUSY)?;
-    let job = jobs.sign_scheduled_run(caller.minion, caller.ordinal, report, precedes_run);
-    let job = job.map_err(|error| {
+    let RunReport { call, scheduled, returners, .. } = report;
+    let origin = JobOrigin::MinionSchedule { run: &scheduled, precedes_run };
+    let minions = [caller.ordinal.0].into_iter().collect();
+    let spec = JobSpec::on_minions(call, minions, Target::glob(caller.minion.as_str()));
+    let prepared = jobs.prepare(origin, spec.with_returners(returners)).await;
+    let job = prepared.map(PreparedJob::into_signed).map_err(|error| {
         if error.code == ApiErrorCode::Invalid {
             CallError::Invalid(error.message)
         } else {

@@ -10,14 +10,13 @@
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Sessions, SessionsState};
 use crate::inbox::unreadable_table_error;
-use crate::submit::Jobs;
+use crate::submit::{JobOrigin, JobSpec, Jobs};
 use saltern_store::Tables;
-use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::freeze::NAMED_MAX;
+use saltern_wire::function::Invocation;
 use saltern_wire::lock::Mutex;
 use saltern_wire::plan::{HASH_KEY, PlanId, STARTUP_KEYWORD, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
-use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -181,7 +180,7 @@ pub(super) async fn startup(
     startup: StartupStates,
 ) -> Result<(CallResponse, LogIndex), CallError> {
     let tables = shared.replica.tables();
-    let submit = submission(caller, startup)?;
+    let spec = startup_job(caller, startup)?;
     let jobs =
         shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
 
@@ -212,7 +211,7 @@ pub(super) async fn startup(
         ));
     }
 
-    match jobs.submit(submit, USER, request).await {
+    match jobs.catch_up_and_submit(JobOrigin::Startup, spec, request).await {
         Ok((_, revision)) => Ok((CallResponse::Done, revision)),
         Err(failure) => Err(CallError::Invalid(failure.message)),
     }
@@ -258,8 +257,8 @@ impl StartupJobs {
     }
 }
 
-/// Builds the submission of the state job for `startup`, targeted at the calling minion only.
-fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRequest, CallError> {
+/// Describes the state job for `startup`, targeted at the calling minion only.
+fn startup_job(caller: &Caller<'_>, startup: StartupStates) -> Result<JobSpec, CallError> {
     let (function, names) = match startup {
         StartupStates::Highstate => ("state.highstate", None),
         StartupStates::Sls(names) => ("state.sls", Some(names)),
@@ -272,19 +271,15 @@ fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRe
         )));
     }
 
-    Ok(SubmitJobRequest {
-        target: Target::new(TargetKind::List, caller.minion.to_string()),
+    let call = Invocation {
         function: function.into(),
         arguments: names.into_iter().map(Into::into).collect(),
         keywords: Map::from_iter([
             ("queue".into(), true.into()),
             (STARTUP_KEYWORD.into(), true.into()),
         ]),
-        raw_arguments: Vec::new(),
-        ttl_ms: Some(STARTUP_TTL_MS),
-        batch: None,
-        subset: None,
-        follow: false,
-        returners: Vec::new(),
-    })
+    };
+    let minions = [caller.ordinal.0].into_iter().collect();
+    let spec = JobSpec::on_listed_minions(call, minions, std::slice::from_ref(caller.minion));
+    Ok(spec.with_ttl_ms(STARTUP_TTL_MS))
 }

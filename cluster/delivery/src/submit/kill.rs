@@ -4,11 +4,11 @@
 //! names would not fit in a job, and a job on many minions is the one that an operator most needs
 //! to stop. The kill job displays the target expression of the job being killed.
 
-use super::{Jobs, Submitter};
+use super::{JobOrigin, JobSpec, Jobs};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
-use saltern_wire::function::KILL_JOB;
+use saltern_wire::api::{ApiError, ApiErrorCode, SubmittedJob};
+use saltern_wire::function::{Invocation, KILL_JOB};
 use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
 
@@ -40,29 +40,13 @@ impl Jobs {
             ));
         };
 
-        // The original target is only kept for display. `explicit_targets` below selects the
-        // minions.
-        let submit = SubmitJobRequest {
-            target: record.job.target,
+        let call = Invocation {
             function: KILL_JOB.into(),
             arguments: vec![Value::String(jid.to_string())],
             keywords: Map::new(),
-            ttl_ms: None,
-            batch: None,
-            subset: None,
-            raw_arguments: Vec::new(),
-            follow: false,
-            returners: Vec::new(),
         };
-
-        let user = actor.name.clone();
-        let submitter = Submitter {
-            actor: Some(actor),
-            trace: None,
-            user: &user,
-            explicit_targets: Some(running),
-        };
-        self.submit_for(submitter, submit, request, timeout).await
+        let spec = JobSpec::on_minions(call, running, record.job.target);
+        self.submit_for(JobOrigin::Kill(&actor), spec, request, timeout).await
     }
 }
 
@@ -73,6 +57,7 @@ mod tests {
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_wire::MinionId;
     use saltern_wire::access::Role;
+    use saltern_wire::api::SubmitJobRequest;
     use saltern_wire::crypto::Identity;
     use saltern_wire::target::Target;
     use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! proposes it to the log. It does not sign a job that is too large for a fan-out frame or that has
 //! an invalid function name.
 //!
+//! Every job is made of a [`JobOrigin`], which decides what the job is trusted with, and a
+//! [`JobSpec`], which says what runs where. `builder.rs` turns the two into a signed job.
+//!
 //! **Invariants.** Before a target is resolved, a majority confirms that the local tables are
 //! current. A key accepted at one master is therefore matched at every other master from then on. A
 //! target that matches no minion is an error, and nothing is sent. Two jobs of one master never
@@ -11,44 +14,33 @@
 //! first job, because the replicated state stores the first reply.
 
 mod batch;
-mod cloud;
+mod builder;
 mod kill;
-mod peer;
+mod origin;
 mod plan;
-mod reaction;
 mod resolve;
-mod rollout;
-mod scheduled;
+mod spec;
+#[cfg(test)]
+mod tests;
 
-pub use reaction::{PreparedJob, StepOptions};
+pub use builder::PreparedJob;
+pub use origin::JobOrigin;
+pub(crate) use spec::check_call;
+pub use spec::{JobSpec, check, invocation};
 
 use crate::target::explain_unmatched;
-use resolve::Caller;
-use roaring::RoaringBitmap;
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::handle::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
 use saltern_store::Tables;
-use saltern_store::command::{Command, CommandError, JobCommand, RefusalKind, Reply};
+use saltern_store::command::{Command, CommandError, RefusalKind, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest, SubmittedJob};
-use saltern_wire::automation::returner;
-use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
-use saltern_wire::binary::{BinaryError, BinaryId};
-use saltern_wire::crypto::{Identity, Signed};
-use saltern_wire::decoder::memory_of;
-use saltern_wire::excerpt::Excerpt;
-use saltern_wire::fetch::Revisions;
-use saltern_wire::function::Invocation;
-use saltern_wire::job::Job;
-use saltern_wire::limits::{ACTOR_NAME_BYTES_MAX, JOB_BYTES_MAX};
+use saltern_wire::crypto::Identity;
 use saltern_wire::lock::Mutex;
-use saltern_wire::pillar::PillarVersion;
-use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::trace::TraceParent;
-use saltern_wire::value::check_depth;
 use saltern_wire::{ClusterId, JobId, LogIndex, LogicalTime, MasterId, MinionId, RequestId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,10 +73,6 @@ const CONFIRM_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 const PILLAR_TARGETS_MAX: usize = 4;
 /// The maximum number of pillar targets of one caller that may wait to be resolved.
 const PILLAR_TARGETS_WAITING_MAX: usize = 256;
-
-/// The maximum memory that the decoded arguments of a job may take, in bytes. A list of jobs decodes
-/// dozens at once, and deeply nested lists take hundreds of times their length.
-const JOB_MEMORY_BYTES_MAX: usize = 16 * JOB_BYTES_MAX;
 
 /// Salt's error message for a target that matches no minion.
 pub const NO_MATCH: &str =
@@ -121,24 +109,6 @@ impl JidGenerator {
     fn skip(&mut self, ticks: u64) {
         self.last_tick += ticks;
     }
-}
-
-/// The originator of a job, with the details of a submission that do not come from the request
-/// body.
-struct Submitter<'a> {
-    actor: Option<Actor>,
-    trace: Option<TraceParent>,
-    user: &'a str,
-    /// An explicit set of minions, by their numbers in the tables. If set, the target expression is
-    /// not resolved.
-    explicit_targets: Option<RoaringBitmap>,
-}
-
-/// A signed job that is ready to be proposed to the log.
-struct JobProposal {
-    job: Signed<Job>,
-    batch_policy: Option<BatchPolicy>,
-    actor: Option<Actor>,
 }
 
 /// The service that submits jobs. Each master must have only one, because it owns the generator of
@@ -195,6 +165,18 @@ impl Jobs {
         user: &str,
         request: RequestId,
     ) -> Result<(SubmittedJob, LogIndex), ApiError> {
+        let spec = JobSpec::from_request(submit, request)?;
+        self.catch_up_and_submit(JobOrigin::Master { user }, spec, request).await
+    }
+
+    /// Submits the job that `origin` asks for, once a majority has confirmed that the local tables
+    /// are current. Returns and fails like [`Self::submit`].
+    pub(crate) async fn catch_up_and_submit(
+        &self,
+        origin: JobOrigin<'_>,
+        spec: JobSpec,
+        request: RequestId,
+    ) -> Result<(SubmittedJob, LogIndex), ApiError> {
         // Catch up with the majority, so that the target includes every key that any master
         // accepted before this call.
         let quorum = self.replica.quorum();
@@ -209,13 +191,7 @@ impl Jobs {
         };
         self.replica.confirm(confirm_timeout).await.map_err(propose_error_to_api)?;
 
-        self.submit_for(
-            Submitter { actor: None, trace: None, user, explicit_targets: None },
-            submit,
-            request,
-            PROPOSE_TIMEOUT,
-        )
-        .await
+        self.submit_for(origin, spec, request, PROPOSE_TIMEOUT).await
     }
 
     /// Submits a job on behalf of `actor`, as a part of `trace`. Returns the job and the log index
@@ -235,43 +211,47 @@ impl Jobs {
         request: RequestId,
         timeout: Duration,
     ) -> Result<(SubmittedJob, LogIndex), ApiError> {
-        let user = actor.name.clone();
-        let submitter =
-            Submitter { actor: Some(actor), trace, user: &user, explicit_targets: None };
-        self.submit_for(submitter, submit, request, timeout).await
+        let origin = JobOrigin::Operator { actor: &actor, trace: trace.as_ref() };
+        self.submit_for(origin, JobSpec::from_request(submit, request)?, request, timeout).await
     }
 
-    /// Validates a submission, resolves its target, and signs and commits the job. All ways of
-    /// submitting a job end here. Returns the job and the index of its log entry.
+    /// Opens the job `spec` for the calling `minion`. Returns the index of the log entry, or `None`
+    /// if the jid was taken. The state machine checks the call against `peer`.
     ///
-    /// Targets are held as a bitmap of ordinals, the numbers that the cluster assigns to accepted
-    /// minions. `request` makes a retry idempotent.
+    /// Fails with `Forbidden` if the call is not allowed, and with `Busy` at a limit. After
+    /// `Unknown` the job may be open, so retry with the same `request` id.
+    pub(crate) async fn open_for_peer(
+        &self,
+        minion: &MinionId,
+        spec: JobSpec,
+        request: RequestId,
+        timeout: Duration,
+    ) -> Result<Option<LogIndex>, ApiError> {
+        let prepared = self.prepare(JobOrigin::Peer(minion), spec).await?;
+        Ok(self.open(prepared, None, request, timeout).await?.map(|(_, revision)| revision))
+    }
+
+    /// Builds, signs and commits the job that `origin` asks for. Returns the job and the index of
+    /// its log entry. `request` makes a retry idempotent.
     async fn submit_for(
         &self,
-        submitter: Submitter<'_>,
-        submit: SubmitJobRequest,
+        origin: JobOrigin<'_>,
+        spec: JobSpec,
         request: RequestId,
         timeout: Duration,
     ) -> Result<(SubmittedJob, LogIndex), ApiError> {
-        check(&submit, submitter.user)?;
-        let call = invocation(&submit)?;
-
         // A retried request returns the job that it opened the first time.
         if let Some(first) = self.find_earlier_submission(request)? {
             return Ok(first);
         }
 
-        let actor = submitter.actor.clone();
-        let caller = Caller::of(self.replica.tables(), actor.as_ref());
-        let (mut job, batch_policy) = self.build(submitter, caller, submit, call, request).await?;
+        let unsigned = self.build(origin, spec).await?;
 
         // Sign and propose the job, and try a later jid if this one is taken or outdated.
         for attempt in 0..JID_ATTEMPTS {
-            let signed = self.sign(&mut job, attempt)?;
-            let proposal = JobProposal { job: signed, batch_policy, actor: actor.clone() };
-            if let Some(opened) =
-                self.open(proposal, request_id_for_attempt(request, attempt), timeout).await?
-            {
+            let prepared = self.sign_attempt(&unsigned, attempt)?;
+            let request = request_id_for_attempt(request, attempt);
+            if let Some(opened) = self.open(prepared, origin.actor(), request, timeout).await? {
                 return Ok(opened);
             }
         }
@@ -280,170 +260,6 @@ impl Jobs {
             "cannot find a free job id after {JID_ATTEMPTS} attempts; submit the job again"
         );
         Err(ApiError::new(ApiErrorCode::Busy, message))
-    }
-
-    /// Resolves the target of a validated submission with the permissions of `caller`, and builds
-    /// the job without its jid. `request` decides which minions a subset selects.
-    async fn build(
-        &self,
-        Submitter { actor, trace, user, explicit_targets: chosen }: Submitter<'_>,
-        caller: Caller,
-        submit: SubmitJobRequest,
-        mut call: Invocation,
-        request: RequestId,
-    ) -> Result<(Job, Option<BatchPolicy>), ApiError> {
-        let tables = self.replica.tables();
-        let kind_of = |name: &str| Some(tables.automation(&returner::id_of(name))?.definition.kind);
-        returner::check_defined(&submit.returners, kind_of)
-            .map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
-
-        let grant = caller.grant.clone();
-
-        // Determine the targeted minions. A job that applies a plan (an earlier, reviewed dry run)
-        // also takes its arguments from the plan.
-        let (mut targets, unmatched) = match chosen {
-            Some(chosen) => (chosen, Vec::new()),
-            None => self.resolve_for(caller, &submit.target).await?,
-        };
-        let matched = targets.clone();
-        let planned = match plan::fill_in_from_plan(tables, &mut call, &mut targets) {
-            // Let the state machine refuse and audit this job, so that a caller without permission
-            // learns nothing about plans.
-            Err(_) if plan::is_forbidden(tables, actor.as_ref(), &call, &targets) => None,
-            completed => completed?,
-        };
-        if targets.is_empty() {
-            // A caller who is allowed to run the job on the matched minions may learn why the plan
-            // excludes them.
-            return Err(match planned {
-                Some(planned)
-                    if !matched.is_empty()
-                        && !plan::is_forbidden(tables, actor.as_ref(), &call, &matched) =>
-                {
-                    plan::not_in_plan(tables, &planned, &matched)
-                }
-                Some(_) | None => no_match(actor.as_ref()),
-            });
-        }
-
-        // Apply the time to live, the batch options, and the option to run on only a subset of the
-        // targets.
-        let default_ttl_ms =
-            if call.function == DEPLOY { DEPLOY_TTL_MS } else { tables.settings().job_ttl_ms };
-        let ttl_ms = submit.ttl_ms.unwrap_or(default_ttl_ms);
-        let batch_policy = submit
-            .batch
-            .filter(|batch| targets.len() >= u64::from(batch.minions_min))
-            .map(|batch| batch::policy(batch, ttl_ms));
-        let mut targets = submit
-            .subset
-            .map_or_else(|| targets.clone(), |number| batch::subset(&targets, number, request));
-
-        // Every minion receives the whole bitmap. Run-length encoding shrinks consecutive ordinals
-        // from 8 KB to a few bytes.
-        targets.optimize();
-
-        let names = targets.iter().map(|number| tables.name_of(saltern_wire::Ordinal(number)));
-        let may_run_anything = grant.allows_any_command(names);
-
-        // Build the job. Its jid and opening time are filled in later. A job that applies a plan
-        // inherits `by_admin` and the Git revisions of files and pillar from the plan. Any other
-        // job that needs revisions gets the current ones.
-        let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
-        let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
-        let selected = plan::selected_revisions(tables, &call)?;
-        let revisions = planned.map(|plan| plan.revisions).or(selected);
-        let mut revisions =
-            revisions.or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions()));
-        if let Some(revisions) = &mut revisions {
-            match name_binary(tables, &call, &targets, revisions) {
-                // As with plans, the state machine refuses and audits a caller without permission.
-                Err(_) if plan::is_forbidden(tables, actor.as_ref(), &call, &targets) => {}
-                named => named?,
-            }
-        }
-
-        // A minion may start a batch job hours later, when the pillar has changed.
-        let pillar_version = self.pillar.as_ref().and_then(saltern_pillar::Pillars::version);
-        let pillar_version = pillar_version
-            .map(|version| if batch_policy.is_some() { PillarVersion::UNKNOWN } else { version });
-        let job = Job {
-            cluster: self.cluster,
-            generation: self.generation()?,
-            jid: JobId::mint(LogicalTime::ZERO, 0),
-            master: self.replica.id(),
-            nested: call.nested(),
-            excerpt: Excerpt::default(),
-            revisions,
-            pillar_version,
-            function: call.function,
-            arguments: call.arguments,
-            keywords: call.keywords,
-            target: tables.nodegroups().recorded(submit.target),
-            targets,
-            unmatched,
-            user: user.to_owned(),
-            by_admin,
-            may_run_anything,
-            opened: LogicalTime::ZERO,
-            // A batch job may last as long as its minions take turns. The timeout for each minion
-            // is in the batch policy.
-            ttl_ms: if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl_ms },
-            batched: batch_policy.is_some(),
-            cause: None,
-            trace,
-            follow: submit.follow,
-            returners: submit.returners,
-            peer: None,
-            scheduled: None,
-        };
-
-        Ok((job, batch_policy))
-    }
-
-    /// Returns the cluster's generation, for a job that this master signs.
-    ///
-    /// Fails with `NoQuorum` unless this master is a current member of the cluster.
-    fn generation(&self) -> Result<u64, ApiError> {
-        let Some(master_list) = self.replica.tables().decoded_master_list() else {
-            return Err(ApiError::new(
-                ApiErrorCode::NoQuorum,
-                "this master has not caught up with the cluster yet; try again, or use another \
-                 master",
-            ));
-        };
-
-        if master_list.master(self.replica.id()).is_none() {
-            let message = "this master was removed from the cluster, so nothing was written; use \
-                           another master";
-            return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
-        }
-
-        Ok(master_list.generation)
-    }
-
-    /// Gives `job` a new jid and its excerpt of the catalog, and signs it. Fails with `Invalid` if
-    /// the job is too large.
-    fn sign(&self, job: &mut Job, attempt: u8) -> Result<Signed<Job>, ApiError> {
-        let metadata = job.scheduled.iter().flat_map(|run| run.metadata.values());
-        let values = job.arguments.iter().chain(job.keywords.values()).chain(metadata);
-        if values.map(memory_of).sum::<usize>() > JOB_MEMORY_BYTES_MAX {
-            let message = "the job's arguments have too many values; pass fewer lists and mappings";
-            return Err(ApiError::new(ApiErrorCode::Invalid, message));
-        }
-
-        (job.jid, job.opened) = self.generate_jid(attempt);
-        let signed = job.sign(&self.identity);
-        if signed.len() > JOB_BYTES_MAX {
-            let message = format!(
-                "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass \
-                     smaller arguments",
-                signed.len()
-            );
-            return Err(ApiError::new(ApiErrorCode::Invalid, message));
-        }
-
-        Ok(signed)
     }
 
     /// Returns a jid that no job or runner call of this master has had.
@@ -493,17 +309,14 @@ impl Jobs {
     /// if the jid is already taken, or is from before the confirmation of a jump of the clocks.
     async fn open(
         &self,
-        JobProposal { job, batch_policy, actor }: JobProposal,
+        prepared: PreparedJob,
+        actor: Option<&Actor>,
         request: RequestId,
         timeout: Duration,
     ) -> Result<Option<(SubmittedJob, LogIndex)>, ApiError> {
-        let command = Command::Job(match batch_policy {
-            None => JobCommand::Open { job },
-            Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
-        });
-
-        let proposal =
-            ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(timeout);
+        let command = Command::Job(prepared.into_command());
+        let proposal = ProposeRequest::control(command).with_id(request).within(timeout);
+        let proposal = proposal.on_behalf_of(actor.cloned());
         let committed = self.replica.propose(proposal).await;
         let committed = committed.map_err(propose_error_to_api)?;
 
@@ -546,38 +359,6 @@ impl Jobs {
     }
 }
 
-/// Adds the revision of the minion binary to `revisions` if `call` is an upgrade.
-///
-/// Fails with `Invalid` if the call names no SHA-256 or if `targets` include a stock minion, and
-/// with `NotFound` if no binary has that SHA-256.
-fn name_binary(
-    tables: &Tables,
-    call: &Invocation,
-    targets: &RoaringBitmap,
-    revisions: &mut Revisions,
-) -> Result<(), ApiError> {
-    let needed = BinaryId::needed_by(call)
-        .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
-    let Some(id) = needed else { return Ok(()) };
-
-    // An upgrade ends at its first failure, so a stock minion would stop it halfway.
-    let stock = tables.stock_minions_among(targets);
-    if !stock.is_empty() {
-        let message = format!(
-            "stock minions cannot be upgraded to a minion binary: {}; target only native minions \
-             with -G 'saltern_version:*', or replace Salt with `saltern minion adopt`",
-            saltern_wire::freeze::name_some(&stock)
-        );
-        return Err(ApiError::new(ApiErrorCode::Invalid, message));
-    }
-
-    let Some(binary) = tables.binary(&id) else {
-        return Err(ApiError::new(ApiErrorCode::NotFound, BinaryError::NotFound(id).to_string()));
-    };
-    revisions.binaries.insert(id.environment().clone(), binary.commit);
-    Ok(())
-}
-
 /// Builds the API response for the opened job `jid`, with an explanation for each listed id that
 /// matched no minion.
 pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> SubmittedJob {
@@ -602,76 +383,6 @@ pub fn no_match(actor: Option<&Actor>) -> ApiError {
         }
         Some(_) | None => ApiError::new(ApiErrorCode::NoMatch, NO_MATCH),
     }
-}
-
-/// Validates the parts of a submission that do not depend on the replicated state.
-///
-/// Fails with `Invalid` if the function name, the user name, the arguments, the batch options or
-/// the time to live are malformed or out of range.
-pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
-    let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
-    let function = &submit.function;
-    saltern_wire::function::check_name(function).or_else(refuse)?;
-
-    if submit.follow && saltern_wire::live::sources_of(function).is_empty() {
-        return refuse(format!(
-            "{function} has no live output; remove --follow, which works for state runs and for \
-             functions such as cmd.run that return a command's output"
-        ));
-    }
-
-    if user.is_empty() || user.len() > ACTOR_NAME_BYTES_MAX {
-        return refuse(format!(
-            "invalid user name for the job: its length is {}, but must be 1 to \
-             {ACTOR_NAME_BYTES_MAX} bytes",
-            user.len()
-        ));
-    }
-
-    if let Err(error) = check_depth(submit.arguments.iter().chain(submit.keywords.values())) {
-        return refuse(format!("invalid job arguments: {error}"));
-    }
-
-    // `raw_arguments` (the "words" in the message) are unparsed command-line arguments. They cannot
-    // be combined with parsed ones.
-    if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
-        return refuse(
-            "the job has both unparsed command-line arguments and parsed arguments or keywords; \
-             send only one of the two forms"
-                .into(),
-        );
-    }
-
-    batch::check(submit)?;
-    match submit.ttl_ms {
-        Some(0) => refuse(
-            "invalid time to live of 0 ms: the job would expire immediately; specify at least 1 ms"
-                .into(),
-        ),
-        Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
-            "the job's time to live of {ttl_ms} ms exceeds the limit of 7 days ({TTL_MS_MAX} ms); \
-             specify a shorter --ttl or --queue"
-        )),
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Builds the function call for a submission. This is the only place where a job's raw command-line
-/// arguments are split into positional and keyword arguments.
-///
-/// Fails with `Invalid` if a keyword is given twice, or if a list or mapping is too complex.
-pub fn invocation(submit: &SubmitJobRequest) -> Result<Invocation, ApiError> {
-    let SubmitJobRequest { function, arguments, keywords, raw_arguments: words, .. } = submit;
-    if words.is_empty() {
-        return Ok(Invocation {
-            function: function.clone(),
-            arguments: arguments.clone(),
-            keywords: keywords.clone(),
-        });
-    }
-
-    Invocation::from_words(function, words)
-        .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
 }
 
 /// Derives the request id for one attempt to open a job. Attempt 0 uses `request` itself.
@@ -713,91 +424,4 @@ pub fn propose_error_to_api(error: ProposeError) -> ApiError {
         ),
     };
     ApiError::new(code, message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use saltern_wire::target::Target;
-    use saltern_wire::{Map, Value};
-
-    #[test]
-    fn jids_strictly_increase_even_if_the_clock_goes_back() {
-        let time = |micros: u64| LogicalTime::from_unix_micros(1_795_392_390_000_000 + micros);
-        let mut generator = JidGenerator::new(MasterId(107), LogicalTime::ZERO);
-        let mut last = generator.next_jid(time(0)).0;
-        assert_eq!(last.to_string(), "20261123000630000007", "the slot is the id modulo 100");
-
-        for micros in [0, 50, 99, 100, 5_000, 10, 5_100] {
-            let (jid, opened) = generator.next_jid(time(micros));
-            assert!(jid > last, "{jid} after {last}");
-            assert_eq!(JobId::mint(opened, 7), jid, "the job opened when its name says");
-            last = jid;
-        }
-
-        generator.skip(JID_SKIP_TICKS);
-        assert!(generator.next_jid(time(0)).1 > time(1_000_000), "a second later");
-    }
-
-    #[test]
-    fn each_attempt_has_its_own_deterministic_request_id() {
-        let request = RequestId::from_bytes([9; 16]);
-        assert_eq!(request_id_for_attempt(request, 0), request);
-        assert_eq!(request_id_for_attempt(request, 1), request_id_for_attempt(request, 1));
-        assert_ne!(request_id_for_attempt(request, 1), request_id_for_attempt(request, 2));
-        assert_ne!(request_id_for_attempt(request, 1), request);
-    }
-
-    /// Checks that `check` rejects malformed function names, a time to live that is out of range,
-    /// an empty user name, and a mix of raw and parsed arguments.
-    #[test]
-    fn invalid_submissions_are_refused_with_the_reason() {
-        let submit = |function: &str, ttl_ms| SubmitJobRequest {
-            target: Target::glob("*"),
-            function: function.into(),
-            arguments: vec![Value::Null],
-            keywords: Map::new(),
-            ttl_ms,
-            batch: None,
-            subset: None,
-            raw_arguments: Vec::new(),
-            follow: false,
-            returners: Vec::new(),
-        };
-
-        for good in ["test.ping", "a.b.c", "_x.y_1"] {
-            assert_eq!(check(&submit(good, Some(1)), "root"), Ok(()), "{good}");
-        }
-
-        for bad in
-            ["", "ping", "test.", ".ping", "test ping", "test.pi ng", "test..ping", "tést.ping"]
-        {
-            let failure = check(&submit(bad, None), "root").expect_err(bad);
-            assert!(
-                failure.code == ApiErrorCode::Invalid && failure.message.contains(bad),
-                "{failure:?}"
-            );
-        }
-
-        for ttl_ms in [0, TTL_MS_MAX + 1] {
-            let failure = check(&submit("test.ping", Some(ttl_ms)), "root")
-                .expect_err("the time to live is out of range");
-            assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
-        }
-
-        let followed = |function: &str| SubmitJobRequest { follow: true, ..submit(function, None) };
-        assert_eq!(check(&followed("cmd.run"), "root"), Ok(()));
-        let failure = check(&followed("pkg.install"), "root").expect_err("it shows nothing");
-        assert!(failure.message.contains("pkg.install has no live output"), "{failure:?}");
-
-        assert!(check(&submit("test.ping", None), "").is_err());
-        let both = check(
-            &SubmitJobRequest { raw_arguments: vec!["a".into()], ..submit("test.arg", None) },
-            "root",
-        );
-        let failure = both.expect_err("raw and parsed arguments exclude each other");
-        assert!(
-            failure.message.contains("both unparsed command-line arguments and parsed arguments")
-        );
-    }
 }

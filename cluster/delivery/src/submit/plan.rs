@@ -4,17 +4,18 @@
 //! **Invariant.** The plan's arguments are copied into the job. Permissions are therefore checked
 //! against them, and a caller cannot change them.
 
+use super::Jobs;
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
 use saltern_wire::rollback::{AT_KEYWORD, History};
-use saltern_wire::{JobId, LogicalTime, Ordinal, Value, catalog};
+use saltern_wire::{JobId, LogicalTime, Map, Ordinal, Value, catalog};
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
 /// earlier dry run that it applies).
@@ -26,6 +27,19 @@ pub(super) struct PlanProperties {
     /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
     /// just because an admin applies the plan.
     pub by_admin: bool,
+}
+
+impl Jobs {
+    /// Returns the revisions that a job would use if it applied the plan `id` now.
+    ///
+    /// Fails with `NotFound` if the plan does not exist.
+    pub fn revisions_of_plan(&self, id: PlanId) -> Result<Revisions, ApiError> {
+        let arguments = vec![id.to_string().into()];
+        let mut call = Invocation { function: APPLY_PLAN.into(), arguments, keywords: Map::new() };
+        let tables = self.replica.tables();
+        let planned = fill_in_from_plan(tables, &mut call, &mut RoaringBitmap::new())?;
+        Ok(planned.map(|planned| planned.revisions).unwrap_or_default())
+    }
 }
 
 /// Copies the arguments of a plan (an earlier dry run) into the `state.apply_plan` call that names
@@ -106,15 +120,15 @@ pub(super) fn fill_in_from_plan(
     Ok(Some(PlanProperties { jid, opened: plan.opened, revisions, by_admin: plan.job.by_admin }))
 }
 
-/// Returns the revisions for a `state.plan` call whose argument `at` selects a revision of its
-/// environment, or `None` for any other call. The pillar and all other environments are current.
+/// Returns the environment of a `state.plan` call, with the commit of the state tree that its
+/// argument `at` selects. Returns `None` for any other call.
 ///
 /// Fails with `Invalid` if the arguments are malformed, and with `NotFound` unless `at` selects
 /// exactly one usable revision.
-pub(super) fn selected_revisions(
+pub(super) fn selected_revision(
     tables: &Tables,
     call: &Invocation,
-) -> Result<Option<Revisions>, ApiError> {
+) -> Result<Option<(Environment, ObjectId)>, ApiError> {
     if call.function != PLAN {
         return Ok(None);
     }
@@ -145,9 +159,7 @@ pub(super) fn selected_revisions(
         .map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?
         .commit;
 
-    let mut revisions = tables.revisions();
-    revisions.files.insert(environment, commit);
-    Ok(Some(revisions))
+    Ok(Some((environment, commit)))
 }
 
 /// Returns the error for a target that matches the minions `matched`, none of which is in `plan`.
@@ -210,13 +222,13 @@ fn parse_plan_id(call: &Invocation) -> Result<PlanId, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::submit::{Jobs, NO_MATCH};
+    use crate::submit::NO_MATCH;
     use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_store::command::KeyCommand;
     use saltern_wire::api::SubmitJobRequest;
     use saltern_wire::crypto::Identity;
     use saltern_wire::target::Target;
-    use saltern_wire::{Map, MinionId, RequestId};
+    use saltern_wire::{MinionId, RequestId};
     use std::sync::Arc;
     use std::time::Duration;
 

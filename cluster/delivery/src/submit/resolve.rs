@@ -17,7 +17,7 @@ use saltern_pillar::Pillars;
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
-use saltern_wire::access::{Actor, Grant, ReadScope};
+use saltern_wire::access::{Actor, Grant, ReadScope, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::excerpt::DescribedCall;
 use saltern_wire::function::Invocation;
@@ -29,11 +29,10 @@ use std::sync::Arc;
 type Resolved = (RoaringBitmap, Vec<MinionId>);
 
 /// The operator or rule for whom a target is resolved.
+#[derive(Clone)]
 pub(super) struct Caller {
     pub(super) name: String,
     pub(super) grant: Grant,
-    /// The minions whose data the caller may read.
-    pub(super) scope: ReadScope,
 }
 
 /// A target to resolve, with the permissions of the caller who submitted it.
@@ -122,34 +121,37 @@ impl Jobs {
 }
 
 impl Caller {
-    /// Returns the permissions of `actor`, or those of an admin if there is none.
+    /// Returns the permissions of `actor`, or those of an admin if there is none. An actor whose
+    /// token has just been revoked has none.
     pub(super) fn of(tables: &Tables, actor: Option<&Actor>) -> Self {
-        let token = actor.and_then(|actor| tables.token(actor.token?));
-        let scope = token.as_ref().map(|token| token.record.grant.read_scope()).unwrap_or_default();
-
-        let grant = match actor {
-            Some(Actor { token: Some(_), .. }) => {
-                token.map_or_else(Grant::viewer, |token| token.record.grant)
-            }
-            Some(actor) => Grant::from_role(actor.role),
-            None => Grant::admin(),
+        let Some(actor) = actor else {
+            return Self { name: String::new(), grant: Grant::admin() };
         };
 
-        let name = actor.map(|actor| actor.name.clone()).unwrap_or_default();
-        Self { name, grant, scope }
+        let grant = match actor.token.map(|id| tables.token(id)) {
+            None => Grant::from_role(actor.role),
+            Some(Some(token)) => token.record.grant,
+            Some(None) => return Self::without_permissions(&actor.name),
+        };
+        Self { name: actor.name.clone(), grant }
+    }
+
+    /// Returns a caller who may neither run nor read anything. A viewer could read every minion.
+    pub(super) fn without_permissions(name: &str) -> Self {
+        Self { name: name.to_owned(), grant: Grant::from_role(Role::Operator) }
     }
 }
 
 impl ResolveRequest {
     fn new(tables: &Arc<Tables>, caller: Caller, target: &Target) -> Self {
-        let Caller { name: caller, grant, scope } = caller;
+        let Caller { name: caller, grant } = caller;
         Self {
             tables: Arc::clone(tables),
             target: target.clone(),
             groups: tables.nodegroups(),
             caller,
+            scope: grant.read_scope(),
             grant,
-            scope,
         }
     }
 

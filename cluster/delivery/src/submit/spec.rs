@@ -1,0 +1,272 @@
+//! What a job runs, on which minions, and with which options.
+//!
+//! A [`JobSpec`] has no field for trust, so the author of a request cannot claim any.
+
+use super::{TTL_MS_MAX, batch};
+use roaring::RoaringBitmap;
+use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
+use saltern_wire::automation::rollout::RolloutSpec;
+use saltern_wire::automation::rollout::view::JobPurpose;
+use saltern_wire::batch::{Batch, BatchPolicy};
+use saltern_wire::function::Invocation;
+use saltern_wire::limits::ACTOR_NAME_BYTES_MAX;
+use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::value::check_depth;
+use saltern_wire::{Map, MinionId, RequestId, Value};
+
+/// The call, the minions and the options of a job that is yet to be built.
+#[derive(Debug, Clone)]
+pub struct JobSpec {
+    pub(super) call: Invocation,
+    pub(super) target: Target,
+    pub(super) minions: Minions,
+    /// The ordinals of minions that do not get the job, even if they are selected.
+    pub(super) excluded: RoaringBitmap,
+    /// The time to live in milliseconds, or `None` for the default.
+    pub(super) ttl_ms: Option<u64>,
+    pub(super) batching: Batching,
+    pub(super) follow: bool,
+    pub(super) returners: Vec<String>,
+}
+
+/// The way in which the minions of a job are selected.
+#[derive(Debug, Clone)]
+pub(super) enum Minions {
+    /// All minions that the target matches.
+    Matching,
+    /// `count` of the minions that the target matches. `seed` decides which.
+    Subset { count: u32, seed: RequestId },
+    /// The minions with these ordinals. The target is only displayed.
+    Exactly(RoaringBitmap),
+}
+
+/// The way in which a job is handed out to its minions.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Batching {
+    /// All minions get the job at once.
+    AllAtOnce,
+    /// The job is a batch with these options, if it has enough minions.
+    Requested(Batch),
+    /// The job is a batch with this policy.
+    Fixed(BatchPolicy),
+}
+
+impl JobSpec {
+    /// Parses the request of an operator, a reaction file, a schedule or an orchestration. `seed`
+    /// decides which minions a subset selects.
+    ///
+    /// Fails with `Invalid` if the request is malformed.
+    pub fn from_request(request: SubmitJobRequest, seed: RequestId) -> Result<Self, ApiError> {
+        check_request(&request)?;
+        Ok(Self {
+            call: invocation(&request)?,
+            target: request.target,
+            minions: request
+                .subset
+                .map_or(Minions::Matching, |count| Minions::Subset { count, seed }),
+            excluded: RoaringBitmap::new(),
+            ttl_ms: request.ttl_ms,
+            batching: request.batch.map_or(Batching::AllAtOnce, Batching::Requested),
+            follow: request.follow,
+            returners: request.returners,
+        })
+    }
+
+    /// Creates a job that runs `call` on the minions with the ordinals `minions`. `target` is only
+    /// displayed.
+    pub fn on_minions(call: Invocation, minions: RoaringBitmap, target: Target) -> Self {
+        Self {
+            call,
+            target,
+            minions: Minions::Exactly(minions),
+            excluded: RoaringBitmap::new(),
+            ttl_ms: None,
+            batching: Batching::AllAtOnce,
+            follow: false,
+            returners: Vec::new(),
+        }
+    }
+
+    /// Creates a job like [`Self::on_minions`], whose target is the list of `names`.
+    pub fn on_listed_minions(call: Invocation, minions: RoaringBitmap, names: &[MinionId]) -> Self {
+        let names: Vec<&str> = names.iter().map(MinionId::as_str).collect();
+        Self::on_minions(call, minions, Target::new(TargetKind::List, names.join(",")))
+    }
+
+    /// Creates the job of `rollout` that has this `purpose`, for the ordinals `minions`.
+    pub fn of_rollout(rollout: &RolloutSpec, purpose: JobPurpose, minions: RoaringBitmap) -> Self {
+        // The leader decides when a minion has failed to answer. A short expiry would also fail
+        // every minion during an outage of the masters.
+        Self {
+            ttl_ms: Some(TTL_MS_MAX),
+            batching: rollout.batch_policy(purpose).map_or(Batching::AllAtOnce, Batching::Fixed),
+            ..Self::on_minions(rollout.call(purpose), minions, rollout.target.clone())
+        }
+    }
+
+    /// Sets the time during which minions may accept the job, in milliseconds.
+    #[must_use]
+    pub fn with_ttl_ms(self, ttl_ms: u64) -> Self {
+        Self { ttl_ms: Some(ttl_ms), ..self }
+    }
+
+    /// Sets the names of the returners that get the job's returns.
+    #[must_use]
+    pub fn with_returners(self, returners: Vec<String>) -> Self {
+        Self { returners, ..self }
+    }
+
+    /// Leaves out the minions with the ordinals `excluded`, after any subset has been drawn. The
+    /// job may then have no minion, and such a job cannot be opened.
+    #[must_use]
+    pub fn without(self, excluded: RoaringBitmap) -> Self {
+        Self { excluded, ..self }
+    }
+}
+
+/// Validates the parts of a submission that do not depend on the replicated state.
+///
+/// Fails with `Invalid` if the function name, the user name, the arguments, the batch options or
+/// the time to live are malformed or out of range.
+pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
+    check_request(submit)?;
+    check_user(user)
+}
+
+/// Validates the function name and the depth of the arguments. Fails with `Invalid` otherwise.
+pub(crate) fn check_call(
+    function: &str,
+    arguments: &[Value],
+    keywords: &Map,
+) -> Result<(), ApiError> {
+    saltern_wire::function::check_name(function).or_else(refuse)?;
+    check_depth(arguments.iter().chain(keywords.values()))
+        .or_else(|error| refuse(format!("invalid job arguments: {error}")))
+}
+
+/// Validates the name under which a job is recorded. Fails with `Invalid` otherwise.
+pub(super) fn check_user(user: &str) -> Result<(), ApiError> {
+    if user.is_empty() || user.len() > ACTOR_NAME_BYTES_MAX {
+        return refuse(format!(
+            "invalid user name for the job: its length is {}, but must be 1 to \
+             {ACTOR_NAME_BYTES_MAX} bytes",
+            user.len()
+        ));
+    }
+    Ok(())
+}
+
+fn check_request(submit: &SubmitJobRequest) -> Result<(), ApiError> {
+    let function = &submit.function;
+    check_call(function, &submit.arguments, &submit.keywords)?;
+
+    if submit.follow && saltern_wire::live::sources_of(function).is_empty() {
+        return refuse(format!(
+            "{function} has no live output; remove --follow, which works for state runs and for \
+             functions such as cmd.run that return a command's output"
+        ));
+    }
+
+    // `raw_arguments` (the "words" in the message) are unparsed command-line arguments. They cannot
+    // be combined with parsed ones.
+    if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
+        return refuse(
+            "the job has both unparsed command-line arguments and parsed arguments or keywords; \
+             send only one of the two forms"
+                .into(),
+        );
+    }
+
+    batch::check(submit)?;
+    match submit.ttl_ms {
+        Some(0) => refuse(
+            "invalid time to live of 0 ms: the job would expire immediately; specify at least 1 ms"
+                .into(),
+        ),
+        Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
+            "the job's time to live of {ttl_ms} ms exceeds the limit of 7 days ({TTL_MS_MAX} ms); \
+             specify a shorter --ttl or --queue"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Builds the function call for a submission. This is the only place where a job's raw command-line
+/// arguments are split into positional and keyword arguments.
+///
+/// Fails with `Invalid` if a keyword is given twice, or if a list or mapping is too complex.
+pub fn invocation(submit: &SubmitJobRequest) -> Result<Invocation, ApiError> {
+    let SubmitJobRequest { function, arguments, keywords, raw_arguments: words, .. } = submit;
+    if words.is_empty() {
+        return Ok(Invocation {
+            function: function.clone(),
+            arguments: arguments.clone(),
+            keywords: keywords.clone(),
+        });
+    }
+
+    Invocation::from_words(function, words)
+        .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
+}
+
+fn refuse(message: String) -> Result<(), ApiError> {
+    Err(ApiError::new(ApiErrorCode::Invalid, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks that `check` rejects malformed function names, a time to live that is out of range,
+    /// an empty user name, and a mix of raw and parsed arguments.
+    #[test]
+    fn invalid_submissions_are_refused_with_the_reason() {
+        let submit = |function: &str, ttl_ms| SubmitJobRequest {
+            target: Target::glob("*"),
+            function: function.into(),
+            arguments: vec![Value::Null],
+            keywords: Map::new(),
+            ttl_ms,
+            batch: None,
+            subset: None,
+            raw_arguments: Vec::new(),
+            follow: false,
+            returners: Vec::new(),
+        };
+
+        for good in ["test.ping", "a.b.c", "_x.y_1"] {
+            assert_eq!(check(&submit(good, Some(1)), "root"), Ok(()), "{good}");
+        }
+
+        for bad in
+            ["", "ping", "test.", ".ping", "test ping", "test.pi ng", "test..ping", "tést.ping"]
+        {
+            let failure = check(&submit(bad, None), "root").expect_err(bad);
+            assert!(
+                failure.code == ApiErrorCode::Invalid && failure.message.contains(bad),
+                "{failure:?}"
+            );
+        }
+
+        for ttl_ms in [0, TTL_MS_MAX + 1] {
+            let failure = check(&submit("test.ping", Some(ttl_ms)), "root")
+                .expect_err("the time to live is out of range");
+            assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
+        }
+
+        let followed = |function: &str| SubmitJobRequest { follow: true, ..submit(function, None) };
+        assert_eq!(check(&followed("cmd.run"), "root"), Ok(()));
+        let failure = check(&followed("pkg.install"), "root").expect_err("it shows nothing");
+        assert!(failure.message.contains("pkg.install has no live output"), "{failure:?}");
+
+        assert!(check(&submit("test.ping", None), "").is_err());
+        let both = check(
+            &SubmitJobRequest { raw_arguments: vec!["a".into()], ..submit("test.arg", None) },
+            "root",
+        );
+        let failure = both.expect_err("raw and parsed arguments exclude each other");
+        assert!(
+            failure.message.contains("both unparsed command-line arguments and parsed arguments")
+        );
+    }
+}
