@@ -28,7 +28,8 @@ const USERS: &[(&str, &[&str])] = &[
 ];
 
 /// Other kinds of groups, a second `twin`, and a user with another password. Neither the second
-/// name of `db` nor the user `impostor` may count as the group `night`.
+/// name of `db`, nor the user `impostor`, nor the entry below `guest` may count as the group
+/// `night`.
 const ENTRIES: &str = "\
 dn: cn=db,ou=groups,dc=example,dc=org
 objectClass: posixGroup
@@ -43,6 +44,10 @@ objectClass: extensibleObject
 cn: night
 sn: impostor
 memberUid: guest
+
+dn: cn=night,uid=guest,ou=people,dc=example,dc=org
+objectClass: groupOfNames
+member: uid=guest,ou=people,dc=example,dc=org
 
 dn: cn=hidden,ou=private,dc=example,dc=org
 objectClass: groupOfUniqueNames
@@ -173,6 +178,28 @@ async fn wrong_and_empty_passwords_injection_and_ambiguous_names_are_refused() -
     changes["user_filter"] = json!("(description={user})");
     let result = identify(&provider(&slapd, changes)?, "guest").await;
     assert!(matches!(&result, Err(LoginError::Refused(text)) if text.contains("uid=admin")));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_entry_can_take_neither_the_name_of_another_nor_an_invalid_one() -> anyhow::Result<()> {
+    let entry = |cn: &str, name: &str| {
+        format!(
+            "dn: cn={cn},ou=people,dc=example,dc=org\nobjectClass: inetOrgPerson\nsn: {cn}\n\
+             uid: {name}\nuid;lang-en: {cn}\nuserPassword: {PASSWORD}\n\n"
+        )
+    };
+    let entries = entry("thief", "operator1") + &entry("long", &"x".repeat(201));
+    let slapd = Slapd::start_with(USERS, &entries)?;
+
+    for changes in [json!({}), json!({ "user_filter": "(sn={user})" })] {
+        let ldap = provider(&slapd, changes)?;
+        for (user, cause) in [("thief", "has the same name as"), ("long", "invalid user name")] {
+            let result = identify(&ldap, user).await;
+            let matches = matches!(&result, Err(LoginError::Refused(text)) if text.contains(cause));
+            assert!(matches, "{user}: {result:?}");
+        }
+    }
     Ok(())
 }
 

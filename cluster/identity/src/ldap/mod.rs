@@ -3,7 +3,7 @@
 //! Each sign-in opens one connection, and takes these steps:
 //!
 //! 1. Bind as the account that searches: a service account, the user, or none.
-//! 2. Search for the user's entry. There must be exactly one.
+//! 2. Search for the user's entry. There must be exactly one, and no other may have its name.
 //! 3. Bind as that entry with the user's password.
 //! 4. Search for the user's groups.
 //!
@@ -109,9 +109,11 @@ impl Attempt<'_> {
             None => self.bind_service(&mut client).await?,
         }
 
+        let entry = self.find_user(&mut client).await?;
+        self.check_name_is_unique(&mut client, &entry).await?;
+
         // The password must be that of the entry that the search has found. A bind is not repeated
         // for the same DN, because a one-time password would fail.
-        let entry = self.find_user(&mut client).await?;
         if bound_as.as_ref() != Some(&entry.dn) {
             self.bind_user(&mut client, &entry.dn).await?;
         }
@@ -122,7 +124,10 @@ impl Attempt<'_> {
 
         // The identity is proven even if the connection does not close in an orderly way.
         let _ = client.unbind().await;
-        Ok(Identity { provider: Provider::Ldap, user: entry.name, groups })
+
+        let identity = Identity { provider: Provider::Ldap, user: entry.name, groups };
+        identity.check().map_err(|error| LoginError::Refused(error.to_string()))?;
+        Ok(identity)
     }
 
     /// Binds as the service account. Does nothing if there is none.
@@ -175,6 +180,34 @@ impl Attempt<'_> {
         }
     }
 
+    /// Fails if another entry has the name of `user`.
+    ///
+    /// The user filter may have matched another value than the name: that of another attribute, or
+    /// of a subtype such as `uid;lang-en`. A user who can edit the entry could otherwise keep that
+    /// value, and put an admin's name into the attribute itself.
+    async fn check_name_is_unique(
+        &self,
+        client: &mut ldap3::Ldap,
+        user: &UserEntry,
+    ) -> Result<(), LoginError> {
+        let LdapConfig { base_dn, user_attribute, .. } = self.config;
+        let filter = format!("({user_attribute}={})", ldap_escape(user.name.as_str()));
+        let failed = failed("the search for the user's name");
+
+        client.with_search_options(SearchOptions::new().sizelimit(2));
+        let found = client.search(base_dn, Scope::Subtree, &filter, vec![user_attribute.clone()]);
+        let found = found.await.map_err(&failed)?;
+
+        let mut entries = found.0.iter().cloned().map(SearchEntry::construct);
+        if let Some(other) = entries.find(|entry| entry.dn != user.dn) {
+            return Err(LoginError::Refused(format!(
+                "{:?} has the same name as {:?}; rename one of them, or narrow `base_dn`",
+                user.dn, other.dn
+            )));
+        }
+        found.success().map(drop).map_err(&failed)
+    }
+
     /// Returns the names of the groups of `user`. Fails if the server cuts the list short.
     async fn find_groups(
         &self,
@@ -190,9 +223,10 @@ impl Attempt<'_> {
         let found = found.await.and_then(|found| found.success());
         let (entries, _) = found.map_err(failed("the search for groups"))?;
 
-        // Many directories let users edit their own entry, so that it can match any filter.
+        // Many directories let users edit their own entry, and add entries below it for an address
+        // book. These entries can match any filter.
         let entries = entries.into_iter().map(SearchEntry::construct);
-        let groups = entries.filter(|entry| entry.dn != user.dn);
+        let groups = entries.filter(|entry| !is_in_subtree(&entry.dn, &user.dn));
         Ok(groups.filter_map(|group| group_name(&group, group_attribute)).collect())
     }
 }
@@ -228,6 +262,12 @@ fn fill_filter(template: &str, user: &str, dn: &str) -> String {
     let dn = ldap_escape(dn);
     let parts = template.split(USER_PLACEHOLDER).map(|part| part.replace(DN_PLACEHOLDER, &dn));
     parts.collect::<Vec<_>>().join(&ldap_escape(user))
+}
+
+/// Returns whether `dn` names the entry `root` or an entry below it.
+fn is_in_subtree(dn: &str, root: &str) -> bool {
+    let dn = format!(",{}", dn.to_lowercase());
+    dn.ends_with(&format!(",{}", root.to_lowercase()))
 }
 
 /// Returns the name of `group`, or `None` if it has no unambiguous one.
