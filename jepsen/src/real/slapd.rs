@@ -48,6 +48,7 @@ include $ROOT/etc/ldap/schema/inetorgperson.schema
 include $ROOT/etc/ldap/schema/nis.schema
 modulepath $ROOT/usr/lib/ldap
 moduleload back_mdb
+moduleload ppolicy
 TLSCertificateFile $DIR/server.pem
 TLSCertificateKeyFile $DIR/server.key
 allow bind_anon_dn
@@ -58,6 +59,7 @@ dbnosync
 access to attrs=userPassword by * auth
 access to dn.subtree=ou=private,dc=example,dc=org by dn=cn=saltern,dc=example,dc=org read
 access to * by * read
+overlay ppolicy
 ";
 
 /// The script that creates the certificates and the database.

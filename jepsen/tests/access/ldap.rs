@@ -204,6 +204,37 @@ async fn an_entry_can_take_neither_the_name_of_another_nor_an_invalid_one() -> a
 }
 
 #[tokio::test]
+async fn a_locked_account_and_a_password_that_must_be_changed_are_refused() -> anyhow::Result<()> {
+    let policy = "cn=policy,dc=example,dc=org";
+    let mut entries = format!(
+        "dn: {policy}\nobjectClass: device\nobjectClass: pwdPolicy\npwdAttribute: userPassword\n\
+         pwdLockout: TRUE\npwdMustChange: TRUE\npwdMaxAge: 86400\n\n"
+    );
+    for (user, state) in [
+        ("valid", "pwdReset: FALSE"),
+        ("reset", "pwdReset: TRUE"),
+        ("locked", "pwdAccountLockedTime: 000001010000Z"),
+        ("expired", "pwdChangedTime: 20200101000000Z"),
+    ] {
+        entries += &format!(
+            "dn: uid={user},ou=people,dc=example,dc=org\nobjectClass: inetOrgPerson\ncn: {user}\n\
+             sn: {user}\nuserPassword: {PASSWORD}\npwdPolicySubentry: {policy}\n{state}\n\n"
+        );
+    }
+    let slapd = Slapd::start_with(USERS, &entries)?;
+
+    for changes in [json!({}), direct_bind()] {
+        let ldap = provider(&slapd, changes)?;
+        assert_eq!(identify(&ldap, "valid").await?, "valid: ");
+        for user in ["reset", "locked", "expired"] {
+            let result = identify(&ldap, user).await;
+            assert!(matches!(result, Err(LoginError::Refused(_))), "{user}: {result:?}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn no_password_is_sent_to_a_server_that_has_not_proven_its_name() -> anyhow::Result<()> {
     let slapd = Slapd::start(USERS)?;
     let other_ca = slapd.file("other-ca.pem");

@@ -12,6 +12,7 @@
 //! passwords to servers that the operator has not named.
 
 mod connection;
+mod password_policy;
 mod relay;
 
 pub(crate) use connection::read_certificates;
@@ -141,7 +142,11 @@ impl Attempt<'_> {
 
     /// Binds as `dn` with the user's password.
     async fn bind_user(&self, client: &mut ldap3::Ldap, dn: &str) -> Result<(), LoginError> {
+        client.with_controls(password_policy::request());
         match client.simple_bind(dn, self.password).await.and_then(|result| result.success()) {
+            Ok(result) if password_policy::demands_change(&result) => Err(LoginError::Refused(
+                format!("the password of {dn:?} must be changed; change it in the directory"),
+            )),
             Ok(_) => Ok(()),
             Err(LdapError::LdapResult { result }) if !SERVER_FAILURES.contains(&result.rc) => {
                 Err(LoginError::Refused(format!("the directory has refused {dn:?}: {result}")))
