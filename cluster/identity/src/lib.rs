@@ -53,6 +53,11 @@ pub enum LoginError {
     /// The provider is down or misconfigured, so the credentials may well be right.
     #[error("{0}")]
     Unavailable(String),
+
+    /// The provider has received the password, and then failed or timed out. This counts as a wrong
+    /// password, because some providers delay only their refusals.
+    #[error("{0}")]
+    Undecided(String),
 }
 
 impl Providers {

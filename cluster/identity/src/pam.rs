@@ -39,15 +39,18 @@ impl Pam {
     pub async fn authenticate(&self, user: &str, password: &str) -> Result<Identity, LoginError> {
         check_credentials(user, password)?;
 
-        let unavailable = |cause: String| {
-            LoginError::Unavailable(format!(
+        let describe = |cause: String| {
+            format!(
                 "cannot use saslauthd at {}: {cause}; check `systemctl status saltern-pam`",
                 self.config.socket.display()
-            ))
+            )
         };
+        let unavailable = |cause| LoginError::Unavailable(describe(cause));
+        let undecided = |cause| LoginError::Undecided(describe(cause));
+
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.request(user, password))
             .await
-            .map_err(|_| unavailable(format!("no response within {RESPONSE_TIMEOUT:?}")))?
+            .map_err(|_| undecided(format!("no response within {RESPONSE_TIMEOUT:?}")))?
             .map_err(|error| unavailable(error.to_string()))?;
 
         match response.split(' ').next() {

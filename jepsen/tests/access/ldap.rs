@@ -2,7 +2,7 @@
 
 use crate::fixture::Fixture;
 use crate::shell::check_command_output;
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use saltern_identity::{Ldap, LoginError};
 use saltern_jepsen::real::eventually;
 use saltern_jepsen::real::slapd::{PASSWORD, Slapd};
@@ -401,6 +401,29 @@ async fn a_master_survives_a_malformed_response_and_limits_guesses() -> anyhow::
     }
     assert_eq!(slapd.process.read_log().matches("BIND dn=\"uid=operator1").count(), checked);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guess_counts_even_if_the_directory_does_not_answer_it_in_time() -> anyhow::Result<()> {
+    // The system accepts the connections to this socket, and no program reads them.
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    let ldap = json!({
+        "urls": [format!("ldap://{}", silent.local_addr()?)],
+        "insecure_clear_text": true,
+        "timeout_seconds": 1,
+        "base_dn": "dc=org",
+        "user_bind_dn": "uid={user},dc=org",
+    });
+    let fixture = Fixture::start(1, 0, &format!("auth_ldap: {ldap}")).await?;
+
+    for _ in 0..30 {
+        let response = fixture.try_log_in(0, "ldap", "operator1", "wrong")?;
+        if response.status == 429 {
+            return Ok(());
+        }
+        response.expect_status(503)?;
+    }
+    bail!("guesses are not limited")
 }
 
 #[test]

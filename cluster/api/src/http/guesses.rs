@@ -21,6 +21,8 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
 
 /// The limit for one user name at one address. It allows for a person's typing errors.
 const USER_AT_ADDRESS: Limit = Limit { burst: 10, interval: Duration::from_secs(60) };
@@ -174,9 +176,13 @@ impl Drop for Attempt {
 
 /// Returns one text for the spellings of `user` that a directory takes for the same name. They
 /// differ in case, white space and Unicode form (RFC 4518). All malformed names share one text.
+///
+/// Accents are dropped too. OpenLDAP takes `İ` for `i`, and Active Directory ignores all of them.
 fn fold(user: &str) -> String {
     let normalised = stringprep::saslprep(user).unwrap_or_default();
-    normalised.to_uppercase().split_whitespace().collect()
+    let is_significant =
+        |character: &char| !character.is_whitespace() && !is_combining_mark(*character);
+    normalised.to_uppercase().nfd().filter(is_significant).collect()
 }
 
 #[cfg(test)]
@@ -212,6 +218,15 @@ mod tests {
 
         clock.0.store(61_000, Ordering::Relaxed);
         assert_eq!(guess(&limiter, 1, "user"), 1);
+    }
+
+    #[test]
+    fn an_accent_does_not_give_a_name_another_allowance() {
+        let limiter = limiter();
+        assert_eq!(guess(&limiter, 1, "admin"), 10);
+        for spelling in ["adm\u{130}n", "\u{e1}dmin", "a\u{301}\u{302}dmin"] {
+            assert_eq!(guess(&limiter, 1, spelling), 0, "{spelling:?}");
+        }
     }
 
     #[test]

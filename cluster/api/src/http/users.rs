@@ -80,7 +80,7 @@ impl LocalUsers {
             match local_identity(uid).await {
                 Ok(identity) => Ok(Some(identity)),
                 Err(LoginError::Refused(_)) => Ok(None),
-                Err(LoginError::Unavailable(cause)) => {
+                Err(LoginError::Unavailable(cause) | LoginError::Undecided(cause)) => {
                     Err(HttpError::new(ApiErrorCode::Unavailable, cause))
                 }
             }

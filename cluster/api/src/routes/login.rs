@@ -262,7 +262,7 @@ async fn check_password(
 
         earliest_failure.await;
         match error {
-            LoginError::Refused(_) => attempt.fail(),
+            LoginError::Refused(_) | LoginError::Undecided(_) => attempt.fail(),
             LoginError::Unavailable(_) => drop(attempt),
         }
         Err(reports.failed(&client, provider, Some(&request.user), error).await)

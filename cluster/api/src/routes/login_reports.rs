@@ -118,7 +118,7 @@ impl LoginReports {
                 );
                 HttpError::new(ApiErrorCode::Denied, message)
             }
-            LoginError::Unavailable(cause) => {
+            LoginError::Unavailable(cause) | LoginError::Undecided(cause) => {
                 self.count(provider, Outcome::Unavailable);
                 self.log(&who, &cause);
                 let message = format!(

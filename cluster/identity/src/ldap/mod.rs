@@ -24,7 +24,7 @@ use saltern_wire::access::{Identity, Provider};
 use saltern_wire::io::{Disk, read_secret};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -52,6 +52,8 @@ struct Attempt<'a> {
     /// The user's name as the client has sent it.
     user: &'a str,
     password: &'a str,
+    /// Whether the latest server that has received the password has not accepted it.
+    is_password_in_doubt: AtomicBool,
 }
 
 /// A user's entry in the directory.
@@ -77,7 +79,8 @@ impl Ldap {
         let config = &self.config;
         let tls = connection::tls_config(config, &*self.disk)?;
         let service_password = service_password(config, &*self.disk)?;
-        let attempt = Attempt { config, service_password, user, password };
+        let is_password_in_doubt = AtomicBool::new(false);
+        let attempt = Attempt { config, service_password, user, password, is_password_in_doubt };
         let timeout = Duration::from_secs(config.timeout_seconds);
 
         let first = self.preferred.load(Ordering::Relaxed);
@@ -93,10 +96,14 @@ impl Ldap {
             self.preferred.store((index + 1) % config.urls.len(), Ordering::Relaxed);
         }
 
-        Err(LoginError::Unavailable(format!(
+        let cause = format!(
             "no LDAP server could check the password ({}); see how-to/ldap.md",
             failures.join(", ")
-        )))
+        );
+        if attempt.is_password_in_doubt.load(Ordering::Relaxed) {
+            return Err(LoginError::Undecided(cause));
+        }
+        Err(LoginError::Unavailable(cause))
     }
 }
 
@@ -142,12 +149,17 @@ impl Attempt<'_> {
 
     /// Binds as `dn` with the user's password.
     async fn bind_user(&self, client: &mut ldap3::Ldap, dn: &str) -> Result<(), LoginError> {
+        self.is_password_in_doubt.store(true, Ordering::Relaxed);
+
         client.with_controls(password_policy::request());
         match client.simple_bind(dn, self.password).await.and_then(|result| result.success()) {
             Ok(result) if password_policy::demands_change(&result) => Err(LoginError::Refused(
                 format!("the password of {dn:?} must be changed; change it in the directory"),
             )),
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                self.is_password_in_doubt.store(false, Ordering::Relaxed);
+                Ok(())
+            }
             Err(LdapError::LdapResult { result }) if !SERVER_FAILURES.contains(&result.rc) => {
                 Err(LoginError::Refused(format!("the directory has refused {dn:?}: {result}")))
             }
