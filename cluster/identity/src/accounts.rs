@@ -17,7 +17,8 @@ const EXIT_NOT_FOUND: i32 = 2;
 
 /// Returns the name and the groups of the local user `uid`.
 ///
-/// Fails if the host has no such user, or if its name service does not respond.
+/// Fails if the host has no such user, if the name belongs to another UID, or if the host's name
+/// service does not respond.
 pub async fn local_identity(uid: u32) -> Result<Identity, LoginError> {
     look_up(Provider::Local, &uid.to_string()).await
 }
@@ -39,16 +40,29 @@ async fn look_up(provider: Provider, key: &str) -> Result<Identity, LoginError> 
     if entry.status.code() == Some(EXIT_NOT_FOUND) {
         return Err(LoginError::Refused(format!("the master's host has no user {key:?}")));
     }
-    let Some(user) = fields(&entry.stdout, b':').next().flatten() else {
+    let entry_fields: Vec<_> = fields(&entry.stdout, b':').collect();
+    let [Some(user), _password, Some(uid), ..] = entry_fields.as_slice() else {
         return Err(no_result("getent", &entry));
     };
 
+    // An account of a directory can have the name of a local one, whose permissions it would get.
+    let named = run("id", &["--user", "--", user]).await?;
+    let Some(named_uid) = fields(&named.stdout, b'\n').next().flatten() else {
+        return Err(no_result("id", &named));
+    };
+    if named_uid != *uid {
+        return Err(LoginError::Refused(format!(
+            "the UIDs {uid} and {named_uid} both have the name {user:?}; rename one of them"
+        )));
+    }
+
     // `id` fails if one group has no name, but it still lists all of them.
-    let listed = run("id", &["--groups", "--name", "--zero", "--", &user]).await?;
+    let listed = run("id", &["--groups", "--name", "--zero", "--", user]).await?;
     if !listed.stdout.ends_with(b"\0") {
         return Err(no_result("id", &listed));
     }
-    Ok(Identity { provider, user, groups: fields(&listed.stdout, 0).flatten().collect() })
+    let groups = fields(&listed.stdout, 0).flatten().collect();
+    Ok(Identity { provider, user: user.clone(), groups })
 }
 
 /// Splits `bytes` at each `separator`. A field that is empty or is not UTF-8 is `None`.

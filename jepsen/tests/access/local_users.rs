@@ -17,9 +17,13 @@ const OPERATOR: u32 = 64_301;
 const GUEST: u32 = 64_302;
 const WITHOUT_ACCOUNT: u32 = 64_303;
 
+/// A second account with the name `operator1`, as a directory may have one.
+const NAMESAKE: u32 = 64_304;
+
 const USERS: &str = "root:x:0:0::/root:/bin/sh
 operator1:x:64301:100::/:/bin/sh
 guest:x:64302:100::/:/bin/sh
+operator1:x:64304:100::/:/bin/sh
 ";
 
 const RULES: &str = "
@@ -76,6 +80,7 @@ async fn local_users_have_the_permissions_of_their_current_groups() -> anyhow::R
     check(OPERATOR, "access export", 77, "needs the role admin")?;
     check(GUEST, "key list", 77, "uid 64302 is not allowed")?;
     check(WITHOUT_ACCOUNT, "key list", 77, "uid 64303 is not allowed")?;
+    check(NAMESAKE, "key list", 77, "uid 64304 is not allowed")?;
 
     // Only the first of all these requests has written a user's record.
     let audit = fixture.shell.run("saltern audit -o json")?;

@@ -96,6 +96,11 @@ for change in 'usermod --lock locked' 'usermod --expiredate 2001-01-01 expired' 
     test "$(log_in "${change##* }")" = 401
 done
 
+# A directory that accepts the password does not decide about a local user of the same name.
+sed -i 's/pam_sss.so.*/pam_permit.so/' /etc/pam.d/saltern
+test "$(log_in operator1 wrong)" = 401
+cp /opt/deploy/pam/saltern /etc/pam.d/
+
 # Without saslauthd, tokens and existing logins keep working.
 systemctl stop saltern-pam
 test "$(log_in operator2)" = 503
