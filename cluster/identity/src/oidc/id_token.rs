@@ -15,6 +15,10 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::SystemTime;
 
+/// The maximum length of an ID token, which is enough for thousands of groups. The library parses
+/// the token before it checks the signature, and can need 130 times this much memory.
+const TOKEN_BYTES_MAX: usize = 256 << 10;
+
 /// All claims that the standard does not define, such as the groups.
 #[derive(Debug, Serialize, Deserialize)]
 struct OtherClaims {
@@ -35,6 +39,7 @@ type IdToken = openidconnect::IdToken<
 ///
 /// Fails unless one of `keys` has signed the token, the configured issuer has issued it for this
 /// client alone, and it is still valid at `now`. If there is a `nonce`, the token must contain it.
+/// Also fails if the token is too long.
 pub(super) fn verified_claims(
     config: &OidcConfig,
     token: &str,
@@ -42,6 +47,14 @@ pub(super) fn verified_claims(
     nonce: Option<&str>,
     now: SystemTime,
 ) -> Result<Value, String> {
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(format!(
+            "it has {} bytes, which exceeds the limit of {TOKEN_BYTES_MAX}; have the provider send \
+             fewer claims or groups",
+            token.len()
+        ));
+    }
+
     let token = token.parse::<IdToken>().map_err(describe)?;
     let issuer = IssuerUrl::new(config.issuer.clone()).map_err(describe)?;
     let client_id = ClientId::new(config.client_id.clone());
@@ -123,6 +136,18 @@ mod tests {
 
         let text = found.map(|found| [vec![found.user], Vec::from_iter(found.groups)].concat());
         assert_eq!(text.map(|words| words.join(" ")).as_deref(), expected);
+    }
+
+    #[test]
+    fn a_huge_token_is_refused_before_it_is_parsed() {
+        let options = json!({"issuer": "https://sso.example.org", "client_id": "saltern"});
+        let config = serde_json::from_value(options).expect("options");
+        let token = "a".repeat(TOKEN_BYTES_MAX + 1);
+        let keys = CoreJsonWebKeySet::new(Vec::new());
+
+        let result = verified_claims(&config, &token, keys, None, SystemTime::UNIX_EPOCH);
+
+        assert!(result.expect_err("too long").contains("exceeds the limit"));
     }
 
     #[test]
