@@ -26,8 +26,12 @@
 //! ```
 //!
 //! All access goes through [`Disk`], so that the simulation can hold the directory in memory. Only
-//! [`lock`] needs a real file.
+//! [`lock`] and the checks of the directory's owner need the real file system.
+//!
+//! The files are trusted, and are opened without a check for links. Root therefore uses only a
+//! directory that no other user can change ([`claim_private`]).
 
+use crate::paths::Resolver;
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::id::Ordinal;
@@ -51,6 +55,15 @@ pub const STATISTICS_DIR: &str = "statistics";
 /// the grains set by `grains.setval`.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
+/// A name that no file in the data directory has. It stands for the files that are created later,
+/// which even a sticky directory does not protect.
+const UNUSED_NAME: &str = ".unused";
+
+/// The advice in the error about a data directory that another user can change.
+const MAKE_PRIVATE: &str = "That would give away root's permissions; run this command as the \
+                            directory's owner, or make the directory and its parents writable only \
+                            by root";
+
 /// An error in using the minion's data directory. Each message is a single line.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
@@ -71,6 +84,14 @@ pub enum DataDirError {
         path: PathBuf,
         /// A description of the damage.
         cause: String,
+    },
+    /// This process runs as root, and another user can change the directory.
+    #[error("cannot use the data directory {} as root: {cause}", path.display())]
+    NotPrivate {
+        /// The data directory.
+        path: PathBuf,
+        /// The description of the unsafe part of its path.
+        cause: std::io::Error,
     },
     /// Another process has locked the directory.
     #[error("data directory {} is in use by another minion (pid {pid}); stop that minion, or set \
@@ -420,6 +441,46 @@ pub struct DataDirLock(
 pub fn is_job_unfinished(root: &Path, jid: JobId) -> bool {
     // An outcome is deleted together with the job's lock file.
     !root.join(format!("outbox/{jid}")).exists() && root.join(format!("jobs/{jid}.lock")).exists()
+}
+
+/// Checks that no other user can change the data directory at `root`, if this process runs as root.
+/// Of a missing directory, the parents are checked. Creates nothing.
+///
+/// Fails with `NotPrivate` otherwise.
+pub fn check_private(root: &Path) -> Result<(), DataDirError> {
+    let entry = root.join(UNUSED_NAME);
+    let parent = root.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    require_private(root, if parent == root { &entry } else { parent })
+}
+
+/// Does the same as [`check_private`], for a process that is going to use the directory. A missing
+/// directory is created if another user could otherwise create it first, as in `/tmp`.
+///
+/// Fails with `NotPrivate` if this process runs as root, and another user can change the directory.
+pub fn claim_private(root: &Path) -> Result<(), DataDirError> {
+    use std::os::unix::fs::DirBuilderExt;
+
+    let entry = root.join(UNUSED_NAME);
+    if require_private(root, &entry).is_ok() {
+        return Ok(());
+    }
+    check_private(root)?;
+
+    // The last check also fails if the directory cannot be created.
+    let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root);
+    require_private(root, &entry)
+}
+
+/// Fails if this process runs as root, and another user can change or create `path`, which is in or
+/// above the data directory `root`.
+fn require_private(root: &Path, path: &Path) -> Result<(), DataDirError> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+
+    let checked = std::path::absolute(path)
+        .and_then(|path| Resolver::machine().require_private(&path, MAKE_PRIVATE));
+    checked.map_err(|cause| DataDirError::NotPrivate { path: root.into(), cause })
 }
 
 /// Locks the data directory at `root` for this process, and creates the directory if necessary.

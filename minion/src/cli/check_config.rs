@@ -7,7 +7,7 @@ use super::{MinionCliError, SettingsArgs, check_id, log_filter, log_is_json, var
 use crate::agent::StartError;
 use crate::config::Config;
 use crate::definitions::DefinitionStore;
-use crate::dir::{IncarnationRecord, MinionDataDir};
+use crate::dir::{IncarnationRecord, MinionDataDir, check_private};
 use crate::grains;
 use rustix::fs::Access;
 use saltern_pubsub::clock::SystemEntropy;
@@ -67,6 +67,10 @@ fn data_dir_problems(dir: &MinionDataDir, config: &Config) -> Vec<String> {
              data_dir",
             existing.display()
         )];
+    }
+
+    if let Err(error) = check_private(dir.root()) {
+        return vec![error.to_string()];
     }
 
     // `identity` would generate a missing key.

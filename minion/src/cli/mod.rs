@@ -16,7 +16,7 @@ use crate::agent::{Agent, AgentHandle};
 use crate::config::Config;
 use crate::config::keys::{MinionKeys, OneOrMany};
 use crate::config::source::Configured;
-use crate::dir::{DataDirLock, MinionDataDir, lock};
+use crate::dir::{DataDirLock, MinionDataDir, claim_private, lock};
 use crate::disk_reserve::Reserve;
 use crate::grains;
 use crate::modules::Reference;
@@ -228,7 +228,8 @@ fn build_config(configured: Configured, flags: MinionKeys) -> Result<Config, Min
 }
 
 /// Builds the configuration like [`build_config`], unless an upgrade has replaced this program. In
-/// that case the new program takes over the process.
+/// that case the new program takes over the process. Also fails if root must not use the data
+/// directory.
 fn build_config_or_hand_over(
     configured: Configured,
     flags: MinionKeys,
@@ -239,7 +240,10 @@ fn build_config_or_hand_over(
     if let (Some(config), _) = &built {
         upgrade::hand_over(&config.data_dir);
     }
-    require_valid(built)
+
+    let config = require_valid(built)?;
+    claim_private(&config.data_dir).map_err(MinionCliError::config)?;
+    Ok(config)
 }
 
 /// Returns the configuration that was `built`. Fails with one line for each of its problems.
@@ -575,6 +579,7 @@ fn start_agent(
 
 /// Prints the fingerprint of the minion's key, generating the key first if there is none.
 fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
+    claim_private(&config.data_dir).map_err(MinionCliError::config)?;
     let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
     let has_key = dir.has_identity().map_err(MinionCliError::config)?;
 

@@ -2,6 +2,8 @@
 //! `call`.
 
 use serde_json::{Value, json};
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -79,6 +81,53 @@ fn a_data_directory_that_cannot_be_used_is_named() {
     let output = run_with_config(root.path(), &yaml, &["run"]);
     let text = error_line(&output);
     assert!(text.contains("/file") && output.status.code() == Some(78), "{text}");
+}
+
+#[test]
+fn root_refuses_a_data_directory_that_another_user_can_change() {
+    saltern_skip::unless_root();
+    let root = tempfile::tempdir().expect("a directory");
+    let victim = root.path().join("victim");
+    std::fs::write(&victim, "intact").expect("written");
+
+    for (name, owner, mode) in [("owned", 1, 0o700), ("shared", 0, 0o770), ("sticky", 0, 0o1777)] {
+        let dir = root.path().join(name);
+        std::fs::create_dir(&dir).expect("created");
+        symlink(&victim, dir.join("states.lock")).expect("linked");
+        chown(&dir, Some(owner), None).expect("given away");
+        std::fs::set_permissions(&dir, Permissions::from_mode(mode)).expect("set");
+    }
+    std::fs::create_dir(root.path().join("owned/below")).expect("created");
+
+    let config = root.path().join("minion.yaml");
+    for name in ["owned", "owned/below", "owned/missing", "shared", "sticky"] {
+        let data = root.path().join(name);
+        let yaml = format!("id: a\nmaster: m\nca_fingerprint: {PIN}\ndata_dir: {data:?}\n");
+        std::fs::write(&config, yaml).expect("written");
+
+        for line in ["call --local state.single test.nop a", "fingerprint", "check-config", "run"] {
+            let mut command = program();
+            command.args(line.split(' ')).env("SALTERN_MINION_CONFIG", &config);
+            let output = command.output().expect("ran");
+
+            assert_eq!(output.status.code(), Some(78), "{name}: {line}");
+            assert!(error_line(&output).contains("can change"), "{output:?}");
+        }
+    }
+    assert_eq!(std::fs::read_to_string(victim).expect("read"), "intact");
+}
+
+#[test]
+fn root_creates_a_data_directory_before_another_user_can() {
+    saltern_skip::unless_root();
+    let root = tempfile::tempdir().expect("a directory");
+    std::fs::set_permissions(root.path(), Permissions::from_mode(0o1777)).expect("set");
+    let data = root.path().join("data");
+
+    let result = call(&["--data-dir", data.to_str().expect("UTF-8"), "test.ping"]);
+
+    assert_eq!(result, (json!(true), 0));
+    assert_eq!(data.metadata().expect("created").mode() & 0o777, 0o700);
 }
 
 #[test]

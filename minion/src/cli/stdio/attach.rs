@@ -13,7 +13,7 @@ use crate::config::keys::OneOrMany;
 use crate::config::load::build_config;
 use crate::config::source::Configured;
 use crate::config::{Config, roster};
-use crate::dir::{DataDirError, DataDirLock, MinionDataDir, ReportedFacts, lock};
+use crate::dir::{DataDirError, DataDirLock, MinionDataDir, ReportedFacts, claim_private, lock};
 use crate::disk_reserve::Reserve;
 use crate::modules::Reference;
 use saltern_pubsub::clock::SystemEntropy;
@@ -78,6 +78,7 @@ async fn attach(
     let mut config = Config { reference, ..configure(&start)? };
     let log = log::start(&config, LOG_LINES_MAX)?;
 
+    claim_private(&config.data_dir).map_err(MinionCliError::config)?;
     let Some(_lock) = wait_for_lock(&config.data_dir, stream).await? else {
         return send(stream, HostMessage::HasAgent).await;
     };

@@ -23,6 +23,7 @@ pub(super) use trial::Ending;
 
 use crate::agent::{AgentHandle, Status};
 use crate::config::Config;
+use crate::dir::check_private;
 use crate::modules::job_processes;
 use futures::FutureExt;
 use rustix::process::{Pid, Signal, WaitOptions};
@@ -171,6 +172,11 @@ pub(super) fn hand_over(data_dir: &Path) {
         return;
     }
     let Some(program) = programs.replacement_for(Path::new(OWN_PROGRAM)) else { return };
+
+    // The owner of a parent could swap the data directory now. The caller reports this problem.
+    if check_private(data_dir).is_err() {
+        return;
+    }
 
     let error = with_own_arguments(&program).exec();
     print_warning(format_args!(
