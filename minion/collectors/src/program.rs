@@ -7,7 +7,7 @@
 //! is killed.
 
 use crate::sample::quote;
-use saltern_host::process::{PATH, ProcessGroupGuard, account_entry};
+use saltern_host::process::{PATH, ProcessGroupGuard, account_entry, detach_from_terminal};
 use std::collections::BTreeMap;
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -193,6 +193,7 @@ impl Account {
     ) -> Result<Output, ProgramError> {
         command.process_group(0).stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        detach_from_terminal(&mut command);
         let mut child = command.spawn().map_err(|cause| ProgramError::Start {
             program: command.as_std().get_program().to_string_lossy().into_owned(),
             user: self.name.clone(),

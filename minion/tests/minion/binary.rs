@@ -272,6 +272,35 @@ fn cmd_run_honours_its_arguments() {
 }
 
 #[test]
+fn commands_and_plugins_of_other_users_cannot_open_the_terminal() {
+    saltern_skip::unless_root();
+    let root = tempfile::tempdir().expect("a directory");
+    let probe = "/bin/sh -c 'true < /dev/tty && echo opened || echo refused; exit 1' 2> /dev/null";
+    let config = json!({
+        "id": "a",
+        "data_dir": root.path().join("data"),
+        "statistics_nagios_checks": {"probe": probe},
+    });
+    let config_file = root.path().join("minion.yaml");
+    std::fs::write(&config_file, config.to_string()).expect("written");
+
+    for (arguments, expected) in [
+        (r#"cmd.run "$PROBE""#, "opened"),
+        (r#"cmd.run "$PROBE" runas=daemon"#, "refused"),
+        ("statistics.sample nagios_status", "refused"),
+    ] {
+        let line = format!("{PROGRAM} call --local -c {} {arguments}", config_file.display());
+        let mut on_terminal = Command::new("script");
+        on_terminal.args(["-qc", &line, "/dev/null"]).env("SHELL", "/bin/sh").env("PROBE", probe);
+        let output = on_terminal.stdin(Stdio::null()).output().expect("ran");
+
+        let text = String::from_utf8_lossy(&output.stdout);
+        let results = ["opened", "refused"].into_iter().filter(|word| text.contains(word));
+        assert_eq!(Vec::from_iter(results), [expected], "{arguments}: {text}");
+    }
+}
+
+#[test]
 fn cmd_run_uses_the_shell_of_the_minions_environment() {
     let root = tempfile::tempdir().expect("a directory");
     let config = root.path().join("minion.yaml");

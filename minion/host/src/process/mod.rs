@@ -9,12 +9,14 @@ mod login;
 mod output;
 mod paths;
 mod program;
+mod terminal;
 
 pub use live::{CurrentLiveTarget, LiveEntry, LiveQueue, LiveTarget};
 pub use login::{PATH, account_entry, is_variable_name};
 pub use output::OutputBuffer;
 pub use paths::{Access, PathUse};
 pub use program::{Program, ProgramOutput};
+pub use terminal::detach_from_terminal;
 
 use crate::job_processes::{self, JOB_VARIABLE};
 use crate::{Context, FunctionError};
@@ -86,6 +88,9 @@ fn build_command(program: &Program, login: &Login, checked: &CheckedPaths, mark:
     let mut command = login.command(checked);
     command.env(JOB_VARIABLE, mark).process_group(0);
     command.stdin(if program.stdin.is_some() { Stdio::piped() } else { Stdio::null() });
+    if login.uid.is_some() {
+        detach_from_terminal(&mut command);
+    }
     command
 }
 
