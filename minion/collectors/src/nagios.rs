@@ -79,6 +79,8 @@ impl NagiosCheck {
 
     async fn execute(&self) -> Result<Output, ProgramError> {
         let account = Account::find(self.user.as_deref(), &self.groups).await?;
+        account.check_program(&self.program)?;
+
         let mut command = account.command(&self.program, &BTreeMap::new());
         command.args(&self.arguments);
         account.run(command, TIME_LIMIT).await

@@ -7,7 +7,9 @@
 //! is killed.
 
 use crate::sample::quote;
-use saltern_host::process::{PATH, ProcessGroupGuard, account_entry, detach_from_terminal};
+use saltern_host::process::{
+    PATH, ProcessGroupGuard, account_entry, check_program, detach_from_terminal,
+};
 use std::collections::BTreeMap;
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -32,6 +34,10 @@ const SETPRIV: &str = "/usr/bin/setpriv";
 /// plugin's user can write to.
 const LOADER_VARIABLES: [&str; 4] = ["LD_", "GCONV_PATH", "LOCPATH", "NLSPATH"];
 
+/// The advice in the error about a plugin of root that another user can replace.
+const MAKE_PRIVATE: &str =
+    "Give the plugin another user, or make the file and its directories writable only by root";
+
 /// The reason why a plugin has no output.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProgramError {
@@ -45,6 +51,8 @@ pub(crate) enum ProgramError {
     NotRoot(String),
     #[error("cannot run {program:?} as {user}: {cause}; check that this user may execute it")]
     Start { program: String, user: String, cause: io::Error },
+    #[error("cannot run it as root: {0}")]
+    NotPrivate(io::Error),
     #[error("cannot read its output: {0}")]
     Read(#[from] io::Error),
     #[error("it was killed after {} seconds; run it by hand to see where it hangs", .0.as_secs())]
@@ -145,6 +153,14 @@ impl Account {
             home: home.into(),
             groups: Vec::new(),
         })
+    }
+
+    /// Fails if this account is root, and another user can replace `program`.
+    pub fn check_program(&self, program: &str) -> Result<(), ProgramError> {
+        if self.uid != 0 {
+            return Ok(());
+        }
+        check_program(program, MAKE_PRIVATE).map_err(ProgramError::NotPrivate)
     }
 
     /// Returns a command that starts `program` with this account and with `variables`, but with

@@ -214,6 +214,8 @@ impl MuninPlugin {
         variables.extend(self.settings.environment.clone());
 
         // The settings do not accept an empty command.
+        account.check_program(&words[0])?;
+        account.check_program(&self.path.to_string_lossy())?;
         let mut command = account.command(&words[0], &variables);
         command.args(&words[1..]);
 

@@ -1,6 +1,7 @@
 //! Checks how plugins are started.
 
 use crate::support::{Sources, collectors, problem, value};
+use saltern_collectors::NagiosCheck;
 
 /// Returns plugins that report their user or their group, with settings that ask for others.
 fn plugins_that_report_their_account() -> Sources {
@@ -23,6 +24,26 @@ async fn plugins_run_as_nobody_unless_their_settings_say_otherwise() {
     assert_eq!(result("default"), Some(65534.0));
     assert_eq!(result("privileged"), Some(0.0));
     assert_eq!(result("grouped"), Some(1.0));
+}
+
+#[tokio::test]
+async fn root_runs_no_plugin_that_another_user_can_replace() {
+    saltern_skip::unless_root();
+    let sources = plugins_that_report_their_account();
+    for name in ["plugins/default", "plugins/privileged"] {
+        std::os::unix::fs::chown(sources.path(name), Some(1), None).unwrap();
+    }
+    let program = sources.path("plugins/privileged").display().to_string();
+    let mut config = sources.config();
+    config.nagios_checks =
+        vec![NagiosCheck::new("check", &program, Some("root".into()), None).unwrap()];
+
+    let sample = collectors(config).sample_completely().await;
+
+    assert_eq!(value(&sample, r#"munin_value{graph="default"}"#), Some(65534.0));
+    for name in ["privileged", "check"] {
+        assert!(problem(&sample, name).contains("can change"), "{:?}", sample.problems);
+    }
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ mod terminal;
 pub use live::{CurrentLiveTarget, LiveEntry, LiveQueue, LiveTarget};
 pub use login::{PATH, account_entry, is_variable_name};
 pub use output::OutputBuffer;
-pub use paths::{Access, PathUse};
+pub use paths::{Access, PathUse, check_program};
 pub use program::{Program, ProgramOutput};
 pub use terminal::detach_from_terminal;
 

@@ -202,6 +202,17 @@ fn check_for_user(uid: u32, path: &Path, access: Access) -> io::Result<()> {
     }
 }
 
+/// Checks that root may run `program`, which is an absolute path. As for commands, the standard
+/// directories are trusted. The message of the error ends in `remedy`.
+///
+/// Fails if this process runs as root and another user can replace the program.
+pub fn check_program(program: &str, remedy: &str) -> io::Result<()> {
+    if !is_outside_search_path(program) {
+        return Ok(());
+    }
+    Resolver::machine().require_private(Path::new(program), remedy)
+}
+
 fn check_executable(path: &Path) -> io::Result<()> {
     Resolver::machine().require_private(path, RUN_AS_OWNER)
 }
