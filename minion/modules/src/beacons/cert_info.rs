@@ -8,6 +8,7 @@ use crate::host::cannot;
 use crate::{FunctionError, HostMut};
 use saltern_wire::Value;
 use serde_json::json;
+use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
@@ -19,6 +20,10 @@ use x509_parser::x509::X509Name;
 
 /// The number of days before its expiry from which a certificate is reported, as in Salt.
 const NOTIFY_DAYS_DEFAULT: i64 = 45;
+
+/// The number of bytes that are read from the beginning of a file. The file's owner, often a
+/// service's user, must not be able to exhaust the agent's memory.
+const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// The beacon `cert_info`. Holds the path of each certificate, and its `notify_days`.
 struct Certificates(Vec<(PathBuf, i64)>);
@@ -70,7 +75,10 @@ impl Monitor for Certificates {
 ///
 /// Fails if the file cannot be read or has no valid certificate.
 fn describe(host: &HostMut, path: &Path, notify_days: i64) -> Result<Option<Value>, FunctionError> {
-    let bytes = host.read(path)?.ok_or("file not found").map_err(cannot("read", path))?;
+    let mut bytes = Vec::new();
+    let mut beginning = host.open_existing(path)?.take(READ_BYTES_MAX);
+    beginning.read_to_end(&mut bytes).map_err(cannot("read", path))?;
+
     let pem = Pem::iter_from_buffer(&bytes)
         .map_while(Result::ok)
         .find(|pem| pem.label == "CERTIFICATE")

@@ -30,6 +30,10 @@ use std::path::{Path, PathBuf};
 /// The number of the kernel's events after which a check stops reading.
 const CHECK_EVENTS_MAX: usize = 1000;
 
+/// The maximum length of the path of a watched subdirectory, which is Linux's `PATH_MAX`. Each
+/// watch stores its path, so nested directories take memory in the square of their depth.
+const PATH_BYTES_MAX: usize = 4096;
+
 /// The words of the option `mask`, with the kernel's flags.
 const MASKS: [(&str, u32); 17] = [
     ("access", WatchFlags::ACCESS.bits()),
@@ -412,6 +416,16 @@ impl Inotify {
             // A directory that is configured itself has its own options.
             let is_configured = self.roots.iter().any(|root| root.path == path);
             if is_configured || self.roots[index].excludes(&path) || !is_directory(&path) {
+                continue;
+            }
+
+            if path.as_os_str().len() > PATH_BYTES_MAX {
+                let root = &mut self.roots[index];
+                root.problem = Some(format!(
+                    "a directory below {} is not watched, because its path has more than \
+                     {PATH_BYTES_MAX} bytes; remove or exclude it",
+                    root.path.display()
+                ));
                 continue;
             }
 

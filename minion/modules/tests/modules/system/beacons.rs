@@ -268,6 +268,16 @@ fn the_network_settings_beacon_reports_changed_attributes() {
 }
 
 #[test]
+fn the_cert_info_beacon_reads_only_the_beginning_of_a_huge_file() {
+    let sandbox = host("Debian", "true");
+    std::fs::write(sandbox.real_path("/a.pem"), CERTIFICATE).expect("written");
+    sandbox.sh("truncate -s 1G a.pem");
+    let mut beacon = Beacon::new("cert_info", json!([{"files": ["/a.pem"], "notify_days": -1}]));
+
+    assert_eq!(beacon.events(&sandbox.host)[0]["certificates"][0]["serial_number"], 4711);
+}
+
+#[test]
 fn the_cert_info_beacon_describes_a_certificate_that_expires_soon() {
     let sandbox = host("Debian", "echo text > bad.pem");
     std::fs::write(sandbox.real_path("/a.pem"), CERTIFICATE).expect("written");
@@ -325,6 +335,24 @@ fn the_inotify_beacon_watches_subdirectories_except_for_the_excluded_ones() {
     ]);
     assert_eq!(beacon.events(&sandbox.host), expected);
     assert_eq!(beacon.after(&sandbox, "touch app/new/b", "path"), json!(["/app/new/b"]));
+}
+
+#[test]
+fn the_inotify_beacon_does_not_descend_beyond_the_longest_path() {
+    let sandbox = host("Debian", "mkdir app");
+    let options = json!({"mask": ["create"], "auto_add": true});
+    let mut beacon = Beacon::watching(&sandbox, json!({"/app": options}));
+
+    // Nest from the inside out, so that each command gets short paths.
+    let name = "x".repeat(255);
+    sandbox.sh(&format!(
+        "mkdir a; for n in $(seq 30); do mkdir b; mv a b/{name}; mv b a; done
+         mkdir app/new; mv a app/new"
+    ));
+    let events = beacon.fails(&sandbox.host, "its path has more than 4096 bytes");
+
+    // These are `new`, `a`, 15 watched directories and the first one that is too deep.
+    assert_eq!(events.len(), 18);
 }
 
 #[test]
