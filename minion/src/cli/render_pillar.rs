@@ -5,6 +5,7 @@
 
 use super::MinionCliError;
 use crate::config::Config;
+use crate::modules::paths::private_directory;
 use crate::modules::{Context, Reference};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use saltern_pubsub::clock::SystemClock;
@@ -70,7 +71,7 @@ fn render(task: PillarTask, reference: Reference) -> Result<Vec<u8>, String> {
 
     let access =
         PillarAccess { has_host_access: task.has_host_access, gpg_keydir: task.gpg_keydir };
-    let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let scratch = private_directory().map_err(|error| error.to_string())?;
     let pillar = render_pillar_of_host(context, settings, access, scratch.path());
     let encoded = encode(&pillar.map_err(|error| error.to_string())?);
     if encoded.len() > PILLAR_BYTES_MAX {

@@ -7,6 +7,7 @@ use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
 use crate::config::load::build_config;
 use crate::config::{Config, salt_import};
 use crate::grains;
+use crate::modules::paths::private_directory;
 use crate::modules::{Context, Reference};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
@@ -98,7 +99,7 @@ impl TreeArgs {
         settings.options.shift_remove("master");
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
 
-        let scratch = tempfile::tempdir().map_err(MinionCliError::other)?;
+        let scratch = private_directory().map_err(MinionCliError::other)?;
         if !matches!(self.task, TreeTask::Assess | TreeTask::AssessAgainstSalt) {
             return Ok(json!(self.run_tests(&context, &settings, scratch.path())?));
         }

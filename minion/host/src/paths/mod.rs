@@ -21,8 +21,8 @@ mod walk;
 
 pub use resolved::ResolvedPath;
 pub(crate) use resolved::pinned_path;
-pub use temporary::TemporaryFile;
 pub(crate) use temporary::TemporaryName;
+pub use temporary::{TemporaryFile, private_directory};
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;

@@ -1,5 +1,7 @@
 //! Temporary files in a directory chosen by a job. They are created and removed through the
 //! directory's descriptor, so that links cannot redirect them.
+//!
+//! Files that need no particular place go into a [`private_directory`].
 
 use super::{LastLink, ResolvedPath, Resolver, is_writable_by_others};
 use rustix::fs::OFlags;
@@ -8,6 +10,7 @@ use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use tempfile::TempDir;
 
 /// A guard that removes the file or empty directory at a path when it is dropped.
 #[derive(Debug)]
@@ -119,5 +122,25 @@ impl TemporaryFile {
         if let Some(directory) = &mut self.own_directory {
             directory.is_kept = true;
         }
+    }
+}
+
+/// Creates a temporary directory that only the minion's user can enter. With `tempfile::tempdir`,
+/// that would depend on the umask of the operator who runs `salt-call`.
+///
+/// Fails if the directory cannot be created.
+pub fn private_directory() -> io::Result<TempDir> {
+    tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_users_cannot_enter_a_private_directory() {
+        let directory = private_directory().unwrap();
+
+        assert_eq!(directory.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
     }
 }

@@ -10,6 +10,7 @@ use super::absolute_path_arg;
 use super::content::Content;
 use crate::args::check_options;
 use crate::host::cannot;
+use crate::paths::private_directory;
 use crate::source::ContentSource;
 use crate::{
     Access, Args, ArgumentError, Change, CheckOutcome, CheckResult, FunctionError, FunctionOutput,
@@ -160,7 +161,7 @@ impl Patch {
         host: &HostMut,
         reject_file: &str,
     ) -> Result<StateResult, FunctionError> {
-        let scratch = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
+        let scratch = private_directory().map_err(cannot("write to", std::env::temp_dir()))?;
         let rejects = scratch.path().join("rejects");
         let reject_option = format!("--reject-file={}", rejects.display());
         let output_option = format!("--output={}/output", scratch.path().display());

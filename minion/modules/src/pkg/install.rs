@@ -4,6 +4,7 @@ use super::provider::{AvailableVersions, InstallItem, is_download_only};
 use super::requested::{RequestedPackage, VersionRequest};
 use super::{available_versions, inventory, is_newer_than_all, provider, refresh_once};
 use crate::host::cannot;
+use crate::paths::private_directory;
 use crate::{Args, Fetched, FunctionError, Host, HostMut};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
@@ -79,7 +80,7 @@ impl InstallPlan {
             }
 
             let package_dir =
-                tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
+                private_directory().map_err(cannot("write to", std::env::temp_dir()))?;
             let item =
                 |package| to_install_item(host, package, &mut self.files, package_dir.path(), args);
             let items: Vec<InstallItem> = packages.iter().map(item).collect::<Result<_, _>>()?;

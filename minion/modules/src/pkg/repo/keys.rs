@@ -4,6 +4,7 @@
 //! trusted for any other repository.
 
 use crate::host::cannot;
+use crate::paths::private_directory;
 use crate::validate::checked_word;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -78,7 +79,7 @@ impl SigningKey {
     ///
     /// Fails if the key cannot be fetched or stored, or is not an OpenPGP key.
     pub(super) fn import(self, host: &HostMut) -> Result<(), FunctionError> {
-        let dir = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
+        let dir = private_directory().map_err(cannot("write to", std::env::temp_dir()))?;
         let key = match self.origin {
             KeySource::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
             KeySource::Text(text) => text.into_bytes(),
